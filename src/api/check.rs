@@ -1,19 +1,10 @@
 //! What a spec may not say, beyond what the API server can check. Pure.
 //!
-//! The CRD's rules refuse most mistakes before they are stored. These functions see what rules cannot express, what
-//! was stored under an older CRD, and what this build does not do yet.
+//! The CRD's rules refuse most mistakes before they are stored. These functions see what rules cannot express, and what
+//! was stored under an older CRD.
 
 use crate::names::check_cluster_name;
 use crate::{AutoCompactionMode, EtcdCluster, EtcdClusterSpec, EtcdOptions, StorageMedium, bytes};
-
-/// A field that this build does not act on yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unsupported {
-    /// Path of the field.
-    pub field: &'static str,
-    /// One sentence for a condition: what is missing and what to do.
-    pub why: &'static str,
-}
 
 /// A field that says something impossible.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,12 +21,6 @@ const OLDEST: (u64, u64, u64) = (3, 5, 11);
 const NEWEST_MINOR: u64 = 7;
 
 impl EtcdClusterSpec {
-    /// Every field that asks for what this build does not do yet. At present there is none.
-    #[must_use]
-    pub fn unsupported(&self) -> Vec<Unsupported> {
-        Vec::new()
-    }
-
     /// Everything in the spec that cannot work. Empty means that nothing was found.
     #[must_use]
     pub fn invalid(&self) -> Vec<Invalid> {
@@ -198,8 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_spec_is_supported_and_valid() {
-        assert_eq!(spec().unsupported(), []);
+    fn a_plain_spec_is_valid() {
         assert_eq!(EtcdCluster::new("db", spec()).invalid(), []);
     }
 
@@ -211,7 +195,7 @@ mod tests {
         s.replicas = 0;
         assert_eq!(s.invalid().iter().map(|i| i.field).collect::<Vec<_>>(), ["spec.replicas"]);
         s.storage.medium = StorageMedium::Volume;
-        assert_eq!((s.invalid(), s.unsupported()), (vec![], vec![]));
+        assert_eq!(s.invalid(), []);
     }
 
     #[test]
@@ -223,7 +207,7 @@ mod tests {
         assert_eq!(s.invalid().iter().map(|i| i.field).collect::<Vec<_>>(), ["spec.auth"]);
         let client = ClientTls { self_signed: Some(SelfSigned {}), ..ClientTls::default() };
         s.tls = Some(EtcdClusterTls { client: Some(client), ..EtcdClusterTls::default() });
-        assert_eq!((s.invalid(), s.unsupported()), (vec![], vec![]));
+        assert_eq!(s.invalid(), []);
         s.auth = Some(AuthSpec { enabled: true, ..Default::default() });
         assert_eq!(s.invalid().len(), 1);
     }

@@ -1,8 +1,8 @@
 //! The wire types of `etcd-operator.cozystack.io/v1alpha2`: what a user writes, what the operator
 //! writes, and every name, label and reason that both can see.
 //!
-//! Owns: field names, defaults, CEL rules, object names, labels, condition helpers, and the two checks of a spec that the API server cannot make ([`EtcdCluster::invalid`],
-//! [`EtcdClusterSpec::unsupported`]).
+//! Owns: field names, defaults, CEL rules, object names, labels, condition helpers, and the checks of a spec that the API server
+//! cannot make ([`EtcdCluster::invalid`]).
 //! Decides nothing about a cluster, and does no I/O.
 //!
 //! Field names, types, defaults, label keys and object names are fixed: objects of the Go operator of
@@ -43,7 +43,7 @@ mod tls;
 mod update_strategy;
 mod warnings;
 
-pub use check::{Invalid, Unsupported};
+pub use check::Invalid;
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
     CertificatesStatus, DriftMode, EtcdClusterStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus,

@@ -94,8 +94,7 @@ fn hands_off(s: &MemberSituation) -> Option<MemberDecision> {
         && s.is_formed()
         && s.facts.member.stays()
         && s.facts.member.recorded.member_id.is_some();
-    let keeps =
-        matches!(reason, Reason::InvalidSpec | Reason::FieldNotSupportedYet | Reason::UnexplainedMember);
+    let keeps = matches!(reason, Reason::InvalidSpec | Reason::UnexplainedMember);
     let keep = || KEPT.iter().filter(|_| known && keeps).find_map(|link| link(s));
     Some(joining::record(s, None).or_else(keep).unwrap_or(wait(reason)))
 }

@@ -44,20 +44,11 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         Some(_) => Target::default(),
         None => meaning::target(&ObservedClusterSpec::from(&object.spec)),
     };
-    let not_yet = object.spec.unsupported().into_iter().map(|u| RefusedField {
-        field: u.field.to_owned(),
-        why: u.why.to_owned(),
-        not_yet: true,
-    });
-    let never = object.invalid().into_iter().map(|i| RefusedField {
-        field: i.field.to_owned(),
-        why: i.why,
-        not_yet: false,
-    });
+    let invalid =
+        object.invalid().into_iter().map(|i| RefusedField { field: i.field.to_owned(), why: i.why });
     let damaged = damaged_cluster_id(object).map(|id| RefusedField {
         field: "status.clusterID".to_owned(),
         why: format!("{id:?} is not a cluster ID. Put back the one that etcdctl reports, or clear the field if the cluster never formed"),
-        not_yet: false,
     });
     let paused = object.annotations().get(labels::RECONCILE_PAUSED).is_some_and(|v| v == "true");
     ClusterView {
@@ -65,7 +56,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         uid: uid(object),
         deleting: object.metadata.deletion_timestamp.is_some(),
         paused,
-        refused: not_yet.chain(never).chain(damaged).chain(too_large).collect(),
+        refused: invalid.chain(damaged).chain(too_large).collect(),
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
         template: wanted.template,
         blueprint: wanted.blueprint,
@@ -103,7 +94,6 @@ fn too_large(object: &EtcdCluster) -> Option<RefusedField> {
             "it is larger than {} KiB. Remove what the cluster does not need, such as long annotations in additionalMetadata",
             LARGEST_SPEC >> 10
         ),
-        not_yet: false,
     })
 }
 

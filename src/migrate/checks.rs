@@ -262,10 +262,7 @@ pub(crate) fn of_successor(
     wishes: &Wishes,
 ) -> (Vec<String>, Vec<String>) {
     let (mut no, mut warnings) = (Vec::new(), moved_ports(found));
-    let invalid = cluster.invalid().into_iter().map(|invalid| (invalid.field, invalid.why));
-    let unsupported =
-        cluster.spec.unsupported().into_iter().map(|not_yet| (not_yet.field, not_yet.why.to_owned()));
-    no.extend(invalid.chain(unsupported).map(|(field, why)| format!("{field}: {why}")));
+    no.extend(cluster.invalid().into_iter().map(|invalid| format!("{}: {}", invalid.field, invalid.why)));
     let security = found.legacy.security();
     let tls = &security.tls;
     for (own, trusted, whom) in [

@@ -110,9 +110,6 @@ reasons! {
 
     // What the spec asks for and cannot have.
 
-    /// The spec uses a field that this build does not support yet. The operator changes nothing about this cluster, but
-    /// keeps its members running. Create a new cluster without the field, or use a build that supports it.
-    Warning FieldNotSupportedYet,
     /// This build does not support this kind yet. Nothing was done. Use a build that supports it.
     Reserved KindNotSupportedYet,
     /// The spec contradicts itself or asks for something impossible. Nothing was changed, and

@@ -9,8 +9,6 @@ pub struct RefusedField {
     pub field: String,
     /// A sentence that says why, and what to do.
     pub why: String,
-    /// Whether the field is valid and only this build does not support it yet. False if it can never work.
-    pub not_yet: bool,
 }
 
 /// Something in a spec that may do harm.

@@ -33,9 +33,7 @@ fn paused(s: &ClusterSituation) -> Option<Told> {
 fn spec_refused(s: &ClusterSituation) -> Option<Told> {
     let refused = &s.cluster.refused;
     let all: Vec<String> = refused.iter().map(|r| format!("{}: {}", r.field, r.why)).collect();
-    let not_yet = refused.iter().all(|r| r.not_yet);
-    let reason = if not_yet { Reason::FieldNotSupportedYet } else { Reason::InvalidSpec };
-    (!all.is_empty()).then(|| (reason, all.join(". ")))
+    (!all.is_empty()).then(|| (Reason::InvalidSpec, all.join(". ")))
 }
 
 fn two_seeds(s: &ClusterSituation) -> Option<Told> {

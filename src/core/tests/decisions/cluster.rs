@@ -236,9 +236,7 @@ fn a_cluster_that_is_being_deleted_is_left_alone() {
 fn paused_or_refused_means_hands_off_before_anything_else() {
     let mut s = unformed(vec![]);
     s.objects.insert(Owned::Service(ServiceKind::Headless), ObjectState::Absent);
-    s.cluster.refused = vec![RefusedField { field: "spec.tls".into(), why: "not yet".into(), not_yet: true }];
-    assert_eq!(hands_off(&s), Reason::FieldNotSupportedYet);
-    s.cluster.refused.push(RefusedField { field: "spec.x".into(), why: "never".into(), not_yet: false });
+    s.cluster.refused.push(RefusedField { field: "spec.x".into(), why: "never".into() });
     assert_eq!(hands_off(&s), Reason::InvalidSpec);
     s.cluster.paused = true;
     assert!(matches!(decide(&s), ClusterDecision::HandsOff { .. }));

@@ -121,7 +121,7 @@ fn a_lost_pod_comes_back_while_the_spec_is_refused_and_nothing_else_is_done() {
     };
     let lost = MemberFacts { pod: Presence::Absent, look: unknown(), ..voter(1) };
     let evicted = in_pod(dead(1), |pod| pod.ended = true);
-    for reason in [Reason::InvalidSpec, Reason::FieldNotSupportedYet, Reason::UnexplainedMember] {
+    for reason in [Reason::InvalidSpec, Reason::UnexplainedMember] {
         assert!(matches!(act(&off(reason, lost.clone())), MemberAction::CreatePod { pvc_uid: Some(_), .. }));
         assert!(matches!(act(&off(reason, evicted.clone())), MemberAction::DeletePod { .. }));
         for other in

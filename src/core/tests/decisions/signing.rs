@@ -271,7 +271,7 @@ fn a_cluster_that_waits_for_a_person_has_its_certificates_signed_unless_it_is_pa
     let mut port = Port::new();
     port.settle(Time(1_000 * DAY));
     let mut s = members_of(&port, Time(1_061 * DAY));
-    s.cluster.refused = vec![RefusedField { field: "spec.version".into(), why: "no".into(), not_yet: false }];
+    s.cluster.refused = vec![RefusedField { field: "spec.version".into(), why: "no".into() }];
     assert_eq!(signs(&s), Some(PEER));
     s.cluster.paused = true;
     assert_eq!(signs(&s), None);

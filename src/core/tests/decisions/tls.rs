@@ -415,7 +415,7 @@ fn a_copy_that_cannot_be_written_keeps_nothing_else_waiting() {
 
 #[test]
 fn a_cluster_that_waits_for_a_person_has_its_certificates_renewed_and_nothing_else() {
-    let refused = || RefusedField { field: "spec.version".into(), why: "no".into(), not_yet: false };
+    let refused = || RefusedField { field: "spec.version".into(), why: "no".into() };
     let mut world = World::running(Port::Peer, by("o", "o"));
     world.s.cluster.refused = vec![refused()];
     world.take(renewed(by("o", "o")));

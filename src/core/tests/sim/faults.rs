@@ -131,7 +131,7 @@ impl World {
             96 if self.chance.percent(50) => self.neighbour(),
             96 => {
                 let (paused, refused) = (self.chance.percent(50), self.chance.percent(30));
-                let field = || RefusedField { field: "spec".into(), why: "no".into(), not_yet: false };
+                let field = || RefusedField { field: "spec".into(), why: "no".into() };
                 self.log(|| format!("user: reconcile-paused {paused}, a spec that cannot work: {refused}"));
                 self.server.edit_cluster(|c| {
                     c.view.paused = paused;
