@@ -40,6 +40,7 @@ mod rolls;
 mod schedules;
 mod slow;
 mod spread;
+mod strangers;
 mod takeover;
 mod tls;
 mod trouble;

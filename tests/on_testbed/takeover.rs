@@ -18,8 +18,8 @@ use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, SETTLE, Scene, etcd};
 
-/// Four times the pause between two looks at a settled cluster.
-const QUIET: Duration = Duration::from_secs(120);
+/// Ten times the pause between two looks at a settled cluster.
+const QUIET: Duration = Duration::from_secs(300);
 
 /// Does what the Go operator did, one object after the other, and leaves its records behind.
 async fn play(scene: &Scene, objects: &[Value]) {
