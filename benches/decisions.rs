@@ -2,7 +2,6 @@
 //! looks at most: nothing to do. A decision runs at every wake of an actor, so for a thousand clusters it
 //! must stay in the microseconds.
 
-#![allow(missing_docs, reason = "criterion's macros make a public function without one")]
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

@@ -8,6 +8,8 @@
 //! Field names, types, defaults, label keys and object names are fixed: objects of the Go operator of
 //! the same group are taken over as they are. New fields are optional and off by default.
 
+#![deny(missing_docs, reason = "these comments are what kubectl explain shows")]
+
 // Two lints stand in the way of kube's derives, in the modules that use them:
 // KubeSchema copies each struct, with its `pub`, into the body of a function, where it reaches nobody; and several
 // printcolumn(...) in one attribute look like duplicates to clippy.
