@@ -2,7 +2,6 @@
 //! looks at most: nothing to do. A decision runs at every wake of an actor, so for a thousand clusters it
 //! must stay in the microseconds.
 
-
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::time::Duration;
@@ -206,6 +205,7 @@ fn member_of(voters: u64) -> MemberSituation {
         removed: false,
         budget_covers_label: true,
         restarts_while_down: false,
+        grows_first: false,
     }
 }
 

@@ -301,7 +301,7 @@ fn survivor<'a>(picture: &'a Picture, from: Option<&str>) -> Result<&'a Member, 
         let found = voters.clone().find(|m| m.name == name);
         return found.ok_or_else(|| format!("{name} is no voter of {}/{}", picture.namespace, picture.name));
     }
-    let known = |m: &&Member| m.etcd.as_ref().map(|e| (e.term, e.raft_index));
+    let known = |m: &&Member| m.etcd.as_ref().map(|e| e.raft_index);
     voters.filter(|m| known(m).is_some()).max_by_key(known).ok_or_else(|| {
         "no voter answers, so it is not known which one has the latest data. Choose one with --from and --force".to_owned()
     })
@@ -309,7 +309,7 @@ fn survivor<'a>(picture: &'a Picture, from: Option<&str>) -> Result<&'a Member, 
 
 /// What the user gives up.
 fn losses(picture: &Picture, survivor: &Member) -> String {
-    let at = |m: &Member| m.etcd.as_ref().map(|e| (e.term, e.raft_index));
+    let at = |m: &Member| m.etcd.as_ref().map(|e| e.raft_index);
     let mut text = format!(
         "Recovery goes on with the data of {} alone. Lost is what only the others have, which can include the last writes that \
          clients were told are safe. The other members' Pods end, and their volumes go once the cluster is complete again.",
@@ -318,7 +318,7 @@ fn losses(picture: &Picture, survivor: &Member) -> String {
     for other in picture.members.iter().filter(|m| m.name != survivor.name && m.role != Role::Joining) {
         let fate = match (at(other), at(survivor)) {
             (Some(other), Some(survivor)) if other > survivor => {
-                format!("is ahead by {} entries, which are lost", other.1.saturating_sub(survivor.1))
+                format!("is ahead by {} entries, which are lost", other - survivor)
             }
             (Some(_), Some(_)) => "has nothing more".to_owned(),
             _ => "does not answer, so it is not known what it has".to_owned(),

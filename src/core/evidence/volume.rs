@@ -11,10 +11,16 @@ use crate::{
 /// Whether the volume that holds a member's data is gone, on its way out, or another one.
 pub fn is_volume_doomed(pvc: &Presence<PvcView>, recorded: &MemberRecord) -> bool {
     match (pvc, &recorded.pvc_uid) {
-        (Presence::Present(pvc), Some(uid)) => !pvc.ours || pvc.deleting || pvc.uid != *uid,
+        (Presence::Present(pvc), Some(uid)) => pvc.deleting || pvc.uid != *uid,
         (Presence::Absent, Some(_)) => true,
         (Presence::Unknown, _) | (_, None) => false,
     }
+}
+
+/// Whether this PVC is not the member's. The recorded one holds its data even without an owner: people remove that to keep a
+/// volume.
+pub(crate) fn is_foreign(pvc: &PvcView, recorded: &MemberRecord) -> bool {
+    !pvc.ours && recorded.pvc_uid.as_ref() != Some(&pvc.uid)
 }
 
 /// Whether the data of a member that keeps it in memory is gone with its Pod, or belongs to a Pod that is not the

@@ -54,7 +54,7 @@ pub struct LastUp {
     pub pod_uid: Uid,
     /// The kubelet's count at that time.
     pub restarts: u32,
-    /// Whether it has served at all, as far as this process of the operator has seen.
+    /// Whether it may have served: it was seen to, or it had ended before this operator process first saw it.
     pub served: bool,
 }
 
@@ -62,9 +62,10 @@ impl LastUp {
     /// What is known after a look at `pod`. Of a Pod that is seen for the first time, as after a restart of the operator,
     /// earlier restarts say nothing: it counts from now on.
     pub fn seen(before: Option<&LastUp>, pod: &PodView) -> LastUp {
+        let unseen = before.is_none() && (pod.restarts > 0 || pod.trouble.is_some());
         match before {
             Some(before) if before.pod_uid == pod.uid && !pod.ready => before.clone(),
-            _ => LastUp { pod_uid: pod.uid.clone(), restarts: pod.restarts, served: pod.ready },
+            _ => LastUp { pod_uid: pod.uid.clone(), restarts: pod.restarts, served: pod.ready || unseen },
         }
     }
 }
@@ -220,6 +221,13 @@ impl ClusterSituation {
         facts.member.permit.is_some() && (facts.member.stays() || self.is_listed(facts))
     }
 
+    /// Whether the cluster is to grow before any member restarts. With one or two voters a restart costs the quorum, and for good
+    /// if etcd does not start with the new spec.
+    pub fn grows_first(&self) -> bool {
+        let voters = self.members.iter().filter(|m| self.is_voter(m)).count();
+        self.wanted().is_some_and(|wanted| voters < wanted.min(3))
+    }
+
     /// The number of voters that is being worked towards.
     pub fn wanted(&self) -> Option<usize> {
         self.cluster.recorded.target.as_ref().map(|t| t.replicas)
@@ -278,6 +286,8 @@ pub struct MemberSituation {
     pub granted: bool,
     /// Whether it may be restarted without a grant while it does not run.
     pub restarts_while_down: bool,
+    /// See [`ClusterSituation::grows_first`].
+    pub grows_first: bool,
     /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
     /// members of a running cluster, it would be an outage.
     pub parks: bool,

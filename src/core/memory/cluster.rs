@@ -159,6 +159,7 @@ impl ClusterMemory {
             recovery: whole.and_then(|whole| role(whole, name)),
             budget_covers_label: whole.is_some_and(|whole| covers_label(whole, name)),
             restarts_while_down: whole.is_some_and(|whole| restarts_while_down(whole, name)),
+            grows_first: whole.is_some_and(ClusterSituation::grows_first),
             removed: false,
             granted: false,
             facts,

@@ -10,6 +10,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     space,
     view::Presence,
+    volume::is_foreign,
     volume::is_memory_lost,
 };
 
@@ -114,7 +115,7 @@ fn volume_trouble(s: &ClusterSituation, m: &MemberFacts) -> Option<Told> {
     let (name, fate) = (&m.member.name, fate(s, m));
     let recorded = &m.member.recorded;
     match (&m.pvc, &recorded.pvc_uid) {
-        (Presence::Present(pvc), _) if !pvc.ours => Some((
+        (Presence::Present(pvc), _) if is_foreign(pvc, &m.member.recorded) => Some((
             Reason::ForeignObject,
             format!(
                 "PVC data-{name} exists and does not belong to this member. The operator leaves it alone. Delete or rename it"

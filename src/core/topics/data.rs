@@ -6,7 +6,7 @@ use crate::{
     record::MemberRecord,
     situation::{ListFact, MemberSituation, Owner},
     view::{Presence, PvcView},
-    volume::is_memory_lost,
+    volume::{is_foreign, is_memory_lost},
 };
 
 /// A member with its data in memory gets no second Pod once it may have promised anything, and its Pod is put on
@@ -45,7 +45,7 @@ pub(crate) fn volume(s: &MemberSituation) -> Result<Option<&PvcView>, MemberDeci
     }
     match (&s.facts.pvc, &recorded.pvc_uid) {
         (Presence::Unknown, _) => Err(wait(Reason::NotKnownYet)),
-        (Presence::Present(pvc), _) if !pvc.ours => Err(wait(Reason::ForeignObject)),
+        (Presence::Present(pvc), _) if is_foreign(pvc, recorded) => Err(wait(Reason::ForeignObject)),
         (Presence::Present(pvc), Some(uid)) if pvc.uid != *uid => Err(wait(Reason::VolumeReplaced)),
         (Presence::Present(pvc), _) if pvc.deleting => Err(wait(Reason::VolumeMissing)),
         (Presence::Present(pvc), Some(_)) => Ok(Some(pvc)),
@@ -67,7 +67,7 @@ pub(crate) fn volume_missing(s: &MemberSituation) -> Option<MemberDecision> {
 /// The labels of its PVC, without which the watch does not show it. A Pod that is missing comes first.
 pub(crate) fn repair_labels(s: &MemberSituation) -> Option<MemberDecision> {
     let podless = matches!(s.facts.pod, Presence::Absent) && !s.facts.member.dormant;
-    let pvc = volume(s).ok()?.filter(|pvc| !pvc.labels_right && !podless)?;
+    let pvc = volume(s).ok()?.filter(|pvc| pvc.ours && !pvc.labels_right && !podless)?;
     Some(MemberDecision::Act(MemberAction::PatchPvc { pvc_uid: pvc.uid.clone() }))
 }
 

@@ -33,9 +33,8 @@ pub(crate) fn grow(s: &ClusterSituation) -> Option<ClusterDecision> {
     if s.serving() < voters {
         return Some(ClusterDecision::Wait(not_serving(s)));
     }
-    // Roll existing members before adding one. Replacements do not wait for that, and neither does the company of a single
-    // voter: a spec that etcd does not start with would end the cluster.
-    let rolls = if s.is_leaving() || voters == 1 { None } else { rollout::roll(s) };
+    // Roll existing members before adding one. Replacements do not wait for that.
+    let rolls = if s.is_leaving() || s.grows_first() { None } else { rollout::roll(s) };
     Some(rolls.unwrap_or(act(ClusterAction::CreateMember { seed: false })))
 }
 

@@ -118,6 +118,9 @@ pub(crate) fn restart(s: &MemberSituation) -> Option<MemberDecision> {
     if s.facts.is_down() && s.restarts_while_down {
         return Some(delete(pod, permit.reason));
     }
+    if s.grows_first && s.facts.look.serves() {
+        return None;
+    }
     if !s.granted {
         let peer_url = s.facts.member.peer_url.clone();
         return Some(MemberDecision::Ask(Change::Restart { peer_url, pod_uid: pod.uid.clone() }));

@@ -332,8 +332,9 @@ fn is_lost(m: &MemberFacts) -> bool {
     damaged || is_volume_doomed(&m.pvc, &m.member.recorded)
 }
 
-fn reached(status: &MemberStatus) -> (u64, u64) {
-    (status.term, status.raft_index)
+/// How much of the log a member has committed. Its term says nothing about that: it rises with every vote.
+fn reached(status: &MemberStatus) -> u64 {
+    status.raft_index
 }
 
 /// A member whose kubelet sees a quorum, whatever the operator can reach: a Pod is Ready only while its kubelet gets a
@@ -362,10 +363,8 @@ fn better(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     }
     let best = rest.filter_map(|o| Some((reached(o.look.status()?), o))).max_by_key(|(reached, _)| *reached);
     let (theirs, other) = best.filter(|(theirs, _)| *theirs > mine)?;
-    Some(format!(
-        "{name} has committed up to term {}, index {}, and {} up to term {}, index {}. Name {}",
-        mine.0, mine.1, other.member.name, theirs.0, theirs.1, other.member.name
-    ))
+    let other = &other.member.name;
+    Some(format!("{name} has committed up to index {mine}, and {other} up to index {theirs}. Name {other}"))
 }
 
 /// What is being done, for a person. None if no recovery is under way.

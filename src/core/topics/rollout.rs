@@ -12,9 +12,10 @@ use crate::{
     certificates::{Mounts, Port, PortView},
     etcd::quorum,
     ids::{MemberName, Uid},
+    last_words::{Cause, cause},
     lost::{MANY_RESTARTS, crashes, lost_volume},
     reason::Reason,
-    running::{is_behind, is_proved},
+    running::{is_behind, is_proved, is_up_to_date},
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
     topics::restart,
@@ -161,7 +162,27 @@ fn waits_for_another(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> 
     let another = s.members.iter().any(|other| other.member.name != m.member.name && restarting(other));
     let restarted =
         m.member.permit.as_ref().is_some_and(|p| m.pod.present().is_none_or(|pod| pod.fulfils(p)));
-    !restarted && !is_hopeless(s, m) && (another || is_a_risk(s, m, &target.blueprint))
+    if restarted {
+        return false;
+    }
+    let unproved = !is_proved(s, m, &target.blueprint);
+    if is_hopeless(s, m) {
+        // A node or a webhook may come back, and then the spec that it has runs again.
+        let fails =
+            |o: &MemberFacts| fails_by_spec(o) && is_up_to_date(o) && pod_drift(s, target, o).is_none();
+        return unproved && !fails_by_spec(m) && s.members.iter().any(fails);
+    }
+    // Data in memory outlives a container, but not the replacement of its member.
+    another || is_a_risk(s, m, &target.blueprint) || (unproved && m.member.memory && s.is_voter(m))
+}
+
+/// Whether its Pod fails as any other Pod of the same spec most likely would.
+fn fails_by_spec(m: &MemberFacts) -> bool {
+    match m.pod.present().and_then(|pod| pod.trouble.as_ref()) {
+        Some(PodTrouble::ImagePull(_) | PodTrouble::CannotStart(_)) => true,
+        Some(PodTrouble::CrashLooping(words)) => cause(words) == Cause::Configuration,
+        _ => false,
+    }
 }
 
 /// Whether a member that does not run is needed for a quorum, and might not come back with another Pod from this spec, since no

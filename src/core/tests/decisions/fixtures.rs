@@ -314,6 +314,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         departure: Departure::Go,
         granted: false,
         restarts_while_down: true,
+        grows_first: false,
         parks: false,
         recovery: None,
         removed: false,

@@ -315,3 +315,12 @@ fn a_learner_that_lost_its_memory_makes_room_for_the_successor_of_a_member_that_
     let s = cluster(3, vec![leaving(in_memory(voter(0))), lost]);
     assert_eq!(replaces(&s), Some(("m2".into(), Reason::MemoryLost)));
 }
+
+#[test]
+fn the_recorded_volume_is_not_lost_with_its_owner_reference() {
+    let kept = MemberFacts { pvc: Presence::Present(PvcView { ours: false, ..pvc(2) }), ..voter(2) };
+    assert_eq!(replaces(&with(kept.clone())), None);
+    let podless = situation(MemberFacts { pod: Presence::Absent, look: unknown(), ..kept });
+    let next = decide_member(&podless);
+    assert!(matches!(next, MemberDecision::Act(MemberAction::CreatePod { .. })), "{next:?}");
+}

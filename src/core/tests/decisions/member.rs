@@ -224,7 +224,7 @@ fn a_member_that_once_answered_never_gets_a_new_volume() {
 #[test]
 fn a_volume_or_a_pod_of_somebody_else_is_left_alone() {
     let mut m = newcomer(1);
-    m.pvc = Presence::Present(PvcView { ours: false, ..pvc(1) });
+    m.pvc = Presence::Present(PvcView { ours: false, uid: "another".into(), ..pvc(1) });
     assert_eq!(waits(&situation(m)), Reason::ForeignObject);
     assert_eq!(waits(&situation(in_pod(voter(1), |p| p.ours = false))), Reason::ForeignObject);
 }
@@ -359,11 +359,7 @@ fn a_volume_is_doomed_that_is_gone_or_going_or_another_one_and_nobody_is_for_wha
     assert!(!is(&Presence::Present(pvc(1))));
     assert!(!is(&Presence::Unknown));
     assert!(is(&Presence::Absent));
-    for lost in [
-        PvcView { deleting: true, ..pvc(1) },
-        PvcView { ours: false, ..pvc(1) },
-        PvcView { uid: "another".into(), ..pvc(1) },
-    ] {
+    for lost in [PvcView { deleting: true, ..pvc(1) }, PvcView { uid: "another".into(), ..pvc(1) }] {
         assert!(is(&Presence::Present(lost.clone())), "{lost:?}");
     }
     assert!(!is_volume_doomed(&Presence::Absent, &newcomer(1).member.recorded), "it has no volume yet");

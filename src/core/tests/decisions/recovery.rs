@@ -142,12 +142,13 @@ fn a_refusal_is_forgotten_with_its_request() {
 
 #[test]
 fn a_member_behind_another_that_answers_is_refused_unless_it_is_forced() {
-    for (mine, theirs) in [((2, 5_000), (2, 5_001)), ((2, 5_000), (3, 10))] {
+    // A later term is not more data.
+    for (mine, theirs) in [((2, 5_000), (2, 5_001)), ((3, 4_000), (2, 5_000))] {
         let mut s = asked("m0");
         s.members[0] = has(0, mine.0, mine.1);
         s.members[1] = has(1, theirs.0, theirs.1);
         let why = refusal(&s);
-        assert!(why.contains(&format!("term {}, index {}", theirs.0, theirs.1)), "{why}");
+        assert!(why.contains(&format!("m1 up to index {}", theirs.1)), "{why}");
         assert!(why.contains("Name m1"), "{why}");
         s.cluster.recover_from = Some("m0 force".into());
         assert_eq!(recorded(&s), Some(Phase::Fencing));

@@ -208,7 +208,7 @@ fn a_lost_or_replaced_volume_is_named_with_what_to_do() {
     for (pvc, reason) in [
         (Presence::Absent, Reason::VolumeMissing),
         (Presence::Present(PvcView { uid: "x".into(), ..pvc(2) }), Reason::VolumeReplaced),
-        (Presence::Present(PvcView { ours: false, ..pvc(2) }), Reason::ForeignObject),
+        (Presence::Present(PvcView { ours: false, uid: "x".into(), ..pvc(2) }), Reason::ForeignObject),
         (Presence::Present(PvcView { deleting: true, ..pvc(2) }), Reason::VolumeTerminating),
     ] {
         let lost = MemberFacts { pvc, ..dead(2) };

@@ -362,6 +362,47 @@ fn a_permit_that_is_still_refused_ends_no_pod_that_the_quorum_needs() {
 }
 
 #[test]
+fn a_new_operator_does_not_take_a_pod_that_it_has_not_seen_for_one_that_never_served() {
+    let pod = PodView { restarts: 1, ..idle_pod(1) };
+    let m1 = MemberFacts { last_up: Some(LastUp::seen(None, &pod)), pod: Presence::Present(pod), ..dead(1) };
+    let s = cluster(3, vec![voter(0), permitted(renewed(m1), 1), dead(2)]);
+    assert!(!restarts_while_down(&s, &"m1".into()));
+}
+
+#[test]
+fn two_voters_get_their_third_before_either_restarts() {
+    let s = edited(cluster(3, vec![voter(0), voter(1)]), resources);
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
+    let m1 =
+        MemberSituation { grows_first: s.grows_first(), granted: true, ..situation(permitted(voter(1), 1)) };
+    assert_eq!(decide_member(&m1), MemberDecision::Settled, "its permit is from before the loss");
+    assert!(
+        updated(&edited(cluster(2, vec![voter(0), voter(1)]), resources)).is_some(),
+        "no third is wanted"
+    );
+}
+
+#[test]
+fn a_spec_that_fails_reaches_no_voter_that_waits_for_a_node() {
+    let stuck = |n, trouble, made_from| MemberFacts {
+        pod: Presence::Present(PodView { trouble: Some(trouble), started: false, made_from, ..idle_pod(n) }),
+        ..dead(n)
+    };
+    let m1 = renewed(permitted(stuck(1, PodTrouble::ImagePull("typo".into()), 2), 9));
+    let m2 = stuck(2, PodTrouble::Unschedulable("no node".into()), 1);
+    assert_eq!(updated(&edited(cluster(3, vec![voter(0), m1, m2]), resources)), None);
+}
+
+#[test]
+fn a_voter_in_memory_is_not_given_up_for_a_spec_that_no_member_runs_with() {
+    let mut all = vec![voter(0), voter(1), dead(2)];
+    for m in &mut all {
+        (m.member.memory, m.pvc) = (true, Presence::Absent);
+    }
+    assert_eq!(decide(&edited(cluster(3, all), resources)), ClusterDecision::Wait(Wait::MembersUnhealthy));
+}
+
+#[test]
 fn a_damaged_permit_is_no_permit() {
     let good = permit(1);
     assert_eq!(Permit::from_text(&good.to_text()), Some(good));
