@@ -446,6 +446,7 @@ impl SupervisorState {
         }
         let effect = match action {
             ClusterAction::SetPassword(password) => self.set_password(password),
+            ClusterAction::PadLog { .. } => self.pad_log(),
             ClusterAction::KeepPasswords(keep) => {
                 self.context.writes.keep_passwords(&self.key, keep, self.root.accepted())
             }

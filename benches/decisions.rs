@@ -150,6 +150,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
         held: Default::default(),
         replacement_held: false,
         hashes: vec![],
+        padding: 0,
         snapshot: None,
         login: Default::default(),
         cluster: ClusterView {
@@ -165,6 +166,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             recover_from: None,
             restart: None,
             save_first: None,
+            snapshot_count: None,
             warnings: vec![],
             tls: Default::default(),
             root: None,

@@ -10,13 +10,18 @@ use etcd_operator_core::{
     etcd::EtcdFailure,
     guard::Change,
     ids::{MemberName, Uid},
+    memory::ClusterMemory,
+    padding,
     reason::Reason,
     seen::SeenCluster,
     situation::ClusterSituation,
     time::{Time, timeouts},
     upkeep::{Act, Memory, UpkeepView, next},
 };
-use etcd_operator_kubernetes::{failure::ApiFailure, ports::Outcome};
+use etcd_operator_kubernetes::{
+    failure::ApiFailure,
+    ports::{Effect, Outcome},
+};
 use ractor::ActorRef;
 
 use super::SupervisorState;
@@ -105,6 +110,20 @@ impl SupervisorState {
             }
         }
         again
+    }
+
+    /// Writes one batch of [`padding`].
+    pub(super) fn pad_log(&self) -> Effect {
+        let (upkeep, board) = (self.context.etcd.upkeep(&self.key), self.board.clone());
+        let voters = endpoints(&self.context.reads.cluster(&self.key));
+        Box::pin(async move {
+            if let Err(failure) = upkeep.pad_log(&voters, padding::BATCH).await {
+                tracing::warn!(%failure, "cannot pad etcd's raft log. The rollout waits. Trying again");
+                return Ok(Outcome::Outdated);
+            }
+            board.with(ClusterMemory::padded);
+            Ok(Outcome::Done)
+        })
     }
 
     /// Finds out who differs while etcd says that somebody does.

@@ -164,6 +164,11 @@ pub enum ClusterAction {
     KeepPasswords(Kept),
     /// Give etcd's user root this password, and turn authentication on if it is off.
     SetPassword(PasswordId),
+    /// Write a batch of entries that change nothing to etcd's raft log.
+    PadLog {
+        /// Entries that are still to be written.
+        left: u64,
+    },
     /// Put labels and annotations right that nothing relies on, on one object of the cluster itself.
     Tidy(Owned),
 }
@@ -210,6 +215,7 @@ impl ClusterAction {
             ClusterAction::Sign(..) => "SignCertificate",
             ClusterAction::KeepPasswords(_) => "KeepPasswords",
             ClusterAction::SetPassword(_) => "SetPassword",
+            ClusterAction::PadLog { .. } => "PadLog",
             ClusterAction::Tidy(_) => "TidyMetadata",
         }
     }
@@ -241,6 +247,7 @@ impl ClusterAction {
             | ClusterAction::Sign(..)
             | ClusterAction::KeepPasswords(_)
             | ClusterAction::SetPassword(_)
+            | ClusterAction::PadLog { .. }
             | ClusterAction::Tidy(_) => Basis::Shown,
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
-    disruption, objects, pause,
+    disruption, objects, padding, pause,
     reason::Reason,
     recovery, rollout,
     situation::{ClusterSituation, MemberFacts},
@@ -47,6 +47,7 @@ const FORMING: &[Link] = &[
 const FORMED: &[Link] = &[
     no_member_left,
     unexplained_member,
+    padding::pad,
     // A dormant member takes up the spec before it wakes.
     rollout::in_place,
     restart::without_pod,

@@ -33,6 +33,6 @@ pub use facts::{
     view,
 };
 pub use topics::{
-    corruption, departure, disruption, joining, objects, pause, recovery, replacement_limit, rollout,
-    signing, space, stops, tidy, tls, upgrade,
+    corruption, departure, disruption, joining, objects, padding, pause, recovery, replacement_limit,
+    rollout, signing, space, stops, tidy, tls, upgrade,
 };

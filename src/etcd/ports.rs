@@ -110,6 +110,12 @@ pub trait EtcdUpkeep: Send + Sync {
     /// left out. Each reads its whole database for that, so the caller gives the limit.
     fn compare<'a>(&'a self, voters: &'a [Endpoint], limit: Duration) -> BoxFuture<'a, Vec<Hashed>>;
 
+    /// Commits this many entries that change nothing to the raft log, through the first of `voters`.
+    ///
+    /// # Errors
+    /// As a call failed. Some of the entries may be committed.
+    fn pad_log<'a>(&'a self, voters: &'a [Endpoint], entries: u64) -> BoxFuture<'a, Result<(), EtcdFailure>>;
+
     /// Ends every alarm NOSPACE, also those of members that are gone, through the first of `voters` that does it.
     ///
     /// # Errors

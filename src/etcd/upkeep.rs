@@ -10,7 +10,11 @@ use etcd_operator_core::{
     seen::Endpoint,
 };
 use etcd_operator_failpoints::{self as failpoints, Effect};
-use futures::future::{BoxFuture, join_all};
+use futures::{
+    TryStreamExt as _,
+    future::{BoxFuture, join_all},
+    stream,
+};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
@@ -24,6 +28,9 @@ use crate::{
 
 /// The longest time that can be told to a server: eight digits of milliseconds.
 const NO_LIMIT: Duration = Duration::from_millis(99_999_999);
+
+/// Entries that share one write to disk. A hundredth of the backlog at which etcd refuses its clients.
+const PADDING_AT_ONCE: usize = 50;
 
 /// An alarm that etcd has raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,10 +115,20 @@ impl EtcdUpkeep for Etcd {
         })
     }
 
+    fn pad_log<'a>(&'a self, voters: &'a [Endpoint], entries: u64) -> BoxFuture<'a, Result<(), EtcdFailure>> {
+        Box::pin(async move {
+            let (target, limit) = (voters.first().ok_or_else(no_voter)?, self.deadlines().read);
+            self.checked(target, limit).await?;
+            // etcd answers a list of alarms through its log.
+            let entry = |_| async move { self.alarms(target, limit).await.map(drop) };
+            stream::iter((0..entries).map(Ok)).try_for_each_concurrent(PADDING_AT_ONCE, entry).await
+        })
+    }
+
     fn end_no_space<'a>(&'a self, voters: &'a [Endpoint]) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
             let limit = self.deadlines().read;
-            let mut last = EtcdFailure::Unreachable("there is no voter to ask".into());
+            let mut last = no_voter();
             for target in voters {
                 let ended = async {
                     let alarms = self.alarms(target, limit).await?;
@@ -128,6 +145,10 @@ impl EtcdUpkeep for Etcd {
             Err(last)
         })
     }
+}
+
+fn no_voter() -> EtcdFailure {
+    EtcdFailure::Unreachable("there is no voter to ask".into())
 }
 
 /// What a member answered. One that did not is left out.

@@ -67,6 +67,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
             .get(labels::RECOVER_FROM)
             .map(|request| request.chars().take(LONGEST_REQUEST + 1).collect()),
         restart: labels::restart(object.annotations()),
+        snapshot_count: object.spec.options.as_ref().and_then(|o| o.snapshot_count?.try_into().ok()),
         // Other objects say more: see `upgrades`, `certificates` and `credentials`.
         save_first: None,
         tls: TlsView::default(),

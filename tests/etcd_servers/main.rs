@@ -14,6 +14,8 @@ mod facts;
 #[cfg(test)]
 mod metrics;
 #[cfg(test)]
+mod padding;
+#[cfg(test)]
 mod plugin;
 #[cfg(test)]
 #[path = "../support/queries.rs"]

@@ -20,7 +20,8 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_etcd::{Channels, Dialer, Etcd};
-use etcd_operator_testbed::layout;
+use etcd_operator_testbed::{eventually, layout};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// How long a server may take to start, to join or to catch up, on a machine that is busy.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -148,6 +149,24 @@ impl Server {
             );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// Waits until its log has this text.
+    pub(crate) async fn until_logged(&self, text: &str) {
+        let logged = async || if self.log().contains(text) { Ok(()) } else { Err(self.log()) };
+        eventually(text, PATIENCE, logged).await.unwrap();
+    }
+
+    /// Stops it as a kubelet would, and starts this version on its data.
+    pub(crate) fn restart_as(&mut self, version: &str) {
+        if self.exited().is_none()
+            && let Some(child) = &mut self.child
+        {
+            kill_process(Pid::from_child(child), Signal::TERM).unwrap();
+            child.wait().unwrap();
+        }
+        self.binary = binary(version);
+        self.spawn("existing", &self.itself());
     }
 
     /// Another program of its version.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::{EtcdMember, EtcdOptions, EtcdSnapshot, SnapshotPhase, conditions};
+use etcd_operator_api::{EtcdMember, EtcdSnapshot, SnapshotPhase, conditions};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
@@ -58,20 +58,15 @@ async fn refused(scene: &Scene, version: &str, words: &str) {
 #[tokio::test]
 async fn a_cluster_goes_from_3_5_to_3_7_by_3_6_and_neither_skips_a_minor_nor_goes_back() {
     let scene = Scene::new("up").await;
-    // etcd 3.7 cannot read what 3.5 has written into the log, so a snapshot by 3.6 must lie between the two. By default it
-    // comes after 10,000 entries, which is more than a test writes.
-    let options = EtcdOptions { snapshot_count: Some(50), ..EtcdOptions::default() };
-    let cluster = spec::cluster_with("db", 3, |spec| {
-        spec.version = "3.5.35".to_owned();
-        spec.options = Some(options);
-    });
+    // etcd 3.7 cannot read what 3.5 has written into the log. It starts only because the operator pads that.
+    let cluster = spec::cluster_with("db", 3, |spec| spec.version = "3.5.35".to_owned());
     scene.create(&cluster).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let members = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     refused(&scene, "3.7.3", "Set version to a 3.6 release first").await;
     for version in ["3.6.16", "3.7.3"] {
-        written(&writer, 200).await;
+        written(&writer, 20).await;
         let roll = Roll::watch(&scene).await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
         let start = Instant::now();

@@ -497,6 +497,10 @@ impl EtcdUpkeep for Writes {
         })
     }
 
+    fn pad_log<'a>(&'a self, _: &'a [Endpoint], _: u64) -> BoxFuture<'a, Result<(), EtcdFailure>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn end_no_space<'a>(&'a self, _: &'a [Endpoint]) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
             let (now, state) = (self.shared.now(), &mut *self.shared.lock());

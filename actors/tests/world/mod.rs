@@ -198,6 +198,7 @@ impl World {
                 recover_from: None,
                 restart: None,
                 save_first: None,
+                snapshot_count: None,
                 warnings: vec![],
                 tls: Default::default(),
                 root: None,

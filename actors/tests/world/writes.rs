@@ -244,7 +244,8 @@ impl KubeWrites for FakeApi {
             ClusterAction::PutCertificates(_)
             | ClusterAction::Sign(..)
             | ClusterAction::KeepPasswords(_)
-            | ClusterAction::SetPassword(_) => {
+            | ClusterAction::SetPassword(_)
+            | ClusterAction::PadLog { .. } => {
                 self.call(action.name(), key, "", Box::new(|_, _| Ok(Outcome::Outdated)))
             }
             ClusterAction::Tidy(_) => self.call("Tidy", key, "", Box::new(|_, _| Ok(Outcome::Done))),

@@ -146,6 +146,8 @@ pub struct ClusterSituation {
     pub hashes: Vec<Hashed>,
     /// The EtcdSnapshot that is being read from a member. No member is defragmented meanwhile.
     pub snapshot: Option<String>,
+    /// Entries with which etcd's log is still to be padded.
+    pub padding: u64,
     /// A fault of the operator itself, in words, while one is being lived with.
     pub fault: Option<String>,
     /// How long a member may be held by a node that is gone before it is replaced. None for ever.

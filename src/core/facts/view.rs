@@ -63,6 +63,8 @@ pub struct ClusterView {
     pub restart: Option<String>,
     /// The snapshot that the spec asks for before a change of version. None if it asks for none.
     pub save_first: Option<SaveFirst>,
+    /// `options.snapshotCount`.
+    pub snapshot_count: Option<u64>,
     /// The certificates that the spec asks for.
     pub tls: TlsView,
     /// The password of etcd's user root. None if the spec does not turn authentication on.

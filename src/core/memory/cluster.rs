@@ -10,6 +10,7 @@ use crate::{
     guard::Change,
     ids::Uid,
     login::Login,
+    padding::Padding,
     pause::parks,
     reason::Reason,
     recovery::role,
@@ -46,6 +47,7 @@ pub struct ClusterMemory {
     login: Login,
     hashes: Vec<Hashed>,
     snapshot: Option<String>,
+    padding: Padding,
     /// What the stores showed last.
     seen: Option<Arc<SeenCluster>>,
     /// The situation that was made of it, until something that it shows changes.
@@ -72,6 +74,7 @@ impl ClusterMemory {
             login: Login::Unknown,
             hashes: Vec::new(),
             snapshot: None,
+            padding: Padding::default(),
             seen: None,
             last: None,
             news: 0,
@@ -105,7 +108,7 @@ impl ClusterMemory {
         let cluster = seen.cluster.present()?.clone();
         self.members.retain(|uid, _| seen.members.iter().any(|m| m.member.uid == *uid));
         self.held.retain(|_, until| now < *until);
-        Some(ClusterSituation {
+        let s = ClusterSituation {
             now,
             cluster,
             objects: seen.objects.clone(),
@@ -123,7 +126,9 @@ impl ClusterMemory {
             snapshot: self.snapshot.clone(),
             fault: self.fault.as_ref().or(self.unlisted.as_ref()).cloned(),
             lost_node_after: self.lost_node_after,
-        })
+            padding: 0,
+        };
+        Some(ClusterSituation { padding: self.padding.left(&s), ..s })
     }
 
     fn facts(&mut self, seen: &SeenMember, now: Time) -> MemberFacts {
@@ -295,6 +300,12 @@ impl ClusterMemory {
         if self.snapshot != snapshot {
             (self.snapshot, self.last) = (snapshot, None);
         }
+    }
+
+    /// A batch of padding is in etcd's log.
+    pub fn padded(&mut self) {
+        self.padding.written();
+        self.last = None;
     }
 
     /// The members' data was compared, or what that showed is over.

@@ -166,6 +166,9 @@ fn doing(case: &Case<'_>) -> String {
             let why = if asked { "as the annotation restarted-at asks" } else { "with the changed spec" };
             format!("member {} is being restarted {why}", m.member.name)
         }
+        None if matches!(case.next, ClusterDecision::Act(ClusterAction::PadLog { .. })) => {
+            "the operator pads etcd's raft log, so that members restart from a recent raft snapshot. If this takes minutes, see the operator's log".into()
+        }
         None if auth::is_pending(case.s) => "authentication is being turned on".into(),
         None => strength(case.s),
     }

@@ -11,6 +11,7 @@ pub(crate) mod issuing;
 pub mod joining;
 pub(crate) mod leaving;
 pub mod objects;
+pub mod padding;
 pub mod pause;
 pub(crate) mod pod;
 pub mod recovery;

@@ -58,7 +58,9 @@ impl KubeWrites for Kubernetes {
                 ClusterAction::PutCertificates(copy) => this.put_certificates(&key, &copy).await,
                 ClusterAction::Sign(port, signature) => this.sign(&key, port, signature).await,
                 // They need what etcd's login knows, and are the supervisor's to ask for.
-                ClusterAction::KeepPasswords(_) | ClusterAction::SetPassword(_) => Ok(Outcome::Outdated),
+                ClusterAction::KeepPasswords(_)
+                | ClusterAction::SetPassword(_)
+                | ClusterAction::PadLog { .. } => Ok(Outcome::Outdated),
                 ClusterAction::Tidy(object) => this.tidy(&key, object).await,
             }
         }

@@ -21,6 +21,7 @@ mod issuing;
 mod judge;
 mod lost_node;
 mod member;
+mod padding;
 mod pause;
 mod recovery;
 mod replacement_limit;

@@ -304,8 +304,11 @@ impl Operator {
                 self.stores.cluster.as_ref()?.as_ref()?.view.tls.peer.as_ref()?,
                 copy,
             ),
-            // No cluster of the simulation asks for authentication, or has the operator sign certificates.
-            ClusterAction::KeepPasswords(_) | ClusterAction::SetPassword(_) | ClusterAction::Sign(..) => None,
+            // No cluster of the simulation asks for authentication, has the operator sign certificates, or changes its minor.
+            ClusterAction::KeepPasswords(_)
+            | ClusterAction::SetPassword(_)
+            | ClusterAction::Sign(..)
+            | ClusterAction::PadLog { .. } => None,
             ClusterAction::Tidy(object) => Some(ApiCall::Tidy { object: *object, m: 0 }),
         }
     }

@@ -169,6 +169,7 @@ impl Server {
             recover_from: None,
             restart: None,
             save_first: None,
+            snapshot_count: None,
             warnings: vec![],
             tls: Default::default(),
             root: None,

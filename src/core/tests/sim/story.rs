@@ -120,6 +120,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
             format!("brings {part} of {name} up to date{restart}")
         }
         ClusterAction::PutCertificates(copy) => format!("writes certificates to Secret {}", copy.secret),
+        ClusterAction::PadLog { .. } => "pads the raft log".into(),
         ClusterAction::Sign(..) => "signs a certificate".into(),
         ClusterAction::KeepPasswords(_) => "keeps the password of root".into(),
         ClusterAction::SetPassword(_) => "gives etcd the password of root".into(),

@@ -1,0 +1,69 @@
+//! The log is padded before members get another minor of etcd, and no repair waits for that.
+
+use etcd_operator_core::{
+    action::{ClusterAction, ClusterDecision},
+    cluster::decide,
+    padding::{BATCH, Padding},
+    situation::{ClusterSituation, MemberFacts},
+    view::Presence,
+};
+
+use crate::fixtures::*;
+
+fn upgraded(members: Vec<MemberFacts>, to: &str) -> ClusterSituation {
+    let mut s = cluster(3, members);
+    s.cluster.blueprint.version = to.parse().ok();
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.version = to.parse().ok();
+    s
+}
+
+fn three() -> Vec<MemberFacts> {
+    (0..3).map(voter).collect()
+}
+
+/// The entries that are written before anything else happens, and the name of what happens then.
+fn padded(padding: &mut Padding, mut s: ClusterSituation) -> (u64, &'static str) {
+    let mut entries = 0;
+    loop {
+        s.padding = padding.left(&s);
+        match decide(&s) {
+            ClusterDecision::Act(ClusterAction::PadLog { .. }) => padding.written(),
+            ClusterDecision::Act(action) => return (entries, action.name()),
+            _ => return (entries, "nothing"),
+        }
+        entries += BATCH;
+    }
+}
+
+#[test]
+fn the_log_is_padded_once_before_another_minor_and_again_after_a_member_was_replaced() {
+    let padding = &mut Padding::default();
+    assert_eq!(padded(padding, upgraded(three(), "3.6.99")), (0, "RollMember"));
+    assert_eq!(padded(padding, upgraded(three(), "3.7.3")), (10_500, "RollMember"));
+    assert_eq!(padded(padding, upgraded(three(), "3.7.3")), (0, "RollMember"));
+    assert_eq!(
+        padded(padding, upgraded(vec![voter(0), voter(1), voter(3)], "3.7.3")),
+        (10_500, "RollMember")
+    );
+}
+
+#[test]
+fn repairs_come_first_and_the_padding_is_made_up_for() {
+    let padding = &mut Padding::default();
+    let lost = MemberFacts { pvc: Presence::Absent, ..voter(2) };
+    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1), lost], "3.7.3")), (0, "DeleteMember"));
+    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1)], "3.7.3")), (0, "CreateMember"));
+    assert_eq!(padded(padding, cluster(3, three())), (10_500, "nothing"));
+}
+
+#[test]
+fn the_padding_follows_the_snapshot_count_up_to_a_limit_and_is_due_when_that_falls() {
+    let padding = &mut Padding::default();
+    let with = |count, mut s: ClusterSituation| {
+        s.cluster.snapshot_count = Some(count);
+        s
+    };
+    assert_eq!(padded(padding, with(u64::MAX, upgraded(three(), "3.7.3"))).0, 100_500);
+    assert_eq!(padded(padding, with(700, cluster(3, three()))).0, 1_000);
+    assert_eq!(padded(padding, with(5_000, cluster(3, three()))).0, 0);
+}
