@@ -28,7 +28,7 @@ test: ## All that CI runs
 test-fast: ## What needs no testbed: lints, unit tests, simulation in small, drift
 	@.ci/test fast
 
-test-slow: ## The tests that wait for minutes, and the simulation at ten times its size
+test-slow: ## The tests that wait for minutes, and the simulation with a million schedules
 	@.ci/test slow
 
 test-testbed: ## Only the tests on a real Kubernetes (root)
