@@ -241,7 +241,8 @@ fn commands(page: &str) -> Vec<(String, bool)> {
 #[test]
 fn the_plugin_takes_every_command_that_a_page_gives() {
     let mut count = 0;
-    for page in pages() {
+    // The page of texts has usage lines, which are not commands.
+    for page in pages().into_iter().filter(|page| !page.ends_with("texts.md")) {
         for (command, whole) in commands(&fs::read_to_string(&page).expect("a page can be read")) {
             count += 1;
             let Err(error) = Arguments::try_parse_from(command.split_whitespace().skip(1)) else { continue };

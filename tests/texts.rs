@@ -4,6 +4,7 @@
 
 use std::{env, fmt::Write as _, fs, path::Path, process::Command};
 
+use clap::CommandFactory as _;
 use etcd_operator_actors::Metric;
 use etcd_operator_api::Reason;
 
@@ -15,80 +16,112 @@ Generated from the code. After a change run `make docs` and read the difference 
 Words in braces are filled in later.
 ";
 
-/// Files and directories that write conditions, Events and refusals.
-const MESSAGES: &[&str] = &[
-    "src/core/status",
-    "src/core/policy.rs",
-    "src/core/schedule.rs",
-    "src/core/snapshot.rs",
-    "src/core/topics",
-    "src/core/upkeep.rs",
-    "src/core/facts/view.rs",
-    "src/api/check.rs",
-    "src/api/names.rs",
-    "src/api/options.rs",
-    "src/api/warnings.rs",
-    "src/kubernetes/adapter/certificates.rs",
-    "src/kubernetes/adapter/cluster.rs",
-    "src/kubernetes/adapter/member.rs",
-    "src/kubernetes/adapter/owned.rs",
-    "src/kubernetes/calendar.rs",
-    "src/kubernetes/defrags.rs",
-    "src/kubernetes/failure.rs",
-    "src/kubernetes/other_operators.rs",
-    "src/kubernetes/policies.rs",
-    "src/kubernetes/schedules.rs",
-    "src/kubernetes/status.rs",
-    "src/kubernetes/upgrades.rs",
-    "src/kubernetes/view.rs",
-    "actors/children.rs",
-    "actors/cluster_supervisor/telling.rs",
-    "actors/cluster_supervisor/upkeep.rs",
-    "actors/pace.rs",
-    "actors/quorum_guard.rs",
+/// Sources that are not scanned, by the end of their path.
+const SKIPPED: &[&str] = &[
+    // Not part of the operator or its agent.
+    "/tests",
+    "/tests.rs",
+    "_tests.rs",
+    "/testdata",
+    "/fake_api.rs",
+    "src/api/examples.rs",
+    "src/bin",
+    "src/failpoints",
+    "src/kubectl",
+    "src/migrate",
+    // Patterns for the messages of other programs.
+    "src/core/evidence/last_words.rs",
+    "src/core/evidence/lost_node.rs",
+    // Metrics have their own section.
+    "actors/metrics/table.rs",
 ];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The string literals of a file's production code, each with the code before it.
-fn literals(file: &str) -> Vec<(String, String)> {
-    let text = fs::read_to_string(root().join(file)).unwrap_or_else(|e| panic!("{file}: {e}"));
-    let code = text.split("#[cfg(test)]").next().unwrap_or_default();
-    let code: Vec<&str> = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-    // An escaped quote ends no literal.
-    let code = code.join("\n").replace("\\\"", "\u{1}");
-    let parts: Vec<&str> = code.split('"').collect();
-    let one_line = |text: &str| text.split("\\\n").map(str::trim_start).collect::<String>();
-    let pairs = parts.chunks_exact(2);
-    pairs.map(|pair| (pair[0].to_owned(), one_line(pair[1]).replace('\u{1}', "\""))).collect()
+/// Length of the string literal that `rest` begins with, up to its closing quote.
+fn literal_length(rest: &str) -> usize {
+    let mut escaped = false;
+    let end = rest.find(|c: char| {
+        let closes = c == '"' && !escaped;
+        escaped = c == '\\' && !escaped;
+        closes
+    });
+    end.expect("a literal ends")
 }
 
-/// What reads like a sentence, and is neither a log line, a rule nor the reason of a lint.
-fn messages(file: &str) -> String {
+/// The string literals before the module of tests, each with the code before it. Raw strings hold patterns and are left out.
+fn literals(source: &str) -> Vec<(String, String)> {
+    const IGNORED: [(&str, &str); 5] =
+        [("//", "\n"), ("'\"", "'"), ("'\\\"", "'"), ("r#\"", "\"#"), ("r\"", "\"")];
+    let mut rest = source.split("mod tests {").next().unwrap_or_default();
+    let (mut found, mut before) = (Vec::new(), String::new());
+    while let Some(next) = rest.chars().next() {
+        if let Some(&(open, close)) = IGNORED.iter().find(|pair| rest.starts_with(pair.0)) {
+            rest = rest[open.len()..].split_once(close).map_or("", |(_, after)| after);
+        } else if let Some(inside) = rest.strip_prefix('"') {
+            let (text, after) = inside.split_at(literal_length(inside));
+            let text: String = text.split("\\\n").map(str::trim_start).collect();
+            found.push((std::mem::take(&mut before), text.replace("\\\"", "\"")));
+            rest = &after[1..];
+        } else {
+            before.push(next);
+            rest = &rest[next.len_utf8()..];
+        }
+    }
+    found
+}
+
+/// The literals that read like a sentence, without CEL rules and the reasons of lints.
+fn messages(source: &str) -> String {
     let is_message = |(before, text): &(String, String)| {
-        let statement = before.rsplit(';').next().unwrap_or_default();
-        let is_code = ["reason = ", "Rule::new("].iter().any(|end| before.ends_with(end));
-        text.split_whitespace().count() > 2 && !statement.contains("tracing::") && !is_code
+        let is_lint = before.ends_with("reason = ") && !before.ends_with("let reason = ");
+        let is_rule = before.trim_end().ends_with("Rule::new(")
+            || ["(self.", "oldSelf"].iter().any(|cel| text.contains(*cel));
+        text.split_whitespace().count() > 2 && text.contains(char::is_alphabetic) && !is_lint && !is_rule
     };
-    literals(file).into_iter().filter(is_message).map(|(_, text)| text + "\n").collect()
+    literals(source).into_iter().filter(is_message).map(|(_, text)| text + "\n").collect()
 }
 
-/// The files of a directory in order, or the file itself.
+/// The production sources at or below a path, in order.
 fn files(path: &str) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(root().join(path)) else { return vec![path.to_owned()] };
+    if SKIPPED.iter().any(|end| path.ends_with(*end)) {
+        return Vec::new();
+    }
+    if path.ends_with(".rs") {
+        return vec![path.to_owned()];
+    }
+    let Ok(entries) = fs::read_dir(root().join(path)) else { return Vec::new() };
     let name = |entry: fs::DirEntry| format!("{path}/{}", entry.file_name().to_string_lossy());
-    let mut files: Vec<String> = entries.map(|entry| name(entry.expect("a directory can be read"))).collect();
-    files.sort();
-    files
+    let mut found: Vec<String> =
+        entries.flat_map(|entry| files(&name(entry.expect("a directory can be read")))).collect();
+    found.sort();
+    found
+}
+
+fn help_block(name: &str, help: &str) -> String {
+    let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
+    format!("\n### {name}\n\n```text\n{}\n```\n", lines.join("\n"))
+}
+
+/// The long help of a command and its subcommands. Global flags appear once.
+fn long_help(name: &str, mut command: clap::Command) -> String {
+    command.build();
+    let mut help = help_block(name, &command.render_long_help().to_string());
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set() && verb.get_name() != "help") {
+        let own = verb.clone().mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg });
+        help += &long_help(&format!("{name} {}", verb.get_name()), own);
+    }
+    help
 }
 
 fn page() -> String {
     let help = Command::new(env!("CARGO_BIN_EXE_etcd-operator")).arg("--help").env_clear().output();
     let help = String::from_utf8(help.expect("the operator starts").stdout).expect("its help is text");
-    let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
-    let mut page = format!("{INTRO}\n## Command line\n\n```text\n{}\n```\n", lines.join("\n"));
+    let mut page = format!("{INTRO}\n## Command line\n{}", help_block("etcd-operator", &help));
+    page += &long_help("kubectl-etcd", etcd_operator_kubectl::Arguments::command());
+    page += &long_help("etcd-migrate", etcd_operator_migrate::Arguments::command());
 
     page += "\n## Metrics\n\n| metric | help |\n| --- | --- |\n";
     for metric in Metric::all() {
@@ -101,9 +134,9 @@ fn page() -> String {
         let _ = writeln!(page, "| `{reason}` | {} |", help.join(" "));
     }
 
-    page += "\n## Conditions, Events and refusals\n";
-    for file in MESSAGES.iter().flat_map(|path| files(path)) {
-        let messages = messages(&file);
+    page += "\n## Conditions, Events, errors and log lines\n";
+    for file in ["src", "actors"].into_iter().flat_map(files) {
+        let messages = messages(&fs::read_to_string(root().join(&file)).expect("a source can be read"));
         if !messages.is_empty() {
             let _ = write!(page, "\n`{file}`\n\n```text\n{messages}```\n");
         }
@@ -120,4 +153,15 @@ fn the_page_of_texts_has_every_text_that_a_user_can_see() {
     let stands = fs::read_to_string(&path).unwrap_or_default();
     let missing: Vec<&str> = wanted.lines().filter(|line| !stands.lines().any(|l| l == *line)).collect();
     assert!(stands == wanted, "{PAGE}: run make docs; missing: {missing:#?}");
+}
+
+#[test]
+fn quotes_outside_of_messages_and_an_early_test_attribute_hide_no_message() {
+    let source = r##"
+        #[cfg(test)]
+        mod fake; // a " in a comment
+        f('"', r#"a " raw string"#, r"\", "\\", Rule::new("a == b"), "a \"real\" message");
+        mod tests { "only in tests" }
+    "##;
+    assert_eq!(messages(source), "a \"real\" message\n");
 }
