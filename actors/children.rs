@@ -100,7 +100,7 @@ impl Children {
     /// Starts what is missing and stops what has no EtcdMember any more.
     ///
     /// # Errors
-    /// A child's start failed, which is a bug: the supervisor ends with it and is started anew.
+    /// A child's start failed, which is a bug: the supervisor ends with it and is restarted.
     pub(crate) async fn keep(
         &mut self,
         myself: &ActorRef<SupervisorMsg>,

@@ -11,7 +11,7 @@ use crate::{messages::OperatorMsg, wake::Waker};
 /// The namespace and name of a cluster.
 pub(crate) type ClusterName = (String, String);
 
-/// The feed's end: whoever watches puts names in, the operator takes them out.
+/// The feed's end: the watches put names in, the operator takes them out.
 #[derive(Debug, Clone, Default)]
 pub struct Intake {
     touched: Arc<Mutex<BTreeSet<ClusterName>>>,

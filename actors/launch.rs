@@ -1,4 +1,4 @@
-//! Starts and ends the whole system of actors, for whoever composes the process.
+//! Starts and ends the whole system of actors.
 
 use std::{fmt, sync::Arc, time::Duration};
 

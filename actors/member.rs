@@ -44,7 +44,7 @@ const STEADY_LOOK: Duration = cluster::STEADY_LOOK;
 /// Looks closer together than this tell nothing new.
 const CLOSEST_LOOK: Duration = Duration::from_millis(200);
 
-/// A question that must wait is asked again as soon as the answer says for so many times, then half
+/// A question that must wait is asked again as soon as the answer says this many times, then half
 /// as often, and so on, down to once in [`LONGEST_WAIT`].
 const PATIENT_ASKS: u32 = 20;
 const LONGEST_WAIT: Duration = Duration::from_secs(10);

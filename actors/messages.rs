@@ -71,7 +71,7 @@ pub(crate) enum MemberMsg {
 
 /// To a cluster's guard.
 pub(crate) enum GuardMsg {
-    /// Somebody asks for a change. Cast, never called: the answer is a message too.
+    /// A request for a change. Cast, never called: the answer is a message too.
     Ask(Question),
     /// The supervisor wants a fresh list on the board.
     Survey,

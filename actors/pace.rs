@@ -48,7 +48,7 @@ enum Words {
     /// The API server will not have it, in its own words: they name what a person must change, and are the
     /// same each time.
     Refused(String),
-    /// It fails, and nobody can tell whose fault that is.
+    /// It fails, and the cause is unknown.
     Failing(String),
 }
 
@@ -128,7 +128,7 @@ impl Pace {
         self.not_before = now + pause;
     }
 
-    /// An effect succeeded, and somebody has undone it at once.
+    /// An effect succeeded, and something has undone it at once.
     pub(crate) fn undone(&mut self, now: Time, words: String) {
         self.last_words = Some(Words::Refused(words));
         self.not_before = now + self.failures.failed(now);

@@ -2,7 +2,7 @@
 //! only; what is safe is decided by [`etcd_operator_core::guard::judge`].
 //!
 //! It is the one actor that awaits in its handler: that it handles one message at a time *is* the
-//! mutual exclusion. It asks no other actor anything, so nobody can wait for it in a circle.
+//! mutual exclusion. It asks no other actor anything, so it cannot deadlock.
 //!
 //! A defragmentation can take minutes, so it is a task of the guard's, and has the cluster for itself until it ends.
 //!
@@ -46,7 +46,7 @@ use crate::{
 /// How soon to ask again after etcd's own refusals that time cures (its 5 s rule).
 const SOON: Duration = Duration::from_millis(500);
 
-/// etcd refuses a change until every voter has been connected for so long (its `HealthInterval`).
+/// etcd refuses a change until every voter has been connected for this long (its `HealthInterval`).
 const CONNECTED: Duration = Duration::from_secs(5);
 
 /// The actor. Its state is in [`GuardState`].
@@ -58,7 +58,7 @@ pub(crate) struct GuardArgs {
     pub key: ClusterKey,
     /// Reading.
     pub reader: MemberReader,
-    /// Changing: moved in, so that nobody else can.
+    /// Changing: moved in, so that no other actor can.
     pub writer: MembershipWriter,
     /// Defragmenting.
     pub upkeep: Arc<dyn EtcdUpkeep>,
@@ -366,7 +366,7 @@ impl GuardState {
                 }
                 Answer::Done
             }
-            // Leadership has moved; the change itself is judged anew on a fresh list.
+            // Leadership has moved; the change itself is judged again on a fresh list.
             Ok(None) => {
                 let words = "leadership handed over".to_owned();
                 self.args.writes.tell(&self.args.key, Reason::LeaderMoved, None, words);

@@ -20,7 +20,7 @@ pub(crate) struct Tasks(JoinSet<()>);
 
 impl Tasks {
     /// Runs `task` and casts what `done` makes of its result to `actor`; what `panicked` makes of
-    /// the words of a panic, if it panics. Nobody is told when the actor has ended.
+    /// the panic message, if it panics. Nothing is sent when the actor has ended.
     pub(crate) fn run<M: Message, T: Send + 'static>(
         &mut self,
         actor: &ActorRef<M>,
@@ -45,7 +45,7 @@ impl Tasks {
 /// The words of a panic.
 fn words(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without words").to_owned()
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
 
 /// An API call that ends within [`LIMIT`].
@@ -53,7 +53,7 @@ pub(crate) async fn bounded<T>(
     call: Call,
     effect: impl Future<Output = Result<T, ApiFailure>>,
 ) -> Result<T, ApiFailure> {
-    tokio::time::timeout(LIMIT, effect)
-        .await
-        .unwrap_or_else(|_| Err(ApiFailure::unanswered(call, format!("no end within {} s", LIMIT.as_secs()))))
+    tokio::time::timeout(LIMIT, effect).await.unwrap_or_else(|_| {
+        Err(ApiFailure::unanswered(call, format!("not finished within {} s", LIMIT.as_secs())))
+    })
 }

@@ -55,7 +55,7 @@ impl<M: Message> Waker<M> {
     }
 }
 
-/// Hands the waker of an actor that is being started to whoever starts it: the actor makes it in
+/// Hands the waker of an actor that is being started to its parent: the actor makes it in
 /// its `pre_start`, before its first message.
 pub struct WakerSlot<M: Message>(Arc<OnceLock<Waker<M>>>);
 

@@ -31,7 +31,7 @@ impl Asides {
                     _ => name.clone(),
                 };
                 let words = format!(
-                    "{what} was written and is at once not as the operator has written it. Look for an admission policy or a controller that changes it"
+                    "{what} was changed right after the operator wrote it. Look for an admission policy or a controller that changes it"
                 );
                 pace.undone(now, words);
             }

@@ -19,7 +19,7 @@ use ractor::ActorRef;
 use super::SupervisorState;
 use crate::messages::SupervisorMsg;
 
-/// For so long the status waits for a label that is on its way, to say both in one write. The label takes
+/// How long the status waits for a label that is on its way, to say both in one write. The label takes
 /// a write and its echo, some 50 ms; if it does not come, the status goes without it.
 pub(super) const ONE_WRITE: Duration = Duration::from_millis(500);
 

@@ -107,7 +107,7 @@ impl SupervisorState {
         again
     }
 
-    /// Finds out who differs while etcd says that somebody does.
+    /// Finds out which members differ while etcd has the alarm CORRUPT.
     fn compare(
         &mut self,
         myself: &ActorRef<SupervisorMsg>,

@@ -154,7 +154,7 @@ metrics! {
 }
 
 metrics! {
-    /// What concerns clusters. Made anew for each scrape, so that nothing is left of a cluster that is gone.
+    /// What concerns clusters. Made again for each scrape, so that nothing is left of a cluster that is gone.
     OfClusters {
         /// Clusters by condition
         Gauge clusters_by_condition(condition, status, reason) 0;

@@ -83,7 +83,7 @@ use crate::{
 )]
 #[x_kube(
     validation = Rule::new("!(has(self.replicas) && self.replicas == 0 && has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')")
-        .message("replicas 0 does not go together with storage.medium Memory: pausing would throw the data away. Delete the cluster instead"),
+        .message("replicas 0 cannot be combined with storage.medium Memory: pausing would throw the data away. Delete the cluster instead"),
     validation = Rule::new("!(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity('0')))")
         .message("storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs"),
     validation = Rule::new("has(self.tls) == has(oldSelf.tls)")
@@ -103,7 +103,7 @@ use crate::{
     validation = Rule::new("!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap")
         .message("bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins"),
     validation = Rule::new("!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')")
-        .message("bootstrap.restore does not go together with storage.medium Memory: each restart of the first Pod would restore again. Use a volume")
+        .message("bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume")
 )]
 pub struct EtcdClusterSpec {
     /// How many members the cluster should have, 9 at most. Odd numbers make sense. 0 pauses the cluster: its data
@@ -121,7 +121,7 @@ pub struct EtcdClusterSpec {
     #[serde(default)]
     pub storage: StorageSpec,
 
-    /// Seconds after which a change that does not come to its end is reported as stuck. The operator does
+    /// Seconds after which an unfinished change is reported as stuck. The operator does
     /// not stop trying.
     #[serde(default = "default_progress_deadline")]
     #[schemars(range(min = 1))]
@@ -152,7 +152,7 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
 
-    /// How the members' Pods are spread over nodes and zones. See affinity for what happens without.
+    /// How the members' Pods are spread over nodes and zones. See affinity for the default.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
 
@@ -165,7 +165,7 @@ pub struct EtcdClusterSpec {
     #[schemars(schema_with = "crate::schema::local_object_references")]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// PriorityClass of the members' Pods: who makes room for whom when nodes are full.
+    /// PriorityClass of the members' Pods. It decides which Pods are preempted when nodes are full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::priority_class")]
     pub priority_class_name: Option<String>,

@@ -22,7 +22,7 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
 
-    /// Bytes of the leader's database file, as of the last change of this status or of a quarter of the size.
+    /// Size of the leader's database file in bytes. Updated with other status changes, or when it changes by a quarter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub db_size_bytes: Option<i64>,
 
@@ -59,7 +59,7 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade_waits_since: Option<Time>,
 
-    /// The recovery from lost quorum that was taken up last.
+    /// The last accepted recovery from lost quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
 
@@ -75,7 +75,7 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_deadline: Option<Time>,
 
-    /// Available, Progressing and Degraded; SpecWarnings while the spec asks for what may do harm.
+    /// Available, Progressing and Degraded; SpecWarnings while the spec has a risky setting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -85,11 +85,11 @@ pub struct EtcdClusterStatus {
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CertificatesStatus {
-    /// That of the client port.
+    /// Expiry of the client port's certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_expires: Option<Time>,
 
-    /// That of the peer port.
+    /// Expiry of the peer port's certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer_expires: Option<Time>,
 }
@@ -104,26 +104,26 @@ pub struct RecoveryStatus {
     /// The EtcdMember whose data the cluster goes on with.
     pub survivor: String,
 
-    /// How far it is.
+    /// Current phase.
     pub phase: RecoveryPhase,
 
-    /// Raft term of the survivor when the request was taken up.
+    /// Raft term of the survivor when the request was accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<i64>,
 
-    /// Last index that the survivor knew committed when the request was taken up.
+    /// Last index that the survivor knew committed when the request was accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<i64>,
 
-    /// The EtcdMembers that were fenced. They go, with their volumes, when as many voters serve as are wanted.
+    /// The EtcdMembers that were fenced. They are deleted with their volumes once all wanted voters serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
 
-    /// EtcdMembers that an earlier recovery had gone on without and that were still there. None of them ever runs again.
+    /// EtcdMembers left over from an earlier recovery. None of them ever runs again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_behind: Vec<String>,
 
-    /// When it was taken up.
+    /// When the request was accepted.
     pub begun: Time,
 
     /// When it ended.
@@ -134,15 +134,15 @@ pub struct RecoveryStatus {
 /// How far a recovery is.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecoveryPhase {
-    /// The others' Pods are ended. Taking the annotation off still takes it back.
+    /// The other members' Pods are deleted. Removing the annotation still cancels the recovery.
     Fencing,
-    /// The survivor runs once with `--force-new-cluster`, reachable by nobody.
+    /// The survivor runs once with `--force-new-cluster`, on loopback only.
     Rewriting,
     /// The survivor starts as any member does.
     Returning,
     /// The survivor serves; the cluster grows from it.
     Recovered,
-    /// It was taken back before anything was changed.
+    /// It was cancelled before anything was changed.
     Cancelled,
 }
 
@@ -204,7 +204,7 @@ pub struct ObservedClusterSpec {
     #[schemars(schema_with = "crate::schema::local_object_references")]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// PriorityClass of the members' Pods: who makes room for whom when nodes are full.
+    /// PriorityClass of the members' Pods. It decides which Pods are preempted when nodes are full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::priority_class")]
     pub priority_class_name: Option<String>,

@@ -54,13 +54,13 @@ pub struct EtcdDefragSpec {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("!(has(self.all) && self.all) || (!has(self.freeSpaceAbove) && !has(self.quotaUsageAbove) && !has(self.minReclaim))")
-        .message("rule.all does not go together with freeSpaceAbove, quotaUsageAbove or minReclaim"),
+        .message("rule.all cannot be combined with freeSpaceAbove, quotaUsageAbove or minReclaim"),
     validation = Rule::new("!has(self.freeSpaceAbove) || quantity(string(self.freeSpaceAbove)).isGreaterThan(quantity('0'))")
         .message("rule.freeSpaceAbove must be greater than 0"),
     validation = Rule::new("!has(self.minReclaim) || quantity(string(self.minReclaim)).isGreaterThan(quantity('0'))")
         .message("rule.minReclaim must be greater than 0"),
     validation = Rule::new("!has(self.minReclaim) || has(self.quotaUsageAbove)")
-        .message("rule.minReclaim means something only together with quotaUsageAbove"),
+        .message("rule.minReclaim needs quotaUsageAbove"),
     validation = Rule::new("!(has(self.minReclaim) && has(self.freeSpaceAbove)) || quantity(string(self.minReclaim)).compareTo(quantity(string(self.freeSpaceAbove))) <= 0")
         .message("rule.minReclaim must not be larger than freeSpaceAbove")
 )]
@@ -157,11 +157,11 @@ pub struct MemberDefragStatus {
     pub finished_at: Option<Time>,
 }
 
-/// What became of the pass.
+/// Status of the defragmentation.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdDefragStatus {
-    /// How far it is.
+    /// Current phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<DefragPhase>,
 

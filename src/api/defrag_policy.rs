@@ -75,7 +75,7 @@ pub struct EtcdDefragPolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<DefragRule>,
 
-    /// Begin nothing. Members whose turn has come are finished.
+    /// Start no new defragmentation. One that is running finishes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspend: bool,
 }
@@ -109,7 +109,7 @@ pub struct DefragRun {
     pub missed: Vec<String>,
 }
 
-/// What became of the policy.
+/// Status of the policy.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdDefragPolicyStatus {

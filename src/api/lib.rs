@@ -9,7 +9,7 @@
 //! the same group are taken over as they are. New fields are optional and off by default.
 
 // Two lints stand in the way of kube's derives, in the modules that use them:
-// KubeSchema copies each struct, with its `pub`, into the body of a function, where it reaches nobody; and several
+// KubeSchema copies each struct, with its `pub`, into the body of a function, where it is unreachable; and several
 // printcolumn(...) in one attribute look like duplicates to clippy.
 mod check;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]

@@ -86,7 +86,7 @@ pub struct EtcdMemberSpec {
     #[schemars(schema_with = "crate::schema::local_object_references")]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// PriorityClass of the Pod: who makes room for whom when nodes are full.
+    /// PriorityClass of the Pod. It decides which Pods are preempted when nodes are full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::priority_class")]
     pub priority_class_name: Option<String>,
@@ -150,7 +150,7 @@ pub struct EtcdMemberTls {
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub peer_secret_ref: Option<LocalObjectReference>,
 
-    /// `--peer-auto-tls`: encrypted between members, but nobody is identified. Only on adopted clusters.
+    /// `--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.
     #[serde(default, rename = "peerAutoTLS", skip_serializing_if = "std::ops::Not::not")]
     pub peer_auto_tls: bool,
 }

@@ -146,7 +146,7 @@ pub fn scheduled_defrag(policy: &str, window: Timestamp, cluster: &str) -> Strin
 }
 
 /// Name of the EtcdSnapshot that is taken before a change of version: the cluster's, and since when that waits, in UTC. So an
-/// operator that starts anew finds it, and an older one is never taken for it.
+/// operator that restarts finds it, and an older one is never taken for it.
 ///
 /// ```
 /// let since = "2026-12-18T03:00:07Z".parse().unwrap();

@@ -173,7 +173,7 @@ options! {
         "basic, extensive", else "basic";
 
         /// `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
-        /// server serves consistent lists from its cache the sooner. Absent means etcd's 10m.
+        /// server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
         #[schemars(regex(pattern = r"^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$"))]
         watch_progress_notify_interval "watchProgressNotifyInterval": String,
         "watch-progress-notify-interval" 6..=7, "experimental-watch-progress-notify-interval" 5..=6;

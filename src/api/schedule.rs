@@ -61,7 +61,7 @@ pub struct EtcdSnapshotScheduleSpec {
     #[schemars(schema_with = "crate::schema::time_zone")]
     pub time_zone: Option<String>,
 
-    /// Take no snapshots and delete none. Times that pass meanwhile are not made up for.
+    /// Take no snapshots and delete none. Snapshots that are due meanwhile are skipped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspend: bool,
 
@@ -74,16 +74,16 @@ pub struct EtcdSnapshotScheduleSpec {
 }
 
 /// Which snapshots of this schedule are kept. Each other one is deleted with its stored file. With both fields, a snapshot
-/// stays that either of them keeps. The newest complete one always stays.
+/// stays if either of them keeps it. The newest complete one always stays.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotRetention {
-    /// Keep so many of the newest complete snapshots.
+    /// Keep this many of the newest complete snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub keep_last: Option<i32>,
 
-    /// Keep the snapshots of so many days before the newest complete one. Time in which none was taken does not count.
+    /// Keep the snapshots of this many days before the newest complete one. Time in which none was taken does not count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub keep_days: Option<i32>,
@@ -109,7 +109,7 @@ pub struct StoredSnapshot {
     pub size_bytes: Option<i64>,
 }
 
-/// What became of the schedule.
+/// Status of the schedule.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdSnapshotScheduleStatus {

@@ -78,7 +78,7 @@ pub(crate) fn conditions(_: &mut SchemaGenerator) -> Schema {
                 },
                 "message": { "description": "For people.", "type": "string", "maxLength": 32768 },
                 "observedGeneration": {
-                    "description": "The generation of the spec that this was said about.",
+                    "description": "Generation of the spec that this condition describes.",
                     "type": "integer", "format": "int64", "minimum": 0
                 },
                 "reason": {

@@ -96,11 +96,11 @@ pub enum SnapshotReport {
     Refused(String),
 }
 
-/// What became of the snapshot.
+/// Status of the snapshot.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdSnapshotStatus {
-    /// How far it is.
+    /// Current phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<SnapshotPhase>,
 

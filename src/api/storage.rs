@@ -25,7 +25,7 @@ pub enum StorageMedium {
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.storageClassName) == has(oldSelf.storageClassName)")
-        .message("storageClassName cannot be added to or removed from what exists: a volume cannot change its class. Create a new cluster with the class you want"),
+        .message("storageClassName cannot be added to or removed from an existing object: a volume cannot change its class. Create a new cluster with the class you want"),
     validation = Rule::new("!has(self.storageClassName) || !has(oldSelf.storageClassName) || self.storageClassName == oldSelf.storageClassName")
         .message("storageClassName cannot be changed: a volume cannot change its class. Create a new cluster with the class you want")
 )]

@@ -76,9 +76,9 @@ fn issued_secret(certificate: &str, signed: Option<&SelfSigned>) -> String {
     validation = Rule::new("[has(self.serverSecretRef), has(self.certManager), has(self.selfSigned)].filter(set, set).size() == 1")
         .message("tls.client needs exactly one of serverSecretRef, certManager and selfSigned"),
     validation = Rule::new("!has(self.certManager) || !has(self.operatorClientSecretRef)")
-        .message("tls.client.operatorClientSecretRef does not go together with certManager: set certManager.operatorClientIssuerRef instead"),
+        .message("tls.client.operatorClientSecretRef cannot be combined with certManager: set certManager.operatorClientIssuerRef instead"),
     validation = Rule::new("!has(self.selfSigned) || !has(self.operatorClientSecretRef)")
-        .message("tls.client.operatorClientSecretRef does not go together with selfSigned, which is mutual by itself")
+        .message("tls.client.operatorClientSecretRef cannot be combined with selfSigned, which is mutual by itself")
 )]
 pub struct ClientTls {
     /// Secret with tls.crt, tls.key and ca.crt of the server. With mutual TLS the certificate needs the

@@ -82,7 +82,7 @@ impl Tree<'_> {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "its pages do not fit together")
+    io::Error::new(ErrorKind::InvalidData, "its database pages are inconsistent")
 }
 
 fn slice(page: &[u8], from: u64, size: u64) -> io::Result<&[u8]> {

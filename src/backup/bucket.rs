@@ -70,7 +70,7 @@ impl Bucket {
         let store = AmazonS3Builder::from_env()
             .with_client_options(options)
             .with_http_connector(CreateOnly)
-            // The kubelet repeats the whole, and until then nobody hears what is wrong.
+            // The kubelet repeats the whole run, and until then the error is not reported.
             .with_retry(RetryConfig { max_retries: 5, ..Default::default() })
             .with_endpoint(endpoint)
             .with_virtual_hosted_style_request(!path_style)

@@ -1,7 +1,7 @@
 //! The agent: stores a snapshot of a cluster, deletes one, or fills a new member's volume with one. A program of its own, so
 //! that the operator is not made larger by an HTTP client. It runs in a Pod that the operator makes.
 //!
-//! All that it is told comes in variables, those of the Go operator's agent. What it has to say at its end goes into the
+//! Its settings come from environment variables, those of the Go operator's agent. What it has to say at its end goes into the
 //! container's termination message.
 
 mod bolt;
@@ -31,7 +31,7 @@ enum Failure {
 
 /// The termination message of the container.
 const LAST_WORDS: &str = "/dev/termination-log";
-/// Characters of a failure that are told. The kubelet keeps 4096 bytes of a termination message, and half a JSON text is
+/// Characters of a failure that are reported. The kubelet keeps 4096 bytes of a termination message, and half a JSON text is
 /// none.
 const LONGEST: usize = 1_000;
 

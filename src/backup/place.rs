@@ -38,7 +38,7 @@ pub(crate) trait Place: Send + Sync {
     async fn delete(&self, uid: &str) -> Result<(), Failure>;
 }
 
-/// A place that is being written. Nobody sees it before it is finished.
+/// A place that is being written. It is invisible until it is finished.
 #[async_trait]
 pub(crate) trait Sink: Send {
     async fn write(&mut self, piece: Vec<u8>) -> Result<(), Failure>;

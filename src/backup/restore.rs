@@ -113,7 +113,7 @@ impl Tool {
         let said = run(&path, &["version"]).await?;
         let version =
             said.lines().find_map(|line| line.strip_prefix("etcdutl version: ")?.trim().parse().ok());
-        let unknown = || Failure::Passing(format!("{path} does not tell its version: {said}"));
+        let unknown = || Failure::Passing(format!("{path} does not report its version: {said}"));
         Ok(Self { version: version.ok_or_else(unknown)?, path })
     }
 
@@ -127,7 +127,7 @@ impl Tool {
         };
         if read(b"auth", b"authEnabled")?.as_deref() == Some(&[1]) && optional("ETCD_USERNAME").is_none() {
             return Err(Failure::Passing(format!(
-                "{uri} is from an etcd with authentication, which the new cluster would keep on and nobody could manage. \
+                "{uri} is from an etcd with authentication, so the operator could not log in to the new cluster. \
                  Create the cluster with spec.auth and the password that root had, or restore another snapshot"
             )));
         }

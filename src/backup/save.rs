@@ -88,7 +88,7 @@ fn taken(place: &dyn Place) -> Failure {
 /// Deletes what was stored for the EtcdSnapshot that the variables name, and says what it deleted.
 pub(crate) async fn delete() -> Result<String, Failure> {
     let (name, uid) = (needed("SNAPSHOT_NAME")?, needed("SNAPSHOT_UID")?);
-    // Only a file of somebody else is a reason to give up. A wrong Secret can be corrected.
+    // Only a foreign file is a reason to give up. A wrong Secret can be corrected.
     let open = |name: &str| place::destination(name).map_err(|failure| Failure::Passing(failure.to_string()));
     // The operator goes by its own objects. If the store has lost the newest snapshot, this one may be the last.
     if let Some(newest) = optional("SNAPSHOT_NEWEST") {
@@ -122,7 +122,7 @@ async fn copy(database: &mut Database, sink: &mut dyn Sink) -> Result<(u64, Stri
         .map_err(|damage| Failure::Passing(format!("the snapshot that etcd sent is not usable: {damage}")))
 }
 
-/// An earlier try stored it, and nobody heard of it.
+/// An earlier try stored it, but its result was lost.
 async fn read_back(place: &dyn Place, expected: Option<String>) -> Result<Stored, Failure> {
     let (mut seal, mut pieces) = (Seal::default(), place.read().await?);
     while let Some(piece) = pieces.next().await {
@@ -131,7 +131,7 @@ async fn read_back(place: &dyn Place, expected: Option<String>) -> Result<Stored
     let damaged =
         |damage| Failure::Final(format!("{} was stored before, but {damage}. Delete it", place.uri()));
     let (size, checksum) = seal.finish().map_err(damaged)?;
-    // Somebody else's file, which came before ours got the name.
+    // A foreign file, which came before ours got the name.
     if expected.is_some_and(|expected| expected != checksum) {
         return Err(taken(place));
     }

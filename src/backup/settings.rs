@@ -1,4 +1,4 @@
-//! Reads what the agent is told. Does I/O: variables, and the files that some of them name.
+//! Reads the agent's settings. Does I/O: variables, and the files that some of them name.
 
 use etcd_operator_etcd::{Access, TlsConfig};
 

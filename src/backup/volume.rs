@@ -191,7 +191,10 @@ impl Writing {
         settle(&mut self.file).await.map_err(failed)?;
         // The name may have been taken meanwhile, and then the mark must not call that file ours.
         if fs::try_exists(&self.path).await.map_err(failed)? {
-            return Err(Failure::Passing(format!("{} came meanwhile", self.path.display())));
+            return Err(Failure::Passing(format!(
+                "{} was created by another writer during the snapshot",
+                self.path.display()
+            )));
         }
         self.sign(checksum).await?;
         publish(&self.part, &self.path).await.map_err(failed)?;

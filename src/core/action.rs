@@ -56,11 +56,11 @@ pub enum ClusterDecision {
 /// What a cluster waits for. What other code acts on has a variant of its own, named as its reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
-    /// A fact that nobody has looked at yet.
+    /// A fact that has not been checked yet.
     NotKnownYet,
     /// Something that has begun and is over soon.
     InProgress,
-    /// Voters that do not serve, and nobody asked for that.
+    /// Voters that unexpectedly do not serve.
     MembersUnhealthy,
     /// A member that is being restarted.
     RollingUpdate,
@@ -113,7 +113,7 @@ pub enum ClusterAction {
         /// Whether it lets no Pod be evicted at all. An Event says so when it is created.
         blocks: bool,
     },
-    /// Delete the PodDisruptionBudget, which would guard nobody.
+    /// Delete the PodDisruptionBudget, which would guard no Pod.
     DeleteBudget,
     /// Create an EtcdMember under a new name.
     CreateMember {
@@ -293,7 +293,7 @@ pub enum MemberAction {
     RecordRestore,
     /// Create its Pod.
     CreatePod {
-        /// How etcd is told to start.
+        /// How etcd is configured to start.
         instruction: JoinInstruction,
         /// The PVC that it must mount. None if its data is in memory.
         pvc_uid: Option<Uid>,
@@ -301,7 +301,7 @@ pub enum MemberAction {
     /// Create the Pod in which the survivor of a recovery runs once with `--force-new-cluster`, after live reads have
     /// shown that the recovery stands, that every other member is on its way out and that none has a Pod.
     CreateRecoveryPod {
-        /// How etcd is told to start, which it ignores over data.
+        /// How etcd is configured to start, which it ignores over data.
         instruction: JoinInstruction,
         /// The PVC that it must mount.
         pvc_uid: Uid,
@@ -389,7 +389,7 @@ impl MemberAction {
         let unformed = matches!(s.owner, Owner::Present { cluster_id: None, .. });
         let never_started = s.list.at(&s.facts.member.peer_url).is_some_and(|listed| !listed.started());
         match self {
-            // No data can be lost with its volume. Nobody becomes a voter before the guard has seen it started.
+            // No data can be lost with its volume. No member becomes a voter before the guard has seen it started.
             MemberAction::CreatePod { pvc_uid: Some(_), .. } if never_started => Basis::Shown,
             MemberAction::CreatePod { pvc_uid: Some(_), .. } => Basis::Data(s.facts.member.name.clone()),
             // Data in memory: whether it ever had a Pod is on record, and whether the cluster has formed.

@@ -37,7 +37,7 @@ const ALWAYS: &[Link] = &[
 /// Of one that has not formed.
 const FORMING: &[Link] = &[
     bootstrap::create_seed,
-    // Only a cluster that has formed is ever parked: somebody has done this by hand.
+    // Only a cluster that has formed is ever parked: this was done by hand.
     pause::wake,
     bootstrap::replace_seed,
     bootstrap::wait_for_seed,
@@ -65,11 +65,11 @@ const FORMED: &[Link] = &[
     auth::turn_on,
 ];
 
-/// How often a settled cluster is looked at again without being told to.
+/// How often a settled cluster is checked without an event.
 pub const STEADY_LOOK: Duration = Duration::from_secs(30);
 
 /// What the cluster does next. Labels and annotations that nothing relies on are repaired when there is nothing else to do:
-/// somebody else may rewrite them for ever.
+/// something else may rewrite them for ever.
 pub fn decide(s: &ClusterSituation) -> ClusterDecision {
     let decision = next(s);
     let idle = matches!(decision, ClusterDecision::Wait(_) | ClusterDecision::Settled) && !s.cluster.deleting;
@@ -106,7 +106,7 @@ fn unexplained_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     stops::is_unexplained(s).then_some(ClusterDecision::ReadMembers)
 }
 
-/// Whoever is removed or added now may be the one that was right. Unless a person has said who is to go.
+/// A member that is removed now may have the right data. So membership changes only if a user has named the member to remove.
 fn members_differ(s: &ClusterSituation) -> Option<ClusterDecision> {
     (s.has_alarm("CORRUPT") && !s.is_leaving())
         .then_some(ClusterDecision::Wait(Wait::Other(Reason::CorruptAlarm)))

@@ -65,7 +65,7 @@ impl Intent {
 }
 
 /// What the member does next. Labels and annotations that nothing relies on are repaired when there is nothing else to do:
-/// somebody else may rewrite them for ever.
+/// something else may rewrite them for ever.
 pub fn decide(s: &MemberSituation) -> MemberDecision {
     let decision = next(s);
     if serves_no_more(s, &decision) {

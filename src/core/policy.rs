@@ -43,7 +43,7 @@ pub struct Made {
     pub cluster: String,
     /// When the window began that it was made for.
     pub window: Time,
-    /// How far it is.
+    /// Current phase.
     pub state: State,
 }
 
@@ -157,7 +157,7 @@ fn is_late(policy: &PolicyView, made: &Made, now: Time) -> bool {
     }
 }
 
-/// What became of the last window in which a cluster was due. What is over stays as it was told: its EtcdDefrags are deleted after
+/// What became of the last window in which a cluster was due. What is over stays as it was reported: its EtcdDefrags are deleted after
 /// a day.
 fn run(policy: &PolicyView, now: Time) -> Option<Run> {
     // A clock that was ahead must not hide what comes now.
@@ -199,7 +199,7 @@ fn health(policy: &PolicyView, upcoming: Option<Time>, run: Option<&Run>) -> (Re
     }
     if policy.clusters.is_empty() {
         let words =
-            "there is no EtcdCluster that clusterRef or clusterSelector chooses. The policy waits for one";
+            "there is no EtcdCluster that matches clusterRef or clusterSelector. The policy waits for one";
         return (Reason::ClusterNotFound, words.to_owned());
     }
     if let Some(run) = run.filter(|run| !run.failed.is_empty()) {
@@ -292,7 +292,7 @@ mod tests {
         policy.last = said(&policy, now).run;
         let run = policy.last.clone().unwrap();
         assert_eq!((run.over, run.defragmented, run.missed), (true, 1, vec!["a".to_owned()]));
-        // Its objects are deleted after a day, and what was told stays.
+        // Its objects are deleted after a day, and what was reported stays.
         policy.defrags.clear();
         assert_eq!(said(&policy, now + 1).run, policy.last);
     }

@@ -2,7 +2,7 @@
 //! The first check that applies decides. Pure.
 //!
 //! The status promises when the next snapshot is due, and that is all that is remembered. A promise whose time has passed is
-//! kept once, however many times have passed since. A promise that lies ahead is made anew at each look, so a clock that was
+//! kept once, however many times have passed since. A promise that lies ahead is made again at each look, so a clock that was
 //! wrong for a while puts nothing off.
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct ScheduleView {
     pub cluster: ClusterState,
     /// Whether etcd says that its members hold different data.
     pub members_differ: bool,
-    /// Whether a quorum serves. Without, nobody can say whether members hold different data.
+    /// Whether a quorum serves. Without one, it is unknown whether members hold different data.
     pub serves: bool,
     /// When the next snapshot is due, as the status says.
     pub promised: Option<Time>,
@@ -52,7 +52,7 @@ pub struct Taken {
     pub former: bool,
     /// Whether the schedule names another destination by now.
     pub elsewhere: bool,
-    /// How far it is.
+    /// Current phase.
     pub state: SnapshotState,
 }
 
@@ -63,7 +63,7 @@ pub struct Removal {
     pub snapshot: Option<String>,
     /// When the Pod was created.
     pub begun: Time,
-    /// How far it is.
+    /// Current phase.
     pub state: RemovalState,
 }
 

@@ -1,7 +1,7 @@
 //! What happens next with an EtcdSnapshot, and what its status says. The first check that applies decides. Pure.
 //!
 //! A Pod takes the snapshot, and the kubelet keeps count of its tries. Nothing else is remembered, so an operator that
-//! starts anew goes on where the former one was.
+//! restarts goes on where the previous process stopped.
 
 use std::time::Duration;
 
@@ -117,7 +117,7 @@ pub fn next(snapshot: &SnapshotView, now: Time) -> Next {
     }
     match &pod.last_words {
         Some(LastWords::Stored) => {
-            say(Phase::Complete, Reason::SnapshotStored, "the snapshot is stored and its hash is right")
+            say(Phase::Complete, Reason::SnapshotStored, "the snapshot is stored and verified")
         }
         Some(LastWords::Refused(why)) => say(Phase::Failed, Reason::SnapshotRefused, why),
         // Another try may run by now, whose words are yet to come.

@@ -1,7 +1,7 @@
 //! What happens next with the databases of a cluster: EtcdDefrags, and the alarm NOSPACE. Pure.
 //!
 //! An EtcdDefrag goes from member to member, followers first. What came of one is in its status before the next one's turn, so an
-//! operator that starts anew goes on where the former one was.
+//! operator that restarts goes on where the previous process stopped.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::{
     time::Time,
 };
 
-/// After an attempt to end the alarm NOSPACE nothing more is done about it for so long: it may be raised again at once.
+/// After an attempt to end the alarm NOSPACE nothing more is done about it for this long: it may be raised again at once.
 const REST: Duration = Duration::from_secs(600);
-/// The same after the guard has seen that a member has room by now: so long a look may be old.
+/// The same after the guard has seen that a member has room by now: the maximum age of an observation.
 const OLDEST_LOOK: Duration = cluster::STEADY_LOOK;
 /// The longest pause after defragmentations that have failed, see [`Setback`].
 const LONGEST_REST: Duration = Duration::from_secs(24 * 3_600);
@@ -51,11 +51,11 @@ pub struct DefragView {
 /// Which members are worth it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
-    /// Those that give back so many bytes or more,
+    /// Those that give back this many bytes or more,
     pub gives: u64,
     /// and those whose database takes more than this part of its quota, in percent,
     pub percent: u64,
-    /// if they give back so many or more.
+    /// if they give back this many or more.
     pub large_gives: u64,
 }
 
@@ -80,7 +80,7 @@ pub struct Progress {
     pub members: Vec<Turn>,
 }
 
-/// How far it is.
+/// Current phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
     /// Not begun.
@@ -204,7 +204,7 @@ impl Memory {
         }
     }
 
-    /// The turn of this member has ended. Returns what is to be told of it, unless it was that of an EtcdDefrag, whose status
+    /// The turn of this member has ended. Returns what is to be reported about it, unless it was that of an EtcdDefrag, whose status
     /// tells.
     pub fn ended(
         &mut self,
@@ -282,7 +282,7 @@ fn ask(m: &MemberFacts, worth: Worth, of: Option<Uid>) -> Act {
     Act::Defragment { member: m.member.name.clone(), change, of }
 }
 
-/// What is done about the alarm. It comes before every EtcdDefrag: nobody can write.
+/// What is done about the alarm. It comes before every EtcdDefrag: no client can write.
 fn relieve(s: &ClusterSituation, memory: &Memory) -> Option<Act> {
     let stopped =
         matches!(cluster::next(s), ClusterDecision::HandsOff { .. }) || recovery::active(s).is_some();
@@ -406,7 +406,7 @@ fn changes(reason: Reason) -> String {
     )
 }
 
-/// Why it is nobody's turn now.
+/// Why it is no member's turn now.
 fn waits(s: &ClusterSituation) -> Option<(Reason, String)> {
     if s.cluster.recorded.cluster_id.is_none() {
         return Some((
@@ -423,7 +423,7 @@ fn waits(s: &ClusterSituation) -> Option<(Reason, String)> {
     }
     match cluster::next(s) {
         ClusterDecision::HandsOff { reason, facts } => return Some((reason, facts)),
-        // Told below, with a name.
+        // Reported below, with a name.
         ClusterDecision::Wait(Wait::MembersUnhealthy | Wait::NotKnownYet | Wait::InProgress) => {}
         // Authentication that cannot be turned on yet changes no member.
         ClusterDecision::Wait(Wait::AuthCredentialsUnusable) => {}

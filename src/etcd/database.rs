@@ -14,14 +14,14 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 
 use crate::{classify, credentials::Token, dial::TlsConfig, wire::Wire};
 
-/// Limit of each call but the stream. Somebody waits for a whole snapshot, so a slow member is given more time than in
+/// Limit of each call but the stream. The caller waits for a whole snapshot, so a slow member is given more time than in
 /// the operator's own looks.
 const CALL: Duration = Duration::from_secs(10);
 
 /// Longest silence of the stream. etcd sends 32 KiB at a time, read from its page cache or its disk.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// Told to etcd as the end of the stream: the largest number that fits the header. Silence ends it much earlier.
+/// Sent to etcd as the end of the stream: the largest number that fits the header. Silence ends it much earlier.
 const STREAM: Duration = Duration::from_secs(99_999);
 
 /// How a cluster's members are reached and logged in to.
@@ -60,7 +60,7 @@ impl Database {
         match tokio::time::timeout(SILENCE, self.stream.message()).await {
             Ok(Ok(piece)) => Ok(piece.map(|piece| piece.blob().to_vec())),
             Ok(Err(error)) => Err(classify::classify(&error)),
-            Err(_) => Err(EtcdFailure::Ambiguous(format!("member {} sends nothing more", self.member))),
+            Err(_) => Err(EtcdFailure::Ambiguous(format!("member {} stopped sending data", self.member))),
         }
     }
 }
@@ -131,7 +131,7 @@ impl Access {
                         || self.cluster_id.is_some_and(|expected| expected != status.cluster_id) =>
                 {
                     last = EtcdFailure::Unreachable(format!(
-                        "{url} leads to member {} of cluster {}, which is another one",
+                        "{url} leads to member {} of cluster {}, not to the expected one",
                         status.member_id, status.cluster_id
                     ));
                 }

@@ -129,7 +129,7 @@ impl Dialer {
 
     /// A channel that connects with its first call, and again when the connection is lost.
     ///
-    /// For reads only: whoever took over the address between two calls would answer the second.
+    /// For reads only: a process that took over the address between two calls would answer the second.
     pub(crate) fn lazy(&self, target: &Endpoint, tls: Option<&TlsConfig>) -> Result<Channel, EtcdFailure> {
         let endpoint = self.endpoint(target, tls)?;
         Ok(match &self.tunnel {
@@ -139,7 +139,7 @@ impl Dialer {
     }
 
     /// A channel over exactly one connection, made now. When it is lost, calls fail with "not
-    /// connected" instead of reaching whoever answers at that address by then.
+    /// connected" instead of reaching whatever answers at that address by then.
     pub(crate) async fn single(&self, target: &Endpoint) -> Result<Channel, EtcdFailure> {
         let endpoint = self.endpoint(target, self.tls(target)?.as_deref())?;
         let unreachable = |why: &dyn fmt::Display| {

@@ -137,7 +137,7 @@ impl fmt::Debug for Etcd {
 pub(crate) struct Call<'a> {
     pub(crate) channel: Channel,
     pub(crate) target: &'a Endpoint,
-    /// Told to the server.
+    /// Sent to the server.
     pub(crate) limit: Duration,
 }
 

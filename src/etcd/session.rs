@@ -226,7 +226,7 @@ impl Session {
     async fn turn_on(&self, password: &Password) -> Result<(), EtcdFailure> {
         let add = |mut etcd: Client| async move { etcd.user_add(ROOT, password.text.clone(), None).await };
         if !made(self.change(None, add).await)? {
-            // Whoever made it may have given it another password, or none, which cannot be changed to one.
+            // Its creator may have given it another password, or none, which cannot be changed to one.
             self.change(None, |mut etcd| async move { etcd.user_delete(ROOT).await }).await?;
             self.change(None, add).await?;
         }

@@ -7,11 +7,11 @@ use std::{
 
 use tokio::time::Instant;
 
-/// Is told of each call: its gRPC method, the answer's gRPC code, and how long it took. The code is `none` if there was no
+/// Callback for each call: its gRPC method, the answer's gRPC code, and how long it took. The code is `none` if there was no
 /// answer.
 pub type Tell = Arc<dyn Fn(&str, &str, Duration) + Send + Sync>;
 
-/// A call without an answer. Whoever gives up on it drops it, and that is told too.
+/// A call without an answer. A caller that gives up drops it, and that is reported too.
 pub(crate) struct Open<'a> {
     tell: &'a Tell,
     method: Arc<OnceLock<String>>,

@@ -22,7 +22,7 @@ use crate::{
     wire::Wire,
 };
 
-/// The longest time that can be told to a server: eight digits of milliseconds.
+/// The longest time that can be sent to a server: eight digits of milliseconds.
 const NO_LIMIT: Duration = Duration::from_millis(99_999_999);
 
 /// An alarm that etcd has raised.
@@ -70,7 +70,7 @@ impl EtcdUpkeep for Etcd {
         limit: Duration,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
-            // Over this connection and no other: a lost one must not lead to whoever has the address by then.
+            // Over this connection and no other: a lost one must not lead to whatever has the address by then.
             let channel = self.checked(target, self.deadlines().read).await?;
             let call = |wire: Wire| async move { wire.client().await?.defragment().await };
             let _sent = failpoints::before(Effect::Defragment).await;

@@ -16,7 +16,7 @@ use tower::{ServiceExt, util::BoxCloneSyncService};
 
 use crate::{classify::unread, credentials::Token};
 
-/// Longest member list that is read. Nine members need 5 KiB, and whoever can write to an etcd can add what he likes to
+/// Longest member list that is read. Nine members need 5 KiB, and any etcd client with write access can add anything to
 /// its list, which the operator keeps for each cluster.
 const LONGEST_LIST: usize = 64 << 10;
 
@@ -75,7 +75,7 @@ struct Member {
 }
 
 impl Wire {
-    /// `limit` is told to the server too: a proposal that waits there for a leader would otherwise
+    /// `limit` is sent to the server too: a proposal that waits there for a leader would otherwise
     /// wait for as long as the connection seems to stand.
     pub(crate) fn new(channel: Channel, token: Option<&Token>, limit: Duration) -> Result<Self, Status> {
         let token = token

@@ -19,7 +19,7 @@ use crate::{
     wire::{Answerer, Wire},
 };
 
-/// The part of a membership call's deadline that is for the network. The server is told the rest,
+/// The part of a membership call's deadline that is for the network. The server gets the rest,
 /// so that a change it has not proposed by then (for want of a leader) is over there too.
 const NETWORK: Duration = Duration::from_secs(1);
 
@@ -131,13 +131,13 @@ impl Etcd {
         Err(last)
     }
 
-    /// A connection to this member and to nobody else: made now, asked who is there, and lost
+    /// A connection to this member only: made now, asked who is there, and lost
     /// rather than made again.
     pub(crate) async fn checked(&self, target: &Endpoint, share: Duration) -> Result<Channel, EtcdFailure> {
         let deadline = Instant::now() + share;
         let silent = || {
             EtcdFailure::Unreachable(format!(
-                "member {} at {} did not say who it is within {share:?}; nothing was sent",
+                "member {} at {} did not report its ID within {share:?}; nothing was sent",
                 target.member, target.address
             ))
         };
@@ -211,7 +211,7 @@ pub(crate) fn nothing_was_sent(failure: &EtcdFailure) -> bool {
 }
 
 /// One line with outcome "sent" for each change that leaves, and one with what became of it or of
-/// the check before it. Whoever ends the process in between still finds the first, so that the
+/// the check before it. A test that ends the process in between still finds the first, so that the
 /// trace can be matched with etcd's own log of applied changes.
 fn trace(change: &Change, target: &Endpoint, outcome: &dyn fmt::Display) {
     tracing::info!(

@@ -167,7 +167,7 @@ pub enum Command {
         /// EtcdMember to go on from. Default: the member with the most recent data
         #[arg(long, value_name = "MEMBER")]
         from: Option<String>,
-        /// Go on from it even if it does not answer or another member is further
+        /// Go on from it even if it does not answer or another member has newer data
         #[arg(long)]
         force: bool,
         /// Do not ask
@@ -242,7 +242,7 @@ pub struct Looking {
     /// Format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,
-    /// Look again and again, until Ctrl-C
+    /// Refresh until Ctrl-C
     #[arg(short, long)]
     pub watch: bool,
 }

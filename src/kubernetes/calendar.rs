@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(spring, ["03-28 01:30", "03-29 01:30", "03-30 00:30"]);
         let autumn = times("30 2 * * *", "Europe/Berlin", "2026-10-23T12:00:00Z", 3);
         assert_eq!(autumn, ["10-24 00:30", "10-25 00:30", "10-26 01:30"]);
-        // Whoever asks between the change and the time that was put off still gets it.
+        // A caller that asks between the change and the time that was put off still gets it.
         assert_eq!(times("30 2 * * *", "Europe/Berlin", "2026-03-29T01:10:00Z", 1), ["03-29 01:30"]);
     }
 

@@ -107,7 +107,7 @@ fn port(cluster: &EtcdCluster, sources: &Sources, mutual: bool, get: &impl Fn(&s
         return PortView { secret, copies, ..PortView::default() };
     }
     let uid = cluster.uid().unwrap_or_default();
-    // What is damaged, and what somebody else has made under this name, is no copy.
+    // What is damaged, and what something else has made under this name, is no copy.
     let copy = |named: Named| match named {
         Named::Present(content) if is_controlled_by(content.metadata(), &uid) => {
             read(&content, Purpose { server: false, client: false }, &[]).ok()

@@ -81,7 +81,7 @@ pub(crate) fn limited(mut config: Config) -> Config {
 }
 
 /// A client with a connection pool of its own. The Lease gets its own, so that its renewal never
-/// waits behind a flood of other requests. `tell` is told of each request.
+/// waits behind a flood of other requests. `tell` is called for each request.
 ///
 /// # Errors
 /// When the TLS material in the configuration is not usable.

@@ -39,7 +39,7 @@ pub(crate) fn named(cluster: &EtcdCluster) -> impl Iterator<Item = String> {
     wanted.into_iter().flat_map(|wanted| [wanted, names::root_password(&cluster.name_any())])
 }
 
-/// The operator's own Secret. One that somebody else has made under its name is none.
+/// The operator's own Secret. One that something else has made under its name is none.
 fn own(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> Option<Arc<Content>> {
     match get(&names::root_password(&cluster.name_any())) {
         Named::Present(own) => {

@@ -43,7 +43,7 @@ pub(crate) struct Decoded<K>(pub(crate) Result<K, Undecodable>);
 /// An object that is not of the kind that it should be, or too large to be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Undecodable {
-    /// Its metadata, which do decode: without them nobody could say which object it is.
+    /// Its metadata, which do decode: without them the object could not be identified.
     pub(crate) metadata: ObjectMeta,
     /// What is wrong with it.
     pub(crate) error: String,

@@ -191,7 +191,7 @@ mod tests {
     fn a_refused_connection_means_that_nothing_was_sent() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let error = runtime.block_on(async {
-            // A port that was just freed, so nobody listens there.
+            // A port that was just freed, so nothing listens there.
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
             drop(listener);

@@ -106,7 +106,7 @@ impl Writer {
         Self { client: DebugClient(client), ownership, calls, stores: None }
     }
 
-    /// The same gate, whose writes these stores show as soon as they are answered: whoever decides next sees them, and nobody
+    /// The same gate, whose writes these stores show as soon as they are answered: the next decision sees them, and nothing
     /// has to wait for the watch.
     #[must_use]
     pub fn shown_by(self, stores: Stores) -> Self {
@@ -224,7 +224,7 @@ impl Writer {
         }
     }
 
-    /// Takes our finalizer off an EtcdMember, and no other. A finalizer that somebody else added or
+    /// Takes our finalizer off an EtcdMember, and no other. A finalizer that something else added or
     /// removed meanwhile makes this a Conflict: a merge patch replaces the whole list, so it must
     /// rest on the list as it is.
     ///
@@ -300,7 +300,7 @@ impl Writer {
 }
 
 /// The patch with the version that was read: the API server refuses it if the object has changed,
-/// and also if it was deleted and made anew, since no two versions are the same. The UID is left
+/// and also if it was deleted and made again, since no two versions are the same. The UID is left
 /// out: the API server calls a wrong one invalid, which it is not.
 fn guarded(target: &Target, mut patch: Value) -> Result<Value, ApiFailure> {
     let Value::Object(body) = &mut patch else {

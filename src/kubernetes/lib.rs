@@ -9,7 +9,7 @@
 //!   [`calendar`]: when a schedule's times come. [`upgrades`]: the snapshot before a change of version.
 //! - [`stores`], [`reads`]: what is known without asking, and what the API server itself says. [`secrets`]: the Secrets that
 //!   clusters name.
-//! - [`events`]: what people are told.
+//! - [`events`]: Kubernetes Events.
 //! - [`ports`]: how the actors see all this. [`Kubernetes`] is the implementation.
 //! - [`objects`], [`owned`], [`patch`]: what objects look like, and the smallest change to them.
 //! - [`meaning`]: whether two specs mean the same. `certificates`, `credentials`: what Secrets mean.

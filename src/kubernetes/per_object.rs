@@ -37,7 +37,7 @@ pub struct Tools {
     pub reader: Reader,
     /// The gate.
     pub writer: Writer,
-    /// What people are told.
+    /// What is reported to users.
     pub events: Events,
     /// The operator's image, which the agent for snapshots is in.
     pub image: Option<String>,
@@ -160,7 +160,7 @@ impl<S: Steps> PerObject<S> {
     }
 }
 
-/// Whether an earlier build has said of the object that nothing is done for it. Nobody expects that to begin now.
+/// Whether an earlier build has said of the object that nothing is done for it. Users do not expect that to begin now.
 pub(crate) fn was_refused(conditions: &[Condition]) -> bool {
     let ready = conditions::find(conditions, conditions::READY);
     ready.is_some_and(|ready| ready.reason == "KindNotSupportedYet")

@@ -107,7 +107,8 @@ impl Policy {
         cluster: &str,
         window: etcd_operator_core::time::Time,
     ) -> Result<After, ApiFailure> {
-        let window = timestamp(window).ok_or_else(|| ApiFailure::Other("it is due at no time".to_owned()))?;
+        let window =
+            timestamp(window).ok_or_else(|| ApiFailure::Other("it has no scheduled time".to_owned()))?;
         let defrag = objects::scheduled_defrag(policy, cluster, window)
             .map_err(|error| ApiFailure::Other(error.to_string()))?;
         let (namespace, name) = (policy.namespace(), defrag.name_any());
@@ -116,7 +117,7 @@ impl Policy {
                 tracing::info!(namespace, policy = policy.name_any(), defrag = name, "a cluster is due");
                 Ok(After::Look)
             }
-            // Ours, and the store shows it soon, or one that somebody else has made.
+            // Ours, and the store shows it soon, or one that something else has made.
             Created::Exists => {
                 tracing::warn!(namespace, policy = policy.name_any(), defrag = name, "it exists already");
                 Ok(After::Pause)

@@ -63,7 +63,7 @@ impl Reader {
         let answer = self.call(self.client.send(request)).await?;
         let date = answer.headers().get(http::header::DATE).and_then(|date| date.to_str().ok());
         let date = date.and_then(|date| rfc2822::parse(date).ok()).map(|date| date.timestamp().into());
-        date.ok_or_else(|| ApiFailure::Other("the API server does not say what time it is".to_owned()))
+        date.ok_or_else(|| ApiFailure::Other("the API server did not report its time".to_owned()))
     }
 
     /// Every EtcdMember of the cluster `owner`, sorted by name: one LIST by label, whatever else is in the namespace,
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(names(&members), ["m21", "m22", "m23"]);
         assert_eq!((api.take_log().len(), api.take_read()), (1, 3));
 
-        // Somebody took the label off one, and another one is gone.
+        // Something took the label off one, and another one is gone.
         let mut stripped = member("m22", "c7", "c7");
         stripped["metadata"]["labels"] = json!({});
         api.put(&format!("{MEMBERS}/m22"), stripped);

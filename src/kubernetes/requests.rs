@@ -11,7 +11,7 @@ use http::StatusCode;
 use tokio::time::Instant;
 use tower::Service;
 
-/// Is told of each request.
+/// Callback for each request.
 pub type Tell = Arc<dyn Fn(&Request) + Send + Sync>;
 
 /// A request that is over.
@@ -20,7 +20,7 @@ pub struct Request {
     /// What was asked for: get, list, watch, create, patch and so on.
     pub verb: &'static str,
     path: String,
-    /// The answer's code. None if there was no answer, or nobody waited for it any more.
+    /// The answer's code. None if there was no answer, or the caller gave up.
     pub code: Option<u16>,
     /// Time until the answer began.
     pub took: Duration,
@@ -75,7 +75,7 @@ where
     }
 }
 
-/// A request without an answer. Whoever gives up on it drops it, and that is told too.
+/// A request without an answer. A caller that gives up drops it, and that is reported too.
 struct Open {
     request: Request,
     began: Instant,
@@ -110,7 +110,7 @@ mod tests {
 
     type Told = Arc<Mutex<Vec<Request>>>;
 
-    /// A client whose requests are answered with this code after a second, and what is told of them.
+    /// A client whose requests are answered with this code after a second, and what is reported about them.
     fn client(code: u16) -> (Client, Told) {
         let told = Told::default();
         let inner = tower::service_fn(move |_: http::Request<kube::client::Body>| async move {

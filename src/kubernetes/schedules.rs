@@ -135,7 +135,7 @@ impl Schedule {
         newest: Option<&Arc<EtcdSnapshot>>,
         due: etcd_operator_core::time::Time,
     ) -> Result<After, ApiFailure> {
-        let due = timestamp(due).ok_or_else(|| ApiFailure::Other("it is due at no time".to_owned()))?;
+        let due = timestamp(due).ok_or_else(|| ApiFailure::Other("it has no scheduled time".to_owned()))?;
         let number = newest.map_or(0, |newest| number(newest)).saturating_add(1);
         let snapshot = objects::scheduled_snapshot(schedule, due, number).map_err(unbuilt)?;
         let (namespace, name) = (schedule.namespace(), snapshot.name_any());
@@ -228,7 +228,7 @@ fn number(snapshot: &EtcdSnapshot) -> u64 {
         .unwrap_or_default()
 }
 
-/// When the snapshot was due. If somebody has taken that off, when it was created.
+/// When the snapshot was due. If that annotation was removed, when it was created.
 fn due(snapshot: &EtcdSnapshot) -> Option<Timestamp> {
     let due = snapshot.annotations().get(labels::SCHEDULED_AT).and_then(|due| due.parse().ok());
     due.or_else(|| Some(snapshot.creation_timestamp()?.0))

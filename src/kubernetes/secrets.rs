@@ -147,7 +147,7 @@ struct Shared {
     calls: Calls,
     /// The namespaces that the operator works in. Empty means all.
     namespaces: Vec<String>,
-    /// Where clusters are told that a Secret of theirs has changed.
+    /// Where clusters are notified that a Secret of theirs has changed.
     stores: Stores,
     /// Held by each GET: until its answer is cut down, all of a Secret is in memory, in several forms.
     turns: Semaphore,
@@ -193,7 +193,7 @@ impl Secrets {
         Self(Arc::new(Shared { client, calls, namespaces, stores, turns: Semaphore::new(AT_ONCE), held }))
     }
 
-    /// Takes down which Secrets this cluster names now. Those that are new are read, and the cluster is told when they are
+    /// Takes down which Secrets this cluster names now. Those that are new are read, and the cluster is notified when they are
     /// there and whenever they change. What no cluster names any more is forgotten.
     pub fn named_by(&self, cluster: &ClusterKey, names: BTreeSet<String>) {
         let mut held = self.0.lock();

@@ -107,7 +107,7 @@ pub(crate) fn view(
     Some(Signing { secret: secret_of_authority, life: settings.certificate_life, authority, certificates })
 }
 
-/// A Secret of the operator's own, by what `read` makes of it. What is damaged is written anew.
+/// A Secret of the operator's own, by what `read` makes of it. What is damaged is written again.
 fn kept<T>(
     cluster: &EtcdCluster,
     name: String,

@@ -91,7 +91,7 @@ impl Steps for Upgrade {
                 };
                 if let Some(why) = why {
                     let words = format!(
-                        "EtcdSnapshot {name} is to come before the upgrade and cannot be created: {why}"
+                        "EtcdSnapshot {name} is needed before the upgrade and cannot be created: {why}"
                     );
                     self.0.events.tell(cluster, Reason::UpgradeHeldBack, words);
                 }

@@ -316,7 +316,7 @@ const FOREIGN_ENTRY: [&str; 2] = ["pbutil.MustUnmarshal", "etcdserver/apply.Appl
 const FOREIGN_WORDS: &str = "unmarshal should never fail: its log has entries of another etcd version, which this one cannot read. Set version back, and see docs/operations.md";
 
 /// etcd's own last message: of a JSON log line, its `msg` and `error`; times stay out. Only of a line that ends the
-/// process: a receiver's "unexpected EOF", logged as an error before somebody kills it, says nothing of its data. The first line of a panic says it
+/// process: a receiver's "unexpected EOF", logged as an error before something kills it, says nothing of its data. The first line of a panic says it
 /// once more, and alone where its stack has pushed the log line out of the 2048 bytes that the kubelet keeps.
 fn last_words(text: Option<&str>) -> String {
     let text = text.unwrap_or_default();

@@ -73,7 +73,7 @@ pub struct Options {
           action = ArgAction::Set, value_parser = BoolishValueParser::new(), hide_default_value = true,
           hide_possible_values = true)]
     pub yes: bool,
-    /// Take a migration back that has not deleted the StatefulSet yet. Needs --apply too
+    /// Roll back a migration that has not deleted the StatefulSet yet. Needs --apply too
     #[arg(long)]
     pub rollback: bool,
 

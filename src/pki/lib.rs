@@ -157,7 +157,7 @@ fn certificates(key: &str, pem: Option<&[u8]>) -> Result<Vec<CertificateDer<'sta
     all.ok().filter(|all| !all.is_empty()).ok_or_else(|| format!("{key} has no certificate in PEM format"))
 }
 
-/// The public half of the private key. None if it cannot be told.
+/// The public half of the private key. None if it cannot be derived.
 fn private_key(pem: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
     let pem = pem.ok_or_else(|| format!("{KEY} is missing"))?;
     let unusable = || {
@@ -170,7 +170,7 @@ fn private_key(pem: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
 
 /// Fingerprint and validity.
 fn identity(key: &str, der: &CertificateDer<'_>) -> Result<(String, Validity), String> {
-    // The verifier tells the limits to whoever asks beyond them.
+    // The verifier returns the limits when asked about a time outside them.
     let asked = |at| verify(der, &[], &[], at, KeyUsage::server_auth());
     let valid = match (asked(0), asked(u64::MAX)) {
         (Err(Error::CertNotValidYet { not_before, .. }), Err(Error::CertExpired { not_after, .. })) => {

@@ -228,7 +228,8 @@ async fn two_deleted_members_leave_one_after_the_other_and_are_replaced() {
     assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
     // A member that is asked to remove itself stops before it has answered.
     let log = scene.operator_log();
-    let doubtful = log.lines().find(|l| l.contains("etcd_operator::membership") && l.contains("leaves open"));
+    let doubtful =
+        log.lines().find(|l| l.contains("etcd_operator::membership") && l.contains("whether etcd applied"));
     assert_eq!(doubtful, None, "a change was left in doubt");
     scene.finish().await;
 }

@@ -6,7 +6,7 @@
 /// Why a member's process ended, as far as its words tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// It found an empty data directory and nobody whom it could join: over data it never asks.
+    /// It found an empty data directory and no peer to join: over data it never asks.
     EmptyDataDirectory,
     /// It found data that it cannot read.
     Damaged,
@@ -112,7 +112,7 @@ mod tests {
         }
     }
 
-    // 3.7 after a short time on 3.6. Whoever came in its place would get the same log.
+    // 3.7 after a short time on 3.6. A replacement would get the same log.
     #[test]
     fn a_log_of_another_version_is_not_damaged() {
         let words = "unmarshal should never fail (proto: cannot parse invalid wire-format data)";

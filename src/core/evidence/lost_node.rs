@@ -55,7 +55,7 @@ fn no_node_has_the_volume(words: &str) -> bool {
 /// as long, and while the learner is there no other member can join.
 const LEARNER: Duration = Duration::from_secs(300);
 
-/// Whether the member has been stranded for so long that it is to be replaced.
+/// Whether the member has been stranded long enough to be replaced.
 pub(crate) fn is_lost(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let learner = s.list.at(&m.member.peer_url).is_some_and(|listed| listed.is_learner);
     let after = s.lost_node_after.into_iter().chain(learner.then_some(LEARNER)).min();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::time::Time;
 
 /// Pauses that double from `first` to `longest` and start over after a quiet time of `longest`.
-/// Nothing is ever given up: a cluster must not depend on somebody restarting the operator.
+/// Nothing is ever given up: a cluster must not depend on a restart of the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartBudget {
     first: Duration,

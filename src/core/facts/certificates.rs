@@ -24,11 +24,11 @@ impl Port {
 /// Which certificate of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum CertificateKind {
-    /// That of the client port.
+    /// The client port's certificate.
     Server,
     /// That which the operator presents to the client port.
     OperatorClient,
-    /// That of the peer port.
+    /// The peer port's certificate.
     Peer,
 }
 

@@ -12,7 +12,7 @@ pub enum Verdict {
     True,
     /// It does not hold.
     False,
-    /// Nobody can tell yet; what was reported before stays.
+    /// Not known yet; what was reported before stays.
     Unknown,
 }
 
@@ -28,7 +28,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Whether a status that says something about this already goes on saying it: nobody can tell yet.
+    /// Whether a status that says something about this already goes on saying it: the answer is not known yet.
     pub fn leaves_the_former(&self) -> bool {
         self.verdict == Verdict::Unknown && self.reason != Reason::OperatorCutOff
     }

@@ -174,7 +174,7 @@ pub enum Look {
         /// When we gave up, for the first time in a row.
         at: Time,
     },
-    /// Nobody has looked yet, or the look failed on our side (no address, TLS trouble of our own).
+    /// Not checked yet, or the check failed on our side (no address, TLS trouble of our own).
     /// Never a reason for a destructive act.
     Unknown {
         /// Since when.
@@ -247,7 +247,7 @@ pub enum EtcdFailure {
     #[error("etcd refused: {0}")]
     Refused(Refusal),
     /// etcd may or may not have done it, or may do it yet.
-    #[error("the answer leaves open whether etcd did it: {0}")]
+    #[error("it is not known whether etcd applied the request: {0}")]
     Ambiguous(String),
     /// The connection was never made, so the request was never sent.
     #[error("no connection: {0}")]

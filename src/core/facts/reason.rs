@@ -87,7 +87,7 @@ reasons! {
     /// Etcd refuses the password of root. Members keep running, and the operator changes none. Put the password that root has
     /// in etcd into the Secret that the message names.
     Warning AuthCredentialsRejected,
-    /// The Secret with the password of root is missing, or has none that etcd takes. The message says what is wrong. Correct
+    /// The Secret with the password of root is missing, or has no valid password. The message says what is wrong. Correct
     /// the Secret. The rest follows by itself.
     Warning AuthCredentialsUnusable,
     /// The operator has read the spec for the first time. Nothing to do.
@@ -142,9 +142,9 @@ reasons! {
     Normal SnapshotStarting,
     /// The snapshot is being taken. Nothing to do.
     Normal SnapshotRunning,
-    /// A try to take the snapshot failed. The operator tries again. The message says what went wrong.
+    /// An attempt to take the snapshot failed. The operator tries again. The message says what went wrong.
     Warning SnapshotRetried,
-    /// Every try to take the snapshot failed. The message has the last cause. Correct it and create the EtcdSnapshot again.
+    /// Every attempt to take the snapshot failed. The message has the last cause. Correct it and create the EtcdSnapshot again.
     Warning SnapshotFailed,
     /// The snapshot cannot be stored as asked, for example because its name is taken in the bucket. Nothing was overwritten.
     /// Correct what the message names and create the EtcdSnapshot again.
@@ -189,7 +189,7 @@ reasons! {
 
     /// Snapshots are taken, or clusters defragmented, as the schedule says. Nothing to do.
     Normal ScheduleActive,
-    /// `suspend` is set, so nothing that is due begins, and no snapshot is deleted. Take it off to continue.
+    /// `suspend` is set, so nothing that is due begins, and no snapshot is deleted. Set it to false to continue.
     Normal ScheduleSuspended,
     /// No snapshot has been stored for two or more times of the schedule. The message has the last cause. Correct it, or take
     /// an EtcdSnapshot by hand.
@@ -257,7 +257,7 @@ reasons! {
     /// The trusted certificate authorities change, which etcd reads only when it starts. Members are restarted one at a time.
     /// Nothing to do.
     Normal CertificatesChanged,
-    /// A person has asked for a restart, with `kubectl etcd restart` or the annotation restarted-at. Each member is restarted once,
+    /// A restart was requested with `kubectl etcd restart` or the annotation restarted-at. Each member is restarted once,
     /// when all others serve. Nothing to do.
     Normal RestartRequested,
     /// A volume has grown, and its file system grows with the next Pod. The member is restarted when its turn comes.

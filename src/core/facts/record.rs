@@ -54,16 +54,16 @@ pub struct Recovery {
     pub request: String,
     /// The member whose data the cluster goes on with.
     pub survivor: MemberName,
-    /// How far it is.
+    /// Current phase.
     pub phase: Phase,
-    /// The Raft term and the last committed index of the survivor when the request was taken up. None if it did not
+    /// The Raft term and the last committed index of the survivor when the request was accepted. None if it did not
     /// answer.
     pub reached: Option<(u64, u64)>,
     /// The members that were fenced.
     pub others: Vec<MemberName>,
     /// Those that an earlier recovery had gone on without and that were still there.
     pub left_behind: Vec<MemberName>,
-    /// When it was taken up, by the operator's clock.
+    /// When the request was accepted, by the operator's clock.
     pub begun: Time,
     /// When it ended, by the operator's clock.
     pub ended: Option<Time>,
@@ -90,7 +90,7 @@ pub enum Phase {
     /// The others' Pods are ended. Until they are gone it can be taken back.
     Fencing,
     /// The request is used up. The others' EtcdMembers are on their way out, and the survivor runs once with the flag,
-    /// reachable by nobody.
+    /// on loopback only.
     Rewriting,
     /// The flag has done its work. The survivor starts as any member does.
     Returning,

@@ -36,7 +36,7 @@ pub struct MemberFacts {
     /// Pods of this member that we made and that ended without its process ever having answered.
     pub thrown_out: ThrownOut,
     /// Since when [`crate::lost_node::is_stranded`] has held without a break, as far as this process has seen: a restart of
-    /// the operator starts anew, which is the safe side.
+    /// the operator restarts, which is the safe side.
     pub stranded: Option<Time>,
     /// When its process was last seen up, by the kubelet's count.
     pub last_up: Option<LastUp>,

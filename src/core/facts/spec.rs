@@ -60,7 +60,7 @@ pub struct Blueprint {
 }
 
 /// The leave to restart a member, written on its EtcdMember before anything is asked, and cleared when the member
-/// is a voter again that serves. It is the intent, so a restart that nobody remembers is still made once.
+/// is a voter again that serves. It is the intent, so a restart that the operator has forgotten is still made once.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Permit {
     /// Why.
@@ -68,7 +68,7 @@ pub struct Permit {
     /// The Pod that is to go. None if there was none when the permit was written.
     pub pod_uid: Option<Uid>,
     /// `metadata.generation` of the EtcdMember with the spec that the permit brings about: a Pod made from an earlier
-    /// one, by whoever had not seen it yet, goes as well. 0 where the spec stays the same.
+    /// one, by an actor that had not seen it yet, goes as well. 0 where the spec stays the same.
     pub generation: u64,
 }
 

@@ -18,7 +18,7 @@ use crate::{
 /// first, or is a create by name that the API server itself refuses when the object exists.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Presence<T> {
-    /// Nobody has looked yet. Never a reason for an effect.
+    /// Not checked yet. Never a reason for an effect.
     Unknown,
     /// Looked for and not found.
     Absent,
@@ -67,7 +67,7 @@ pub struct ClusterView {
     pub tls: TlsView,
     /// The password of etcd's user root. None if the spec does not turn authentication on.
     pub root: Option<RootView>,
-    /// What the spec asks for and may do harm. It is told and stops nothing.
+    /// Risky settings in the spec. They are reported and stop nothing.
     pub warnings: Vec<SpecWarning>,
     /// Seconds after which Progressing stops claiming progress.
     pub progress_deadline_seconds: u64,
@@ -80,7 +80,7 @@ pub struct ClusterView {
 pub struct SaveFirst {
     /// The name of its EtcdSnapshot, once the change waits for it.
     pub name: Option<String>,
-    /// How far it is.
+    /// Current phase.
     pub state: SnapshotState,
     /// What the spec asks for, with the version that is worked towards already.
     pub meanwhile: Target,
@@ -226,7 +226,7 @@ pub struct PodView {
     pub runs_again: bool,
     /// The directory of the volume that its process has its data in, `.` for the root. None if the Pod does not tell.
     pub data_dir: Option<String>,
-    /// The generation of the EtcdMember that it was made from; 0 if nobody has noted that.
+    /// The generation of the EtcdMember that it was made from; 0 if that is not recorded.
     pub made_from: u64,
     /// How often its container was started again, by the kubelet's count over the whole life of the Pod.
     pub restarts: u32,
@@ -255,7 +255,7 @@ impl PodView {
     }
 }
 
-/// How etcd is told to start. It reads this at each start of its container, and ignores it when
+/// How etcd is configured to start. It reads this at each start of its container, and ignores it when
 /// its data directory holds a member already.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum JoinInstruction {
@@ -322,7 +322,7 @@ impl PodTrouble {
         }
     }
 
-    /// The words of whoever reported it.
+    /// The original message.
     pub fn words(&self) -> &str {
         match self {
             PodTrouble::Unschedulable(words)
@@ -411,7 +411,7 @@ pub struct Untidy {
 }
 
 impl Untidy {
-    /// What a person is told when a repair does not last. `name` is that of the cluster or member.
+    /// The message when a repair does not last. `name` is that of the cluster or member.
     pub fn contested(&self, name: &str) -> String {
         format!(
             "additionalMetadata asks for {} on {}, but something else keeps changing it. The operator repairs it less and less often. Remove the key from additionalMetadata, or stop what changes it",

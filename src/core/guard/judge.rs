@@ -14,7 +14,7 @@ use crate::{
     time::{Time, timeouts},
 };
 
-/// A membership change that somebody asks for.
+/// A requested membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Change {
     /// Add a learner at this peer URL.
@@ -55,11 +55,11 @@ pub enum Change {
 /// When a database is worth defragmenting. What that gives back is its size minus what is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Worth {
-    /// It gives back so many bytes or more,
+    /// It gives back this many bytes or more,
     pub gives: u64,
     /// or the database is larger than this
     pub size: u64,
-    /// and gives back so many or more.
+    /// and gives back this many or more.
     pub large_gives: u64,
 }
 
@@ -192,7 +192,7 @@ fn refuse(reason: Reason) -> Option<Verdict> {
 }
 
 impl Evidence<'_> {
-    /// Whether the member itself serves. Whoever else answers at its address (addresses are used
+    /// Whether the member itself serves. Any other process that answers at its address (addresses are used
     /// again) says nothing about it.
     fn serves(&self, member: &ListedMember) -> bool {
         let itself = |look: &&Look| {
@@ -458,7 +458,7 @@ fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
         .voters()
         .filter(|m| m.id != member.id && e.serves(m))
         .max_by_key(|m| (e.look(m.id).and_then(Look::status).map(|s| s.applied_index), m.id));
-    // The only voter has nobody to hand over to, and is never removed.
+    // The only voter has no member to hand over to, and is never removed.
     if heir.is_none() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
         return None;
     }

@@ -13,7 +13,7 @@ use crate::{
     volume::is_volume_doomed,
 };
 
-/// A granted restart may end its Pod for so long: the asker begins within [`BEGIN`], and its call to the API server is over
+/// A granted restart may end its Pod for this long: the asker begins within [`BEGIN`], and its call to the API server is over
 /// after [`timeouts::API_CALL`].
 const RESTART: Duration = Duration::from_secs(timeouts::API_CALL.as_secs() + 3);
 
@@ -112,7 +112,7 @@ fn is_doomed(peer_url: &PeerUrl, seen: &SeenCluster) -> bool {
     seen.members.iter().find(|m| m.member.peer_url == *peer_url).is_some_and(doomed)
 }
 
-/// What is known of the listed member `id` after its process was asked: `answer` is none if there was nobody to ask.
+/// What is known of the listed member `id` after its process was asked: `answer` is none if there was no member to ask.
 pub fn weigh(id: MemberId, answer: Option<Look>, pod: &Presence<PodView>, now: Time) -> Look {
     // Another member at this address says nothing about the one that was meant.
     let itself = |look: &Look| look.status().is_none_or(|status| status.member_id == id);
@@ -125,7 +125,7 @@ pub fn weigh(id: MemberId, answer: Option<Look>, pod: &Presence<PodView>, now: T
 }
 
 /// The order in which questions are judged: who is dead makes room first, then who is on the way
-/// becomes a voter, then somebody new comes, then somebody healthy goes.
+/// becomes a voter, then a new member joins, then a healthy one leaves.
 pub fn rank(change: &Change, looks: &BTreeMap<MemberId, Look>, list: &MemberList) -> u8 {
     match change {
         Change::Remove { peer_url, .. } => {

@@ -244,7 +244,7 @@ impl ClusterMemory {
         self.change(member).cannot_grow = words.map(|words| (words, now));
     }
 
-    /// Metadata of an object is about to be repaired, the cluster's own or that of a member. Returns an entry that somebody
+    /// Metadata of an object is about to be repaired, the cluster's own or that of a member. Returns an entry that something
     /// else keeps changing, the first time that this shows.
     pub fn repaired(
         &mut self,

@@ -90,7 +90,7 @@ impl MemberMemory {
             s.now.since(*at) < BEGIN && s.facts.pod.present().is_some_and(|pod| pod.uid == *uid)
         });
         s.facts.untidy.retain(|entry| self.tidying.is_due(entry, s.now));
-        // What is told of it stays until the answer is another one.
+        // What is reported about it stays until the answer is another one.
         if self.cannot_grow.as_ref().is_some_and(|(_, at)| s.now.since(*at) >= GROW_AGAIN) {
             s.facts.cannot_grow = None;
         }

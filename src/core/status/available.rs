@@ -1,6 +1,6 @@
 //! The condition Available: a quorum serves clients.
 //!
-//! True only from the write that records the cluster ID: nobody may rely on a cluster that could not
+//! True only from the write that records the cluster ID: no client may rely on a cluster that could not
 //! be recognised again.
 
 use super::{

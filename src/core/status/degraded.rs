@@ -84,8 +84,8 @@ fn kind_not_installed(case: &Case<'_>) -> Option<Told> {
     Some((Reason::ObjectRefused, words))
 }
 
-/// The deletion of every voter was asked for, one by one or all at once. Nobody who wants the cluster does that, and only the
-/// replacements keep it alive. The volumes stay with their members, unless somebody deletes them too: Kubernetes itself does
+/// The deletion of every voter was asked for, one by one or all at once. That is probably a mistake, and only the
+/// replacements keep it alive. The volumes stay with their members, unless they are deleted too: Kubernetes itself does
 /// so for `--cascade=foreground`.
 fn nobody_stays(case: &Case<'_>) -> Option<Told> {
     let formed = case.s.cluster.recorded.cluster_id.is_some();

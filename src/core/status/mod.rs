@@ -2,7 +2,7 @@
 //!
 //! It is computed apart from what is done, so that it stays true whatever else the operator is busy with or failing at.
 //! Each condition is a list, read from top to bottom: the first fact that holds gives its reason and its message, and the
-//! list says whether it makes the condition true. So a fact is put into words once, wherever it is told. Messages name
+//! list says whether it makes the condition true. So a fact is put into words once, wherever it is reported. Messages name
 //! objects and counts, never addresses or times: an unchanged situation yields an unchanged text, and no write.
 
 mod available;
@@ -68,7 +68,7 @@ pub struct Report {
     pub disruptions: Option<Condition>,
 }
 
-/// Whether something holds, and how it is told.
+/// Whether something holds, and how it is reported.
 type Fact = fn(&Case<'_>) -> Option<Told>;
 
 /// What a status is made from.
@@ -214,7 +214,7 @@ fn unknown(case: &Case<'_>) -> Option<Told> {
     case.voters().any(|m| !known(case.s, m)).then(not_looked_at)
 }
 
-/// For so long nothing is told of a silent member whose Pod is Ready. Kubernetes calls the Pods of a node that is down
+/// Delay before reporting a silent member whose Pod is Ready. Kubernetes calls the Pods of a node that is down
 /// Ready for up to 50 s.
 const SILENCE: Duration = Duration::from_secs(60);
 

@@ -118,7 +118,7 @@ fn is_only_ill(case: &Case<'_>) -> bool {
     is_taken_up(case) && ill && case.record.progress_deadline.is_none()
 }
 
-/// Right after a start nobody has been looked at, and what was said before may well be true.
+/// Right after a start no member has been looked at, and what was said before may well be true.
 fn not_looked_at_since_the_start(case: &Case<'_>) -> Option<Told> {
     (is_only_ill(case) && ready(case.s).is_none()).then(not_looked_at)
 }

@@ -19,7 +19,7 @@ use crate::{
 pub(super) fn record(s: &ClusterSituation, stopped: bool, next: &ClusterDecision) -> ClusterRecord {
     let mut record = s.cluster.recorded.clone();
     if stopped {
-        // A snapshot from before may be weeks old when somebody lets the cluster go on.
+        // A snapshot from before may be weeks old when a user lets the cluster go on.
         record.upgrade_waits_since = None;
         return record;
     }

@@ -1,4 +1,4 @@
-//! Decides what is told of members in trouble: whose Pod, volume or data it is, and what comes of it. Does no I/O.
+//! Decides what is reported about members in trouble: whose Pod, volume or data it is, and what comes of it. Does no I/O.
 
 use super::{Case, Told};
 use crate::{

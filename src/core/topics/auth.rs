@@ -71,7 +71,7 @@ pub(crate) fn trouble(s: &ClusterSituation) -> Option<Told> {
         }
         Wanted::Unusable(words) => {
             let fate = match s.login {
-                Login::Accepted(_) => "The operator goes on with the former password",
+                Login::Accepted(_) => "The operator keeps using the previous password",
                 Login::Refused | Login::Unanswered => stands,
                 Login::Unknown if s.serving() > 0 => "Until then etcd runs without authentication",
                 Login::Unknown => "The operator has not logged in to etcd yet",

@@ -57,7 +57,7 @@ pub(crate) fn rival_seed(s: &ClusterSituation) -> Option<&MemberFacts> {
 pub(crate) fn former_members(s: &ClusterSituation) -> Option<Told> {
     let formed = s.cluster.recorded.cluster_id.is_some();
     let (cluster, first) = (&s.cluster.name, s.former.first().filter(|_| !formed)?);
-    // Those that nobody deletes come first: only a person can tell what becomes of their data.
+    // Those that are not being deleted come first: only a person can tell what becomes of their data.
     let owned = s.former.iter().all(|m| m.owned);
     // No cluster has more voters than a few; a condition has an end.
     let names = s.former.iter().filter(|m| m.owned == owned).take(9).map(|m| m.name.as_str());

@@ -1,4 +1,4 @@
-//! Decides what is told of etcd's alarm CORRUPT: which members hold other data than the rest, and what a person can do. Does no
+//! Decides what is reported about etcd's alarm CORRUPT: which members hold other data than the rest, and what a person can do. Does no
 //! I/O.
 //!
 //! etcd compares its members by itself and raises the alarm. But the member that the alarm names is not always the one that is
@@ -67,7 +67,7 @@ fn found(s: &ClusterSituation) -> Found<'_> {
     }
 }
 
-/// What is told while the alarm is raised.
+/// What is reported while the alarm is raised.
 pub fn words(s: &ClusterSituation) -> Option<String> {
     if !is_raised(s) {
         return None;

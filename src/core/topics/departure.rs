@@ -22,7 +22,7 @@ pub fn departure(situation: &ClusterSituation, name: &MemberName) -> Departure {
     if situation.cluster.recorded.cluster_id.is_none() {
         return Departure::Go;
     }
-    // Without a list nobody can be removed, so nobody stops working for it: the members that are on
+    // Without a list no member can be removed, so none stops working for it: the members that are on
     // their way out may be the ones whose return brings the list back.
     let Some(list) = situation.list.list() else { return Departure::Hold(Reason::NotKnownYet) };
     if situation.is_kept(name) {

@@ -5,7 +5,7 @@
 //! floor. So with `f` the floor and `u` voters without the label, evictions leave `f + u` voters, and that must be a
 //! quorum of all voters at every moment. From this follows the order: the floor rises before one more Pod is
 //! labelled; a Pod loses its label before etcd is asked to remove its member; the floor falls after that, and only
-//! while nobody is on the way in or out. While the floor that the store shows is not the wanted one no member is
+//! while no member is on the way in or out. While the floor that the store shows is not the wanted one no member is
 //! made, so a new one never meets a floor that has fallen unseen.
 
 use crate::{
@@ -20,10 +20,10 @@ use crate::{
     view::BudgetState,
 };
 
-/// Up to so many voters, losing one is losing the quorum.
+/// Up to this many voters, losing one is losing the quorum.
 const NONE_TO_SPARE: usize = 2;
 
-/// Whether the budget of so many voters lets none of them be evicted: one of one or two is always needed.
+/// Whether the budget of this many voters lets none of them be evicted: one of one or two is always needed.
 pub fn blocks_every_eviction(voters: usize) -> bool {
     voters <= NONE_TO_SPARE
 }
@@ -34,7 +34,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     s.cluster.recorded.cluster_id?;
     let state = match s.budget {
         BudgetState::Unknown => return Some(ClusterDecision::Wait(Wait::NotKnownYet)),
-        // It is reported. The members go on: somebody else's budget is no reason to leave etcd alone.
+        // It is reported. The members go on: a foreign budget is no reason to leave etcd alone.
         BudgetState::Foreign => return None,
         BudgetState::Absent => None,
         BudgetState::Present { min_available, right } => Some((min_available, right)),
@@ -58,7 +58,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
 }
 
 /// Whether the Pod of this member may be given the label: the floor is a quorum of the voters, this one among them.
-/// Somebody else's budget is none of our business; without one, the first Pod is labelled, so that clients have one,
+/// A foreign budget is left alone; without one, the first Pod is labelled, so that clients have one,
 /// and the others wait for the budget. It is about one label more: none is ever taken off for it.
 pub fn covers_label(s: &ClusterSituation, name: &MemberName) -> bool {
     match s.budget {
@@ -140,7 +140,7 @@ fn votes(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.is_voter(m) || says_so()
 }
 
-/// Whether nobody is on the way in or out: etcd was asked, and every EtcdMember is one of its voters, or has left and no longer counts.
+/// Whether no member is on the way in or out: etcd was asked, and every EtcdMember is one of its voters, or has left and no longer counts.
 fn is_at_rest(s: &ClusterSituation) -> bool {
     let votes = |m: &MemberFacts| s.list.at(&m.member.peer_url).is_some_and(|l| !l.is_learner);
     let labelled = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.voter_label);

@@ -23,7 +23,7 @@ pub(crate) fn grow(s: &ClusterSituation) -> Option<ClusterDecision> {
     if voters > wanted {
         return Some(ClusterDecision::Wait(Wait::MemberLeaving));
     }
-    // The spec asks for another number by now, which the next status records: nobody is made for the old one.
+    // The spec asks for another number by now, which the next status records: no member is made for the old one.
     if wanted != s.cluster.replicas {
         return Some(ClusterDecision::Wait(Wait::InProgress));
     }

@@ -1,4 +1,4 @@
-//! Decides when cert-manager is asked for certificates, and what is told where it is not installed. Does no I/O.
+//! Decides when cert-manager is asked for certificates, and what is reported where it is not installed. Does no I/O.
 //!
 //! Members read copies of what cert-manager writes, so nothing here concerns a cluster that runs: a request that fails is sent
 //! again after a pause, and keeps nothing else waiting.

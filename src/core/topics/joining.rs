@@ -1,4 +1,4 @@
-//! Decides how a member comes to its place in etcd, how its process is told to start, and what is recorded of it.
+//! Decides how a member comes to its place in etcd, how its process is configured to start, and what is recorded of it.
 
 use crate::{
     action::{MemberAction, MemberDecision, wait},
@@ -11,10 +11,10 @@ use crate::{
     view::{JoinInstruction, MemberView, PodView},
 };
 
-/// How etcd must be told to start this member now. None if it may not start.
+/// How etcd must be configured to start this member now. None if it may not start.
 ///
 /// `new` is only ever for the seed, and only until the cluster ID is recorded. From the moment the
-/// member has answered once it is told `existing` with itself alone, which etcd ignores over data
+/// member has answered once it is given `existing` with itself alone, which etcd ignores over data
 /// and which is fatal without: an emptied volume can then neither form a second cluster nor come
 /// back under an ID whose log it has lost.
 pub fn instruction(member: &MemberView, cluster_formed: bool) -> Option<JoinInstruction> {
@@ -46,8 +46,8 @@ pub(crate) fn join(s: &MemberSituation) -> Option<MemberDecision> {
             // Membership moved before its first boot: the old list would end its process at each start.
             Some(MemberDecision::Act(MemberAction::RecordJoin { initial_cluster: wanted }))
         }
-        // Nobody can say, and etcd took it once: it starts with the list that it was given then, which is ignored
-        // over data. It may be the voter without which nobody can say anything ever again.
+        // No member list is available, and etcd took it once: it starts with the list that it was given then, which is ignored
+        // over data. It may be the voter without which the quorum never returns.
         (ListFact::Unknown { .. }, _) if !member.initial_cluster.is_empty() => None,
         // Deleted before it joined: there is nothing to add.
         _ if !member.stays() => Some(wait(Reason::MemberLeaving)),

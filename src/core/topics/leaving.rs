@@ -10,7 +10,7 @@ use crate::{
     view::Presence,
 };
 
-/// Without its cluster a member goes without a word to etcd. Its Pod goes first: somebody else's finalizer
+/// Without its cluster a member goes without a word to etcd. Its Pod goes first: a foreign finalizer
 /// may hold the EtcdMember for long, and the Pod would serve behind the client Service of a new cluster of
 /// the same name.
 pub(crate) fn let_go(s: &MemberSituation) -> MemberDecision {
@@ -38,7 +38,7 @@ pub(crate) fn leave(s: &MemberSituation) -> Option<MemberDecision> {
         let remove = Change::Remove { peer_url: member.peer_url.clone(), id: member.recorded.member_id };
         return Some(unlabel(s).unwrap_or(MemberDecision::Ask(remove)));
     }
-    // On record before its Pod goes: with the quorum lost, nobody could tell that the cluster cannot go on from it.
+    // On record before its Pod goes: with the quorum lost, the operator could not tell that the cluster cannot go on from it.
     if s.is_formed() && member.recorded.is_voter {
         let record = MemberRecord { is_voter: false, ready: false, ..member.recorded.clone() };
         return Some(MemberDecision::Record(record));

@@ -23,7 +23,7 @@ fn one(s: &ClusterSituation, object: Owned) -> Option<ClusterDecision> {
         }
         ObjectState::Drifted => Some(act(ClusterAction::Repair(object))),
         // A foreign headless Service would give our members no names or wrong ones. Any other foreign object
-        // harms nobody who is running; it is reported, and the members go on.
+        // harms no running member; it is reported, and the members go on.
         ObjectState::Foreign if object == Owned::Service(ServiceKind::Headless) && s.members.is_empty() => {
             Some(ClusterDecision::Wait(Wait::Other(Reason::ForeignObject)))
         }

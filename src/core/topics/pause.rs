@@ -54,7 +54,7 @@ pub(crate) fn wake(s: &ClusterSituation) -> Option<ClusterDecision> {
     Some(ClusterDecision::Act(ClusterAction::WakeMember { name, uid }))
 }
 
-/// Whether this member alone is the cluster: etcd lists nobody else, or it does not run and there is nobody who
+/// Whether this member alone is the cluster: etcd lists no other member, or it does not run and there is none that
 /// could be asked.
 fn is_the_cluster(s: &ClusterSituation, last: &MemberFacts) -> bool {
     match &s.list {
@@ -81,7 +81,7 @@ pub fn is_paused(s: &ClusterSituation) -> bool {
     parks(s) && asleep
 }
 
-/// What a person is told about the data of a paused cluster.
+/// The message about the data of a paused cluster.
 pub(crate) fn words(s: &ClusterSituation) -> String {
     match own(s).next() {
         Some(m) if m.member.memory => format!(

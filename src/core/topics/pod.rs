@@ -29,7 +29,7 @@ pub(crate) fn sleep(s: &MemberSituation) -> Option<MemberDecision> {
     })
 }
 
-/// How its process must be told to start now. None if it may not start.
+/// How its process must be configured to start now. None if it may not start.
 fn told(s: &MemberSituation) -> Option<JoinInstruction> {
     instruction(&s.facts.member, s.is_formed())
 }
@@ -58,7 +58,7 @@ pub(crate) fn create(s: &MemberSituation) -> Option<MemberDecision> {
 }
 
 /// A member on its way out that lost its Pod is started again only when it is needed: etcd lists it, or
-/// a whole turn of the guard has shown that nobody can say. Right after a start nobody has asked, and
+/// a whole turn of the guard has shown that no member can say. Right after a start none has been asked, and
 /// the Pod may be gone because etcd has let go of the member already.
 fn not_asked_yet(s: &MemberSituation) -> bool {
     matches!(s.list, ListFact::Unknown { since } if s.now.since(since) < timeouts::GUARD_TURN)
@@ -91,7 +91,7 @@ pub(crate) fn put_right(s: &MemberSituation) -> Option<MemberDecision> {
 }
 
 /// `role=voter` follows what the member itself says of its role, once the cluster ID is recorded:
-/// before that nobody's write may be acknowledged, since we could not recognise the cluster again.
+/// before that no write may be acknowledged, since we could not recognise the cluster again.
 /// While it does not answer the label stays as it is, unless it is a voter whose Pod is Ready: then it serves, and the
 /// operator alone cannot reach it. The label is not given before the disruption budget covers it.
 fn voter_label(s: &MemberSituation, pod: &PodView) -> bool {
@@ -131,7 +131,7 @@ pub(crate) fn restart(s: &MemberSituation) -> Option<MemberDecision> {
     })
 }
 
-/// Nobody can be asked yet.
+/// No member can be asked yet.
 pub(crate) fn wait_for_start(s: &MemberSituation) -> Option<MemberDecision> {
     let pod = s.facts.pod.present()?;
     if pod.ip.is_none() {

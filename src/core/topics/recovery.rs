@@ -2,7 +2,7 @@
 //! I/O.
 //!
 //! The named survivor starts once with `--force-new-cluster`, which makes it the only member of a cluster with the
-//! same ID. What it had not committed is lost, and whatever the others still hold. So nobody but a person asks for it,
+//! same ID. What it had not committed is lost, and whatever the others still hold. So only a user asks for it,
 //! each request acts at most once, and before the flag is given every other member is fenced: its Pod is gone, none is
 //! made, and its EtcdMember is on its way out. Two halves with one cluster ID could not be told apart afterwards. The
 //! others' volumes stay until as many voters serve as are wanted: until then the survivor's may be the only copy.
@@ -261,7 +261,7 @@ fn judge(s: &ClusterSituation, request: &str) -> Judgement {
             "recover-from: Pod {name} is Ready, so the cluster probably still has a quorum that the operator cannot reach. Check NetworkPolicies and the Pod network of the operator's node. If the node of {name} is down, wait a minute, then add a word after the member's name to ask again, such as: again"
         ));
     }
-    // Where etcd asks for a login, nobody can look at a member without a quorum, which confirms logins. Its Pod tells enough.
+    // Where etcd asks for a login, the operator cannot check a member without a quorum, which confirms logins. Its Pod tells enough.
     let closed = matches!(s.login, Login::Refused | Login::Unanswered);
     let looked_at = |m: &&MemberFacts| {
         known(s, m) || (closed && m.pod.present().is_some_and(|pod| pod.ours && !pod.ready))
@@ -418,7 +418,7 @@ pub(crate) fn words(s: &ClusterSituation, r: &Recovery) -> String {
     }
 }
 
-/// The reason under which a phase is told.
+/// The reason under which a phase is reported.
 fn reason(phase: Phase) -> Reason {
     match phase {
         Phase::Fencing | Phase::Rewriting | Phase::Returning => Reason::Recovering,
@@ -427,7 +427,7 @@ fn reason(phase: Phase) -> Reason {
     }
 }
 
-/// The step that a person is told when `said` follows on what was recorded. None if there was none.
+/// The step to report when `said` follows on what was recorded. None if there was none.
 pub fn step(s: &ClusterSituation, said: &ClusterRecord) -> Option<(Reason, String)> {
     let r = said.recovery.as_ref()?;
     let before = s.cluster.recorded.recovery.as_ref();

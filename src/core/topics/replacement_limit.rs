@@ -37,7 +37,7 @@ enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replacing {
     begun: Time,
-    /// When the first copy began. It stays when the new member's Pod is made again, so that nobody can hold a place for
+    /// When the first copy began. It stays when the new member's Pod is made again, so that no cluster can hold a place for
     /// ever by deleting Pods.
     copied: Option<Time>,
     phase: Phase,

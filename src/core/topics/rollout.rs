@@ -62,7 +62,7 @@ fn pod_drift(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> Option<R
     certificates_differ(s, &has.tls, &wants.tls).then_some(Reason::CertificatesChanged)
 }
 
-/// Why the Pod must be another one than the present, if it must.
+/// Why the Pod must be replaced, if it must.
 fn renewal(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> Option<Reason> {
     pod_drift(s, target, m).or_else(|| is_behind(m).then_some(Reason::SpecChanged))
 }
@@ -143,7 +143,7 @@ pub(crate) fn correct(s: &ClusterSituation, survivor: &MemberFacts) -> Option<Cl
     (failed && pod_drift(s, target, survivor).is_some()).then(|| update(survivor, Part::Pod, None))
 }
 
-/// A Pod that has no address after so long will not get one by itself.
+/// A Pod that has no address after this long will not get one by itself.
 const LONGEST_START: Duration = Duration::from_secs(300);
 
 /// Whether the target must prove itself elsewhere before this member, which does not run, takes it up. Where another member's

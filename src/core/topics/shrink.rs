@@ -13,7 +13,7 @@ use crate::{
 
 /// Who goes first: who never joined; then what is unhealthy, the dead before what answers and does not
 /// serve; then what shares a node, and after that a zone, with the most other voters that stay; a leader
-/// only when nobody else is left; then the youngest.
+/// only when no other member is left; then the youngest.
 ///
 /// What is not known is not unhealthy, and a Pod whose node or zone is not known shares neither.
 fn first_to_go<'a>(s: &ClusterSituation, staying: &[&'a MemberFacts]) -> Option<&'a MemberFacts> {
@@ -73,7 +73,7 @@ pub(crate) fn shrink(s: &ClusterSituation) -> Option<ClusterDecision> {
     Some(if spared { delete(victim, Reason::ScalingDown) } else { wait })
 }
 
-/// Taking a healthy voter while another is down would lower what the cluster can bear. Nobody is taken of whom it is not
+/// Taking a healthy voter while another is down would lower what the cluster can bear. No member is taken of which it is not
 /// known how it is: a deletion cannot be taken back.
 fn can_be_spared(s: &ClusterSituation, victim: &MemberFacts) -> bool {
     let mut others = s.members.iter().filter(|m| s.is_voter(m) && m.member.name != victim.member.name);

@@ -2,7 +2,7 @@
 //!
 //! A certificate is renewed after two thirds of its life. An authority lives twenty times as long. After two thirds of that the
 //! next one is made, and takes three steps: it is trusted; after the life of a certificate it signs, and after another one it
-//! alone is trusted. So whoever reads its bundle once in that time never refuses another. Members read it only when they start:
+//! alone is trusted. So a process that reads its bundle once in that time never refuses another. Members read it only when they start:
 //! the next authority does not sign before all of them trust it, and the one before goes on until then. Nor is that one
 //! forgotten while any of them presents its certificate.
 //!
@@ -26,7 +26,7 @@ use crate::{
 /// How many lives of a certificate an authority lives.
 pub const AUTHORITY_LIVES: u32 = 20;
 
-/// The next thing to sign. This restarts nobody.
+/// The next thing to sign. This restarts no member.
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     let ports = if s.cluster.paused { &[] } else { Port::ALL.as_slice() };
     ports.iter().find_map(|port| {
@@ -73,7 +73,7 @@ fn clients_keep(signing: &Signing, now: Time) -> Option<&Certificates> {
     (former && certificate.is_valid(now)).then_some(certificate)
 }
 
-/// Whether this certificate stays for now, and only the bundle beside it is written anew. So it is when an authority was lost:
+/// Whether this certificate stays for now, and only the bundle beside it is written again. So it is when an authority was lost:
 /// clients trust the next one before they present its certificate.
 pub fn only_bundle(signing: &Signing, of: CertificateKind, now: Time) -> bool {
     let Signed::Present(signer) = &signing.authority else { return false };

@@ -1,4 +1,4 @@
-//! Decides what is done about etcd's alarm NOSPACE, and what is told of it. Does no I/O.
+//! Decides what is done about etcd's alarm NOSPACE, and what is reported about it. Does no I/O.
 //!
 //! etcd raises the alarm when a database file reaches its quota, and takes no writes until the alarm is ended by hand. Free
 //! pages in the file count, so neither deleted keys nor a compaction end it. The operator gives the free pages back and ends
@@ -50,7 +50,7 @@ pub fn relief(s: &ClusterSituation) -> Option<Relief<'_>> {
     Some(next.map_or(Relief::EndAlarm, |(m, _)| Relief::Defragment(m)))
 }
 
-/// What is told of the alarm. None if there is none.
+/// What is reported about the alarm. None if there is none.
 pub(crate) fn words(s: &ClusterSituation) -> Option<String> {
     let answers = s.members.iter().filter_map(|m| Some((m, m.look.status()?)));
     let (m, status) = answers.max_by_key(|(_, status)| status.db_size).filter(|_| s.has_alarm(ALARM))?;

@@ -107,7 +107,7 @@ fn confirmed(s: &ClusterSituation) -> bool {
     }
 }
 
-/// Whether etcd lists a member that the stores do not account for, and nobody has asked the API server.
+/// Whether etcd lists a member that the stores do not account for, and the API server has not been asked.
 pub(crate) fn is_unexplained(s: &ClusterSituation) -> bool {
     stranger(s).is_some() && !confirmed(s)
 }
@@ -115,7 +115,7 @@ pub(crate) fn is_unexplained(s: &ClusterSituation) -> bool {
 fn unexplained_member(s: &ClusterSituation) -> Option<Told> {
     let stranger = stranger(s).filter(|_| confirmed(s))?;
     let urls: Vec<&str> = stranger.peer_urls.iter().map(|u| u.as_str()).collect();
-    // Whoever can write to etcd chooses both, and the end of the sentence must not be cut off for them.
+    // Any etcd client with write access chooses both, and the end of the sentence must not be cut off for them.
     let brief = |text: &str| text.chars().take(300).collect::<String>();
     let words = format!(
         "etcd lists {} {} (name {:?}) at {}, but no EtcdMember accounts for it. All changes have stopped. If it is not needed, remove it with etcdctl member remove",

@@ -1,4 +1,4 @@
-//! Decides when labels and annotations that nothing relies on are put right again. Somebody else may rewrite them each time,
+//! Decides when labels and annotations that nothing relies on are put right again. Something else may rewrite them each time,
 //! and then repairs must neither fill the log nor keep anything else waiting. Does no I/O.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -14,7 +14,7 @@ const FIRST: Duration = Duration::from_secs(10);
 /// The longest pause. An entry that lasts for longer than this is forgotten.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
-/// After so many repairs of one entry somebody else keeps changing it.
+/// After this many repairs of one entry something else keeps changing it.
 const IN_VAIN: u32 = 3;
 
 /// The entries that were repaired, and when each may be repaired again.
@@ -27,7 +27,7 @@ impl Tidying {
         self.0.get(entry).is_none_or(|(_, not_before)| now >= *not_before)
     }
 
-    /// Notes the repair of an object, `untidy` being the entries that were due. Returns one that somebody else keeps
+    /// Notes the repair of an object, `untidy` being the entries that were due. Returns one that something else keeps
     /// changing, the first time that this shows.
     pub fn repaired<'a>(&mut self, object: Owned, untidy: &'a [Untidy], now: Time) -> Option<&'a Untidy> {
         self.0.retain(|_, (_, not_before)| now.since(*not_before) < LONGEST);
@@ -52,7 +52,7 @@ mod tests {
         Untidy { object, entry: entry.into() }
     }
 
-    /// How often an entry is repaired in a day in which somebody else undoes each repair at once, and what is told.
+    /// How often an entry is repaired in a day in which something else undoes each repair at once, and what is reported.
     fn a_day_of_rewriting() -> (usize, usize) {
         let (mut tidying, all) = (Tidying::default(), [entry(Owned::Pod, "label team=a")]);
         let (mut repairs, mut told) = (0, 0);

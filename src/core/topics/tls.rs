@@ -42,7 +42,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     })
 }
 
-/// The next copy that a renewed certificate goes into. This restarts nobody, and changes nothing of who is trusted.
+/// The next copy that a renewed certificate goes into. This restarts no member, and changes nothing of who is trusted.
 pub(crate) fn renew(s: &ClusterSituation) -> Option<ClusterDecision> {
     let ports = if s.cluster.paused { &[] } else { Port::ALL.as_slice() };
     ports.iter().find_map(|port| unless_held(s, ClusterAction::PutCertificates(renewal(s, *port)?)))
@@ -231,12 +231,12 @@ fn usable(view: &PortView, now: Time) -> Result<&Certificates, Told> {
         }
         Source::Usable(source) => return Ok(source),
     };
-    let fate = "Running members keep their certificates, and no member is created without";
+    let fate = "Running members keep their certificates, and no member is created without certificates";
     Err((Reason::CertificatesUnusable, format!("{words}. {fate}. {}", remedy(&view.issuer, now))))
 }
 
 /// A copy whose certificate was renewed: all that trust the old one trust the new one. Also one that no member is to read any
-/// more: a Pod that nobody restarts still reads it.
+/// more: a Pod that is not restarted still reads it.
 fn renewal(s: &ClusterSituation, port: Port) -> Option<Copy> {
     let view = s.cluster.tls.port(port)?;
     let source = usable(view, s.now).ok()?;

@@ -95,7 +95,7 @@ fn is_overdue(s: &ClusterSituation) -> bool {
     waits_since(s).is_some_and(|since| s.now.since(since) >= deadline)
 }
 
-/// What is told while a change of version waits for its snapshot.
+/// What is reported while a change of version waits for its snapshot.
 pub fn told(s: &ClusterSituation) -> Option<(Reason, String)> {
     let save = waits_for(s)?;
     let (_, from, to) = change(s)?;

@@ -127,7 +127,7 @@ impl Kubernetes {
             Named::Refused(why) => {
                 let name = secret.name_any();
                 return Err(ApiFailure::Invalid(format!(
-                    "Secret {name} cannot be read: {why}. Delete it, and the operator makes it anew"
+                    "Secret {name} cannot be read: {why}. Delete it, and the operator creates it again"
                 )));
             }
             Named::Unknown | Named::Absent => None,

@@ -118,7 +118,7 @@ impl Kubernetes {
             }
             MemberAction::Tidy(object) => self.tidy_member(key, &member, object).await,
             MemberAction::Release => {
-                // A refused patch means that somebody else edited the finalizers: look again.
+                // A refused patch means that something else edited the finalizers: look again.
                 self.0.writer.release_member(&member).await?;
                 Ok(Outcome::Done)
             }
@@ -201,7 +201,7 @@ impl Kubernetes {
         }))
     }
 
-    /// Ends the Pod with one call: for so long the guard counts a member as gone whose restart it has granted.
+    /// Ends the Pod with one call: that is how long the guard counts a member as gone whose restart it has granted.
     async fn end_pod(
         &self,
         key: &MemberKey,

@@ -32,7 +32,7 @@ pub(super) struct ShownMember {
     pub(super) object: Arc<EtcdMember>,
     pub(super) pod: Option<Arc<Pod>>,
     pub(super) pvc: Option<Arc<PersistentVolumeClaim>>,
-    /// What holds its data, its PVC or its Pod, is not shown, and nobody knows yet whether it is there.
+    /// What holds its data, its PVC or its Pod, is not shown, and it is not known yet whether it is there.
     pub(super) data_unknown: bool,
 }
 
@@ -98,7 +98,7 @@ impl LastViews {
             return seen;
         }
         let mut seen = Arc::new(view(&shown));
-        // Much of what changes in an object concerns nobody here.
+        // Much of what changes in an object does not matter here.
         if let Some((_, last)) = last.filter(|(_, last)| *last == seen) {
             seen = last;
         }

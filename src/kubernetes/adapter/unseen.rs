@@ -27,7 +27,7 @@ type Key = (Kind, String, String);
 
 /// What the last read of an object showed. As long as there is an entry, one task keeps it true.
 enum Found {
-    /// Nobody has been asked yet.
+    /// The API server has not been asked yet.
     Nothing,
     /// It is there.
     Object(Arc<dyn Any + Send + Sync>),
@@ -55,7 +55,7 @@ impl Wants {
         there && stores.get::<K>(namespace, name).is_none()
     }
 
-    /// The news that somebody knows more of this object.
+    /// The news that more is known about this object.
     fn touched(&self, stores: &Stores, (kind, namespace, name): &Key) -> Touched {
         let cluster = match self {
             Wants::Cluster(owner) => Some(owner.clone()),
@@ -88,8 +88,8 @@ impl Kubernetes {
         self.0.stores.get(namespace, name).or_else(|| self.0.unseen.get(namespace, name))
     }
 
-    /// An object of a name that somebody wants is there, and the watch does not show it. It is looked at
-    /// until the watch does, or nobody wants the name any more.
+    /// An object with a needed name is there, and the watch does not show it. It is looked at
+    /// until the watch does, or the name is no longer needed.
     pub(super) fn note<K: Stored>(&self, wanted: Wants, live: K) -> Arc<K> {
         let at = (K::KIND, live.namespace().unwrap_or_default(), live.name_any());
         let live = Arc::new(live);
@@ -98,7 +98,7 @@ impl Kubernetes {
     }
 
     /// Whether this object of a member, which the store does not show, is known not to be there.
-    /// The first time nobody knows, and the API server is asked; the answer wakes the cluster.
+    /// The first time it is unknown, and the API server is asked; the answer wakes the cluster.
     pub(super) fn is_missing<K: Stored>(&self, member: &EtcdMember, name: String) -> bool {
         let owner = member.name_any();
         let at = (K::KIND, member.namespace().unwrap_or_default(), name);

@@ -36,7 +36,7 @@ impl Keys {
     }
 }
 
-/// The annotations that `extra` asks for, and the note of its keys, without which nobody could tell later whose they are.
+/// The annotations that `extra` asks for, and the note of its keys, without which the operator could not tell later whose they are.
 pub(super) fn annotations(extra: &AdditionalMetadata) -> Entries {
     let keys = Keys::of(extra);
     let mut all = labels::merged(Entries::new(), &extra.annotations);

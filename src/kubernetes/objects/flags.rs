@@ -131,8 +131,8 @@ pub fn args(member: &EtcdMember) -> Result<Vec<String>, FlagError> {
     Ok(line.args)
 }
 
-/// The command line with which the survivor of a recovery starts once. Neither clients nor peers reach it: what it were
-/// told before it is known to stand alone could be lost. Metrics and health stay, for the probes.
+/// The command line with which the survivor of a recovery starts once. It listens on loopback only, so that no client
+/// writes data that could still be lost. Metrics and health stay, for the probes.
 ///
 /// # Errors
 /// See [`args`].
@@ -149,7 +149,7 @@ pub fn recovery_args(member: &EtcdMember) -> Result<Vec<String>, FlagError> {
 /// for both where the kernel can, and `0.0.0.0` alone still works where IPv6 was disabled at boot,
 /// which `[::]` does not. `tests/flags.rs` shows that an IPv6 client is served.
 const ANYBODY: &str = "0.0.0.0";
-/// Only whoever is in the same Pod.
+/// Reachable only inside the Pod.
 const NOBODY: &str = "127.0.0.1";
 
 /// Identity, addresses and the join instruction. Clients and peers are listened for at `host`.

@@ -1,8 +1,8 @@
 //! Builds a member's Pod. Pure.
 //!
-//! How etcd is told to start is not in the Pod's spec but in two annotations, which the kubelet
+//! How etcd is configured to start is not in the Pod's spec but in two annotations, which the kubelet
 //! reads into variables at each start of the container. So it follows the member's phase without
-//! the Pod being made anew.
+//! the Pod being made again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -172,7 +172,7 @@ fn container(member: &EtcdMember, settings: &PodSettings, args: Vec<String>) -> 
         startup_probe: Some(startup_probe()),
         readiness_probe: Some(readiness_probe()),
         liveness_probe: Some(liveness_probe()),
-        // etcd's last words then arrive with the Pod's status, and nobody need read logs.
+        // etcd's last log lines then arrive with the Pod's status, so the operator need not read logs.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         security_context: Some(SecurityContext {
             allow_privilege_escalation: Some(false),

@@ -43,7 +43,7 @@ pub fn scheduled_snapshot(
     })
 }
 
-/// The EtcdSnapshot before a change of version. The cluster owns it: nobody waits for it when the cluster is gone. What it has
+/// The EtcdSnapshot before a change of version. The cluster owns it: nothing waits for it when the cluster is gone. What it has
 /// stored stays.
 ///
 /// # Errors

@@ -16,7 +16,7 @@ const WEIGHT: i32 = 100;
 ///
 /// Without affinity and spreading of the user's own, members prefer nodes and zones that have no other
 /// member of the cluster. Only prefer: a hard rule would leave a member Pending on a small
-/// Kubernetes. Whoever sets one of the two gets exactly what he wrote.
+/// Kubernetes. If the spec sets either field, it is used unchanged.
 pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
     let spec = &member.spec;
     let mut pod = PodSpec {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::objects::{BuildError, Owner, is_controlled_by};
 
-/// The budget `<cluster>`: of the Pods of voters, so many stay when others are evicted.
+/// The budget `<cluster>`: of the Pods of voters, this many stay when others are evicted.
 ///
 /// The floor is a plain number: for a percentage or for maxUnavailable the disruption controller needs the number of
 /// Pods that are wanted, which it asks of a scale that a custom resource need not have. The policy for

@@ -158,7 +158,7 @@ pub fn issuer(of: CertificateKind, cluster: &str, live: Option<&Certificate>) ->
 }
 
 impl OwnedKind for Certificate {
-    /// Names, addresses and usages that somebody has added stay: a name more does no harm, and another issue of the
+    /// Names, addresses and usages that a user has added stay: a name more does no harm, and another issue of the
     /// certificate for each disagreement would.
     fn repair(live: &Self, wanted: &Self) -> Option<Value> {
         let (has, wants) = (&live.spec, &wanted.spec);

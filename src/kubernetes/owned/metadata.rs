@@ -75,7 +75,7 @@ pub(crate) fn missing(has: Option<&Labels>, wants: Option<&Labels>) -> Option<Va
     (!missing.is_empty()).then_some(Value::Object(missing))
 }
 
-/// A merge patch that leaves exactly `wants`: a selector with one key more selects nobody.
+/// A merge patch that leaves exactly `wants`: a selector with one key more selects no Pod.
 pub(crate) fn exactly(has: Option<&Labels>, wants: Option<&Labels>) -> Value {
     let has = json!(has.cloned().unwrap_or_default());
     let wants = json!(wants.cloned().unwrap_or_default());

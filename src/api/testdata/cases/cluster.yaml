@@ -96,11 +96,11 @@
   refused: spec.storage.medium
 - case: Memory cannot be created paused
   spec: {version: 3.6.16, replicas: 0, storage: {medium: Memory}}
-  refused: replicas 0 does not go together with storage.medium Memory
+  refused: replicas 0 cannot be combined with storage.medium Memory
 - case: Memory cannot be paused later
   was: {version: 3.6.16, replicas: 3, storage: {medium: Memory}}
   spec: {version: 3.6.16, replicas: 0, storage: {medium: Memory}}
-  refused: replicas 0 does not go together with storage.medium Memory
+  refused: replicas 0 cannot be combined with storage.medium Memory
 - case: a cluster on volumes can be paused later
   was: {version: 3.6.16, replicas: 3}
   spec: {version: 3.6.16, replicas: 0}
@@ -191,7 +191,7 @@
   refused: exactly one of serverSecretRef, certManager and selfSigned
 - case: cert-manager together with the operator's own Secret
   spec: {version: 3.6.16, tls: {client: {certManager: {serverIssuerRef: {name: a}}, operatorClientSecretRef: {name: b}}}}
-  refused: operatorClientSecretRef does not go together with certManager
+  refused: operatorClientSecretRef cannot be combined with certManager
 - case: peer TLS from two sources
   spec: {version: 3.6.16, tls: {peer: {secretRef: {name: a}, certManager: {issuerRef: {name: a}}}}}
   refused: exactly one of secretRef, certManager and selfSigned
@@ -205,7 +205,7 @@
   refused: exactly one of secretRef, certManager and selfSigned
 - case: TLS that the operator signs, together with the operator's own Secret
   spec: {version: 3.6.16, tls: {client: {selfSigned: {}, operatorClientSecretRef: {name: b}}}}
-  refused: operatorClientSecretRef does not go together with selfSigned
+  refused: operatorClientSecretRef cannot be combined with selfSigned
 - case: an issuer has a name
   spec: {version: 3.6.16, tls: {peer: {certManager: {issuerRef: {name: ""}}}}}
   refused: issuerRef.name
@@ -314,7 +314,7 @@
   refused: pvc.claimName
 - case: a restore into Memory
   spec: {version: 3.6.16, storage: {medium: Memory}, bootstrap: {restore: {source: {pvc: {claimName: c, subPath: a.db}}}}}
-  refused: bootstrap.restore does not go together with storage.medium Memory
+  refused: bootstrap.restore cannot be combined with storage.medium Memory
 - case: an empty bootstrap with Memory
   spec: {version: 3.6.16, storage: {medium: Memory}, bootstrap: {}}
 - case: bootstrap, absent to set

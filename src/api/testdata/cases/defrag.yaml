@@ -16,10 +16,10 @@
   spec: {clusterRef: {name: db}, rule: {}}
 - case: every member, and a limit
   spec: {clusterRef: {name: db}, rule: {all: true, freeSpaceAbove: 1Gi}}
-  refused: rule.all does not go together
+  refused: rule.all cannot be combined
 - case: every member, and a quota
   spec: {clusterRef: {name: db}, rule: {all: true, quotaUsageAbove: 80%}}
-  refused: rule.all does not go together
+  refused: rule.all cannot be combined
 - case: all false goes together with a limit
   spec: {clusterRef: {name: db}, rule: {all: false, freeSpaceAbove: 1Gi}}
 - case: a limit as an integer
@@ -42,7 +42,7 @@
   refused: minReclaim must be greater than 0
 - case: minReclaim alone
   spec: {clusterRef: {name: db}, rule: {minReclaim: 32Mi}}
-  refused: only together with quotaUsageAbove
+  refused: minReclaim needs quotaUsageAbove
 - case: all of the quota
   spec: {clusterRef: {name: db}, rule: {quotaUsageAbove: 100%}}
 - case: one percent of the quota

@@ -27,7 +27,7 @@
   refused: windowMinutes
 - case: a rule that contradicts itself
   spec: {clusterRef: {name: db}, schedule: "@weekly", rule: {all: true, freeSpaceAbove: 1Gi}}
-  refused: rule.all does not go together
+  refused: rule.all cannot be combined
 - case: a name of 64 characters
   name: a23456789-123456789-123456789-123456789-123456789-123456789-1234
   spec: {clusterRef: {name: db}, schedule: "@weekly"}

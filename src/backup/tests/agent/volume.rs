@@ -61,7 +61,7 @@ async fn no_try_touches_the_file_of_another_and_no_other_cluster_is_saved() {
     fs::write(folder.0.join("one.db.uid"), "uid-1\nsha256:0\n").unwrap();
     let elsewhere = place.iter().cloned().chain([("ETCD_CLUSTER_ID", "abc".to_owned())]).collect();
     let refused = save(&server, &elsewhere, "one", "uid-1").unwrap_err();
-    assert!(refused.contains("which is another one"), "{refused}");
+    assert!(refused.contains("not to the expected one"), "{refused}");
     save(&server, &place, "one", "uid-1").unwrap();
     let mut left: Vec<_> = fs::read_dir(&folder.0).unwrap().map(|file| file.unwrap().file_name()).collect();
     left.sort();

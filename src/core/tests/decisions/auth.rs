@@ -179,7 +179,7 @@ fn a_missing_password_is_told_with_its_secret_and_key_and_the_cluster_serves() {
     // Deleted later: etcd has the former one, and so has the operator.
     (s.login, root(&mut s).kept.password) = (Login::Accepted(A), Some(A));
     assert_eq!(decide(&s), ClusterDecision::Settled);
-    assert!(report(&s).degraded.message.contains("former password"));
+    assert!(report(&s).degraded.message.contains("previous password"));
 }
 
 #[test]
