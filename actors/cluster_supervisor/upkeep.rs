@@ -126,7 +126,7 @@ impl SupervisorState {
         })
     }
 
-    /// Finds out who differs while etcd says that somebody does.
+    /// Finds out which members differ while etcd has the alarm CORRUPT.
     fn compare(
         &mut self,
         myself: &ActorRef<SupervisorMsg>,

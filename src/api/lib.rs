@@ -11,7 +11,7 @@
 #![deny(missing_docs, reason = "these comments are what kubectl explain shows")]
 
 // Two lints stand in the way of kube's derives, in the modules that use them:
-// KubeSchema copies each struct, with its `pub`, into the body of a function, where it reaches nobody; and several
+// KubeSchema copies each struct, with its `pub`, into the body of a function, where it is unreachable; and several
 // printcolumn(...) in one attribute look like duplicates to clippy.
 mod check;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
