@@ -67,7 +67,7 @@ pub(crate) fn volume_missing(s: &MemberSituation) -> Option<MemberDecision> {
 /// The labels of its PVC, without which the watch does not show it. A Pod that is missing comes first.
 pub(crate) fn repair_labels(s: &MemberSituation) -> Option<MemberDecision> {
     let podless = matches!(s.facts.pod, Presence::Absent) && !s.facts.member.dormant;
-    let pvc = volume(s).ok()?.filter(|pvc| pvc.ours && !pvc.labels_right && !podless)?;
+    let pvc = volume(s).ok()?.filter(|pvc| !pvc.labels_right && !podless)?;
     Some(MemberDecision::Act(MemberAction::PatchPvc { pvc_uid: pvc.uid.clone() }))
 }
 
