@@ -284,7 +284,7 @@ fn judge(s: &ClusterSituation, request: &str) -> Judgement {
         request: request.to_owned(),
         survivor: m.member.name.clone(),
         phase: if flagged { Phase::Rewriting } else { Phase::Fencing },
-        reached: m.look.status().map(reached),
+        reached: m.look.status().map(|status| (status.term, status.raft_index)),
         others,
         left_behind,
         begun: s.now,
