@@ -170,7 +170,9 @@ fn waits_for_another(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> 
         // A node or a webhook may come back, and then the spec that it has runs again.
         let fails =
             |o: &MemberFacts| fails_by_spec(o) && is_up_to_date(o) && pod_drift(s, target, o).is_none();
-        return unproved && !fails_by_spec(m) && s.members.iter().any(fails);
+        let trouble = m.pod.present().and_then(|pod| pod.trouble.as_ref());
+        let may_come_back = matches!(trouble, None | Some(PodTrouble::Unschedulable(_)));
+        return unproved && may_come_back && s.members.iter().any(fails);
     }
     // Data in memory outlives a container, but not the replacement of its member.
     another || is_a_risk(s, m, &target.blueprint) || (unproved && m.member.memory && s.is_voter(m))

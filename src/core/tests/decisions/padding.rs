@@ -12,6 +12,9 @@ use crate::fixtures::*;
 
 fn upgraded(members: Vec<MemberFacts>, to: &str) -> ClusterSituation {
     let mut s = cluster(3, members);
+    for m in &mut s.members {
+        m.member.recorded.version = blueprint().version;
+    }
     s.cluster.blueprint.version = to.parse().ok();
     s.cluster.recorded.target.as_mut().unwrap().blueprint.version = to.parse().ok();
     s
