@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use etcd_operator_core::ids::Uid;
+use etcd_operator_kubernetes::ports::ClusterKey;
 use ractor::{Actor, ActorRef};
 use tokio::task::JoinHandle;
 
@@ -48,13 +48,13 @@ impl News {
 }
 
 impl Running {
-    /// Starts the root actor for the clusters that `owns` says yes to, by their UID.
+    /// Starts the root actor for the clusters that `owns` says yes to.
     ///
     /// # Errors
     /// The root did not start, which is a bug.
     pub async fn launch(
         context: Arc<Context>,
-        owns: Arc<dyn Fn(&Uid) -> bool + Send + Sync>,
+        owns: Arc<dyn Fn(&ClusterKey) -> bool + Send + Sync>,
     ) -> Result<Self, LaunchError> {
         let (slot, intake) = (WakerSlot::default(), Intake::default());
         let args = OperatorArgs { context, intake: intake.clone(), slot: slot.clone(), owns };

@@ -3,22 +3,22 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use etcd_operator_core::{ids::Uid, replacement_limit::Replacing, situation::ClusterSituation, time::Time};
 
-/// See the module. For how long a cluster counts is decided by [`Replacing`].
-#[derive(Debug)]
+/// See the module. For how long a cluster counts is decided by [`Replacing`]. Clones share the limit.
+#[derive(Debug, Clone)]
 pub struct Replacements {
     most: usize,
-    running: Mutex<HashMap<Uid, Replacing>>,
+    running: Arc<Mutex<HashMap<Uid, Replacing>>>,
 }
 
 impl Replacements {
     /// At most `most` clusters at once; 0 means that no member is replaced by the operator itself.
     pub fn new(most: usize) -> Self {
-        Self { most, running: Mutex::default() }
+        Self { most, running: Arc::default() }
     }
 
     /// Whether this cluster may begin to replace a member, or has begun.

@@ -89,9 +89,20 @@ impl Metrics {
         self.0.process.another_operator_running().set(yields.into());
     }
 
-    /// How many supervisors there are.
-    pub(crate) fn clusters(&self, n: usize) {
-        self.0.process.clusters().set(whole(n));
+    /// Whether this process works on a shard.
+    pub fn owns(&self, shard: u32, owns: bool) {
+        self.0.process.shard_owned(&shard.to_string()).set(owns.into());
+    }
+
+    /// One more cluster is managed.
+    pub(crate) fn supervised(&self) {
+        self.0.process.clusters().inc();
+    }
+
+    /// This cluster is no longer managed here.
+    pub(crate) fn unsupervised(&self, key: &ClusterKey) {
+        self.0.process.clusters().dec();
+        self.cluster_gone(key);
     }
 
     /// A cluster's report.

@@ -29,15 +29,15 @@ pub struct OperatorArgs {
     pub intake: Intake,
     /// Where its waker goes.
     pub slot: WakerSlot<OperatorMsg>,
-    /// Whether a cluster, by its UID, is of the shard that this operator owns.
-    pub owns: Arc<dyn Fn(&Uid) -> bool + Send + Sync>,
+    /// Whether a cluster is worked on here. The answer may change when the cluster is touched.
+    pub owns: Arc<dyn Fn(&ClusterKey) -> bool + Send + Sync>,
 }
 
 /// The operator's state.
 pub struct OperatorState {
     context: Arc<Context>,
     intake: Intake,
-    owns: Arc<dyn Fn(&Uid) -> bool + Send + Sync>,
+    owns: Arc<dyn Fn(&ClusterKey) -> bool + Send + Sync>,
     me: Waker<OperatorMsg>,
     supervisors: BTreeMap<Uid, Slot>,
     by_name: BTreeMap<ClusterName, BTreeSet<Uid>>,
@@ -88,7 +88,10 @@ impl Actor for Operator {
                     state.touched(&myself, namespace, name).await?;
                 }
             }
-            OperatorMsg::Respawn(uid) => state.start(&myself, &uid).await?,
+            OperatorMsg::Respawn(uid) => match state.supervisors.get(&uid) {
+                Some(slot) if (state.owns)(&slot.key) => state.start(&myself, &uid).await?,
+                _ => state.dismiss(&myself, &uid),
+            },
         }
         Ok(())
     }
@@ -112,11 +115,12 @@ impl Actor for Operator {
     async fn post_stop(
         &self,
         myself: ActorRef<OperatorMsg>,
-        _: &mut OperatorState,
+        state: &mut OperatorState,
     ) -> Result<(), ActorProcessingErr> {
         // Longer than a supervisor waits for its guard.
         let limit = std::time::Duration::from_secs(25);
         myself.stop_children_and_wait(Some("the operator ends".into()), Some(limit)).await;
+        state.supervisors.values().for_each(|slot| state.context.metrics.unsupervised(&slot.key));
         Ok(())
     }
 }
@@ -129,11 +133,13 @@ impl OperatorState {
         name: String,
     ) -> Result<(), ActorProcessingErr> {
         for key in self.context.reads.owners(&namespace, &name) {
-            if !(self.owns)(&key.uid) {
+            if !(self.owns)(&key) {
+                self.dismiss(myself, &key.uid);
                 continue;
             }
             let uid = key.uid.clone();
             if !self.supervisors.contains_key(&uid) {
+                self.context.metrics.supervised();
                 self.by_name.entry((namespace.clone(), name.clone())).or_default().insert(uid.clone());
                 self.supervisors.insert(
                     uid.clone(),
@@ -154,7 +160,6 @@ impl OperatorState {
                 waker.wake();
             }
         }
-        self.context.metrics.clusters(self.supervisors.len());
         Ok(())
     }
 
@@ -178,6 +183,28 @@ impl OperatorState {
         Ok(())
     }
 
+    /// Stops the supervisor in order, if there is one. Its slot stays until it has ended, so no second one starts beside it.
+    fn dismiss(&mut self, myself: &ActorRef<OperatorMsg>, uid: &Uid) {
+        let Some(Slot { child: Some((id, _)), .. }) = self.supervisors.get(uid) else {
+            return self.forget(uid);
+        };
+        if let Some(child) = myself.get_children().iter().find(|child| child.get_id() == *id) {
+            child.stop(Some("the cluster is no longer selected".into()));
+        }
+    }
+
+    fn forget(&mut self, uid: &Uid) {
+        let Some(Slot { key, .. }) = self.supervisors.remove(uid) else { return };
+        self.context.metrics.unsupervised(&key);
+        let name = (key.namespace, key.name);
+        if let Some(uids) = self.by_name.get_mut(&name) {
+            uids.remove(uid);
+            if uids.is_empty() {
+                self.by_name.remove(&name);
+            }
+        }
+    }
+
     fn ended(&mut self, myself: &ActorRef<OperatorMsg>, id: ActorId, fault: Option<String>) {
         let now = self.context.clock.now();
         let ours = self.supervisors.iter_mut().find(|(_, s)| s.child.as_ref().is_some_and(|(c, _)| *c == id));
@@ -195,17 +222,10 @@ impl OperatorState {
                 myself.send_after(pause, move || OperatorMsg::Respawn(uid));
             }
             None => {
-                self.supervisors.remove(&uid);
-                if let Some(uids) = self.by_name.get_mut(&name) {
-                    uids.remove(&uid);
-                    if uids.is_empty() {
-                        self.by_name.remove(&name);
-                    }
-                }
+                self.forget(&uid);
                 // It may have ended a moment before the store showed a member again.
                 self.intake.touch(&name.0, &name.1, &self.me);
             }
         }
-        self.context.metrics.clusters(self.supervisors.len());
     }
 }

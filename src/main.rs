@@ -6,6 +6,7 @@ mod operator {
     pub(crate) mod http;
     pub(crate) mod run;
     pub(crate) mod telemetry;
+    pub(crate) mod work;
 }
 
 use std::process::ExitCode;

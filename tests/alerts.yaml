@@ -184,6 +184,22 @@ tests:
         eval_time: 30m
         exp_samples: [{labels: '{}', value: 1}]
 
+  - name: a shard without an owner is told of, and one that is handed over is not
+    interval: 1m
+    input_series:
+      - series: etcd_operator_shard_owned{pod="x", shard="0"}
+        values: 1x4 0x15
+      - series: etcd_operator_shard_owned{pod="y", shard="0"}
+        values: 0x5 1x14
+      - series: etcd_operator_shard_owned{pod="x", shard="1"}
+        values: 1x4 0x15
+    promql_expr_test:
+      - expr: count by (shard) (ALERTS{alertname="EtcdShardWithoutOwner", alertstate="firing"})
+        eval_time: 5m
+      - expr: count by (shard) (ALERTS{alertname="EtcdShardWithoutOwner", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{shard="1"}', value: 1}]
+
   - name: a failed part of the operator is told of once it was restarted
     interval: 1m
     input_series:

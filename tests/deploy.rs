@@ -21,7 +21,7 @@ use manifest::typed;
 
 const GROUP: &str = "etcd-operator.cozystack.io";
 const LEASES: &str = "coordination.k8s.io";
-/// The Lease that the Go operator of the same group takes too; src/kubernetes/shards.rs names it.
+/// The Lease that the Go operator of the same group takes too; src/kubernetes/shards/mod.rs names it.
 const LEASE: &str = "aa20b3a9.etcd-operator.cozystack.io";
 
 /// API group, resource, and each verb with the reason why the operator needs it.

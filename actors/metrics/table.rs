@@ -126,6 +126,8 @@ metrics! {
         Gauge build_info(version) 0;
         /// 1 while this process holds the Lease and works, 0 while it stands by
         Gauge leader() 0;
+        /// 1 while this process works on the clusters of this shard
+        Gauge shard_owned(shard) 0;
         /// 1 while this operator does nothing because another one manages the same clusters
         Gauge another_operator_running() 0;
         /// Clusters that this process manages

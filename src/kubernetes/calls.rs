@@ -182,8 +182,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ownership_is_asked_when_the_turn_comes_and_the_lease_waits_for_nobody() {
         let api = FakeApi::default();
-        let settings =
-            LeaseSettings { namespace: "o".into(), name: "l".into(), identity: "a".into(), watches: vec![] };
+        let settings = LeaseSettings {
+            namespace: "o".into(),
+            name: "l".into(),
+            identity: "a".into(),
+            ..Default::default()
+        };
         let seat = LeaseLoop::start(api.client(), settings);
         let writer = Writer::new(api.client(), seat.acquired().await, Calls::new(1, || {}));
         let is_lease = |seen: &Seen| seen.path.contains("leases");

@@ -1,5 +1,5 @@
-//! Owns the Lease of one shard: takes it, renews it, gives it back, and tells everyone who asks
-//! whether this process owns the shard for long enough. Does I/O on that one Lease and nothing else.
+//! Owns the Lease: takes it, renews it, gives it back, and tells everyone who asks
+//! whether this process holds it for long enough. Does I/O on that one Lease and nothing else.
 //!
 //! Fields and rules are those of client-go's leader election, so that the Go operator of the same
 //! API group and this one exclude each other. Two rules carry the safety:
@@ -8,6 +8,8 @@
 //!   its duration *as seen here*.
 //! - Our own tenure is counted from before the renewal was sent. Nobody can have seen that renewal
 //!   earlier, so nobody can think it expired before we do.
+//!
+//! With several shards the replicas hold it together, and each renews it for its own tenure: see [`crate::shards`].
 
 use std::{
     sync::Arc,
@@ -31,6 +33,7 @@ use crate::{
     client::deadline,
     failure::{ApiFailure, Call},
     ownership::{Shared, WallClock},
+    shards::{Seat, Shards, Table},
 };
 
 /// How long a Lease lasts without a renewal. client-go's default, in whole seconds on the wire.
@@ -55,12 +58,14 @@ const WATCHES: &str = "etcd-operator.cozystack.io/watches";
 pub struct LeaseSettings {
     /// The namespace of the Lease: the operator's.
     pub namespace: String,
-    /// The Lease's name; see [`crate::shards::lease_name`].
+    /// The Lease's name; see [`crate::shards::LEASE`].
     pub name: String,
     /// Who holds it; see [`identity`]. No two processes that live at once may share it.
     pub identity: String,
     /// The namespaces whose clusters this process works on. Empty for all.
     pub watches: Vec<String>,
+    /// Where shards are granted and recalled.
+    pub shards: Shards,
 }
 
 /// The identity to hold a Lease by: the Pod's UID (from POD_UID), so that a container that was
@@ -95,6 +100,7 @@ impl LeaseLoop {
         let (stop, stopped) = oneshot::channel();
         let candidate = Candidate {
             api: Api::namespaced(client, &settings.namespace),
+            seat: Seat::new(&settings),
             settings,
             shared: shared.clone(),
             mine: None,
@@ -114,7 +120,7 @@ impl LeaseLoop {
         self.shared.subscribe()
     }
 
-    /// Waits until this process owns the shard. Never returns if the loop has ended.
+    /// Waits until this process holds the Lease. Never returns if the loop has ended.
     pub async fn acquired(&self) -> Ownership {
         let mut standing = self.standing();
         loop {
@@ -203,6 +209,8 @@ struct Candidate {
     /// The Lease as our last write left it. None when there is doubt about that.
     mine: Option<Lease>,
     seen: Option<SeenRecord>,
+    /// None if the Lease is not shared with other replicas.
+    seat: Option<Seat>,
 }
 
 impl Candidate {
@@ -220,7 +228,28 @@ impl Candidate {
             }
         }
         let held = self.shared.end("it is being given back");
-        if held { self.give_back().await } else { Ok(()) }
+        if !held {
+            return Ok(());
+        }
+        let began = Instant::now();
+        loop {
+            match self.give_back().await {
+                Err(ApiFailure::Conflict(_)) if self.seat.is_some() && began.elapsed() < LEASE_CALL => {
+                    sleep(after_another_replica()).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// The name in the Lease while this process holds it.
+    fn holder(&self) -> &str {
+        self.seat.as_ref().map_or(&self.settings.identity, Seat::holder)
+    }
+
+    /// The Lease as our last write left it, unless other replicas write it too.
+    fn unchanged(&mut self) -> Option<Lease> {
+        self.mine.take().filter(|_| self.seat.is_none())
     }
 
     /// One look or renewal, and the pause after it.
@@ -230,6 +259,9 @@ impl Candidate {
         let pause = match outcome {
             Ok(()) if self.mine.is_some() => RENEW_EVERY,
             Ok(()) => jittered(RETRY_EVERY),
+            Err(ApiFailure::Conflict(_) | ApiFailure::AlreadyExists) if self.seat.is_some() => {
+                started.elapsed() + after_another_replica()
+            }
             Err(failure) => {
                 tracing::warn!(lease = self.settings.name, %failure, "cannot read or write the Lease");
                 // Another writer got in between, so there is something new to see at once.
@@ -247,7 +279,7 @@ impl Candidate {
 
     async fn look(&mut self, started: Instant) -> Result<(), ApiFailure> {
         let wall = self.shared.wall();
-        let lease = match self.mine.take() {
+        let lease = match self.unchanged() {
             Some(lease) => lease,
             None => match deadline(Call::Read, LEASE_CALL, self.api.get_opt(&self.settings.name)).await? {
                 Some(lease) => lease,
@@ -255,7 +287,9 @@ impl Candidate {
             },
         };
         let record = Record::of(&lease);
-        let ours = record.holder.as_deref() == Some(self.settings.identity.as_str());
+        // Without the table it is not known which shards are free, until the Lease has expired.
+        let ours = record.holder.as_deref() == Some(self.holder())
+            && (self.seat.is_none() || Table::of(&lease).is_some());
         if !ours && self.shared.end("another process holds it") {
             tracing::error!(
                 lease = self.settings.name,
@@ -285,7 +319,7 @@ impl Candidate {
 
     async fn create(&mut self, started: Instant, wall: SystemTime) -> Result<(), ApiFailure> {
         self.shared.end("the Lease was deleted");
-        let lease = Lease {
+        let mut lease = Lease {
             metadata: ObjectMeta {
                 name: Some(self.settings.name.clone()),
                 namespace: Some(self.settings.namespace.clone()),
@@ -294,6 +328,9 @@ impl Candidate {
             },
             spec: Some(self.spec(now(wall), 0, wall)),
         };
+        if let Some(seat) = &mut self.seat {
+            seat.plan(Table::default(), &mut lease);
+        }
         let created =
             deadline(Call::Write, LEASE_CALL, self.api.create(&PostParams::default(), &lease)).await?;
         self.keep(created, started, wall);
@@ -309,7 +346,16 @@ impl Candidate {
         started: Instant,
         wall: SystemTime,
     ) -> Result<(), ApiFailure> {
-        let transitions = record.transitions.unwrap_or(0);
+        let mut transitions = record.transitions.unwrap_or(0);
+        if let Some(seat) = &mut self.seat {
+            let table = Table::of(&lease).filter(|_| ours).unwrap_or_default();
+            if !seat.is_in(&table) {
+                self.shared.end("its shards were taken away");
+            }
+            seat.plan(table, &mut lease);
+            // client-go compares times in whole seconds. By these alone it would miss a renewal right after another replica's.
+            transitions = transitions.checked_add(1).unwrap_or(0);
+        }
         lease.spec = Some(if ours {
             self.spec(record.acquired.clone().unwrap_or_else(|| now(wall)), transitions, wall)
         } else {
@@ -331,17 +377,19 @@ impl Candidate {
         }
         self.mine = Some(lease);
         self.seen = None;
+        if let Some(seat) = &self.seat {
+            seat.accepted();
+        }
         self.shared.extend(started + (DURATION - MARGIN), wall + (DURATION - MARGIN));
     }
 
     fn annotation(&self) -> (String, String) {
-        let LeaseSettings { identity, watches, .. } = &self.settings;
-        (WATCHES.to_owned(), format!("{identity}={}", watches.join(",")))
+        (WATCHES.to_owned(), format!("{}={}", self.holder(), self.settings.watches.join(",")))
     }
 
     fn spec(&self, acquired: MicroTime, transitions: i32, wall: SystemTime) -> LeaseSpec {
         LeaseSpec {
-            holder_identity: Some(self.settings.identity.clone()),
+            holder_identity: Some(self.holder().to_owned()),
             lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),
             acquire_time: Some(acquired),
             renew_time: Some(now(wall)),
@@ -350,24 +398,26 @@ impl Candidate {
         }
     }
 
-    /// As client-go releases: no holder, one second.
-    async fn give_back(mut self) -> Result<(), ApiFailure> {
-        let lease = match self.mine.take() {
+    /// As client-go releases: no holder, one second. Of several replicas only the last one does that.
+    async fn give_back(&mut self) -> Result<(), ApiFailure> {
+        let lease = match self.unchanged() {
             Some(lease) => lease,
             None => deadline(Call::Read, LEASE_CALL, self.api.get(&self.settings.name)).await?,
         };
         let record = Record::of(&lease);
-        if record.holder.as_deref() != Some(self.settings.identity.as_str()) {
+        if record.holder.as_deref() != Some(self.holder()) {
             return Ok(());
         }
         let wall = self.shared.wall();
         let mut free = lease;
         free.metadata.managed_fields = None;
-        free.spec = Some(LeaseSpec {
-            holder_identity: Some(String::new()),
-            lease_duration_seconds: Some(1),
-            ..self.spec(now(wall), record.transitions.unwrap_or(0), wall)
-        });
+        if self.seat.as_ref().is_none_or(|seat| seat.leave(&mut free)) {
+            free.spec = Some(LeaseSpec {
+                holder_identity: Some(String::new()),
+                lease_duration_seconds: Some(1),
+                ..self.spec(now(wall), record.transitions.unwrap_or(0), wall)
+            });
+        }
         let params = PostParams::default();
         let replace = self.api.replace(&self.settings.name, &params, &free);
         deadline(Call::Write, LEASE_CALL, replace).await.map(|_| ())
@@ -377,6 +427,11 @@ impl Candidate {
 /// Only for people and for the record to change: nobody's decision depends on it.
 fn now(wall: SystemTime) -> MicroTime {
     MicroTime(Timestamp::try_from(wall).unwrap_or_default())
+}
+
+/// The pause after another replica wrote first. Random, so that the two do not meet again.
+fn after_another_replica() -> Duration {
+    (RETRY_EVERY / 8).mul_f64(rand::random())
 }
 
 /// Up to a fifth more, so that many candidates do not look in step.

@@ -2,7 +2,7 @@
 //!
 //! - [`client`], [`failure`]: how a call is made, and what its failure says about the world.
 //! - [`calls`]: how many calls are under way at once. [`requests`]: how each went, for metrics.
-//! - [`lease`], [`other_operators`], [`shards`]: which process owns which clusters.
+//! - [`lease`], [`other_operators`], [`shards`], [`scope`]: which process owns which clusters.
 //! - [`gate`]: the one way by which anything is written.
 //! - [`view`], [`status`]: translation to and from the values of core.
 //! - [`snapshots`], [`schedules`], [`defrags`], [`policies`]: what is done for each object of these kinds, by [`per_object`]'s tasks.
@@ -39,6 +39,7 @@ pub mod reads;
 mod recovery;
 pub mod requests;
 pub mod schedules;
+pub mod scope;
 pub mod secrets;
 mod self_signed;
 pub mod shards;

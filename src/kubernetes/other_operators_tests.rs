@@ -31,11 +31,16 @@ fn run_pod(api: &FakeApi, namespace: &str) {
 
 impl Operator {
     fn start(api: &FakeApi, namespace: &str, watches: &[&str]) -> Self {
+        Self::replica(api, namespace, watches, format!("of-{namespace}"), 1)
+    }
+
+    fn replica(api: &FakeApi, namespace: &str, watches: &[&str], identity: String, shards: u32) -> Self {
         let settings = LeaseSettings {
             namespace: namespace.into(),
             name: "l".into(),
-            identity: format!("of-{namespace}"),
+            identity,
             watches: watches.iter().map(|name| (*name).to_owned()).collect(),
+            shards: crate::shards::Shards::new(shards.try_into().unwrap()),
         };
         run_pod(api, namespace);
         grant(api, namespace, &[""]);
@@ -109,6 +114,19 @@ async fn the_newcomer_in_another_namespace_waits_and_begins_by_itself_when_the_f
     // It is killed, so its Lease has to run out.
     drop(first);
     second.at_work(60).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_in_another_namespace_waits_as_long_as_any_replica_has_shards() {
+    let api = FakeApi::default();
+    let replica = |identity: &str| Operator::replica(&api, "a", &[], identity.to_owned(), 4).at_work(1);
+    let ((first, _), (second, owns)) = (replica("first").await, replica("second").await);
+    let other = Operator::start(&api, "b", &[]);
+    drop(first);
+    seconds(300).await;
+    assert!(!other.works() && owns.valid_for(Duration::from_secs(10)));
+    drop(second);
+    other.at_work(60).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -341,6 +359,7 @@ async fn an_operator_in_the_go_operators_deployment_does_not_wait_for_itself_or_
             name: "l".into(),
             identity: identity.into(),
             watches: vec![],
+            ..Default::default()
         };
         let (client, mut lease) = (api.client(), None);
         let begun = timeout(Duration::from_secs(1), alone(&client, &settings, &mut lease, |_| ())).await;
@@ -364,7 +383,7 @@ async fn an_operator_that_is_asked_to_end_while_it_looks_can_give_its_lease_back
     let api = FakeApi::default();
     api.faults(|seen| if seen.path.contains("/namespaces/") { Fault::None } else { Fault::Hang });
     let settings =
-        LeaseSettings { namespace: "a".into(), name: "l".into(), identity: "i".into(), watches: vec![] };
+        LeaseSettings { namespace: "a".into(), name: "l".into(), identity: "i".into(), ..Default::default() };
     let (client, mut lease) = (api.client(), None);
     let begun = timeout(Duration::from_secs(5), alone(&client, &settings, &mut lease, |_| ())).await;
     assert!(begun.is_err());

@@ -2,7 +2,10 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -14,7 +17,7 @@ use tokio::{
 /// Reads the wall clock; tests bring their own.
 pub(crate) type WallClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
-/// Where a process stands with a shard's Lease.
+/// Where a process stands with the Lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
     /// Another process holds it, or nobody has been seen to.
@@ -40,13 +43,27 @@ pub enum Standing {
 #[derive(Clone)]
 pub struct Ownership {
     tenure: Option<(Arc<Shared>, u64)>,
+    /// Whether the shard was given back. None for the tenure as a whole.
+    given_back: Option<Arc<AtomicBool>>,
 }
 
 impl Ownership {
     /// Ownership without a Lease, always valid: for `--leader-elect=false` and for tests. Whoever
     /// uses it answers for there being no second process.
     pub const fn without_lease() -> Self {
-        Self { tenure: None }
+        Self { tenure: None, given_back: None }
+    }
+
+    /// The same right for one shard, which can end while the tenure goes on.
+    pub(crate) fn part(&self) -> Self {
+        Self { tenure: self.tenure.clone(), given_back: Some(Arc::default()) }
+    }
+
+    /// Ends a right that [`Ownership::part`] has made.
+    pub(crate) fn end_part(&self) {
+        if let Some(given_back) = &self.given_back {
+            given_back.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Whether the shard is ours for longer than `needed` from now on. To be asked right before a
@@ -56,6 +73,9 @@ impl Ownership {
     /// is suspended; the wall clock runs on through that, or jumps when the machine wakes. A jump
     /// forward therefore costs a pause until the next renewal, and a jump back changes nothing.
     pub fn valid_for(&self, needed: Duration) -> bool {
+        if self.given_back.as_ref().is_some_and(|given_back| given_back.load(Ordering::SeqCst)) {
+            return false;
+        }
         let Some((shared, term)) = &self.tenure else { return true };
         let tenure = shared.tenure();
         let wall = (shared.wall)();
@@ -95,7 +115,7 @@ impl fmt::Debug for Ownership {
     }
 }
 
-/// One shard's tenure, written by its Lease loop and read by every [`Ownership`].
+/// The process's tenure, written by its Lease loop and read by every [`Ownership`].
 pub(crate) struct Shared {
     name: String,
     wall: WallClock,
@@ -132,7 +152,7 @@ impl Shared {
 
     pub(crate) fn current(self: &Arc<Self>) -> Option<Ownership> {
         let tenure = self.tenure();
-        tenure.until.map(|_| Ownership { tenure: Some((self.clone(), tenure.term)) })
+        tenure.until.map(|_| Ownership { tenure: Some((self.clone(), tenure.term)), given_back: None })
     }
 
     /// The tenure lasts until then; a new one begins if there is none.

@@ -21,6 +21,7 @@ use crate::{
     gate::{Target, Writer},
     patch::diff_of,
     reads::Reader,
+    scope::Scope,
     stores::{Kind, Stored, Stores, Touched, Watched as _},
 };
 
@@ -106,10 +107,11 @@ pub enum After {
     End,
 }
 
-/// The tasks of one kind, by the UID of their objects.
+/// The tasks of one kind, by the UID of their objects. Dropping it ends them.
 #[derive(Debug)]
 pub struct PerObject<S> {
     steps: Arc<S>,
+    scope: Arc<Scope>,
     tasks: HashMap<Uid, Task>,
 }
 
@@ -121,10 +123,16 @@ struct Task {
     work: AbortHandle,
 }
 
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.work.abort();
+    }
+}
+
 impl<S: Steps> PerObject<S> {
     /// None yet. The watches tell of each.
-    pub fn new(steps: S) -> Self {
-        Self { steps: Arc::new(steps), tasks: HashMap::new() }
+    pub fn new(steps: S, scope: Scope) -> Self {
+        Self { steps: Arc::new(steps), scope: Arc::new(scope), tasks: HashMap::new() }
     }
 
     /// Something changed that may concern an object of this kind: itself, what it owns, its cluster, or a snapshot of that.
@@ -152,8 +160,18 @@ impl<S: Steps> PerObject<S> {
         if let Some(task) = self.tasks.get(&uid) {
             return task.news.notify_one();
         }
+        if !self.scope.is_of_shard(&*object) {
+            return;
+        }
         let news = Arc::new(Notify::new());
-        let work = care(self.steps.clone(), namespace.to_owned(), name.to_owned(), uid.clone(), news.clone());
+        let work = care(
+            self.steps.clone(),
+            self.scope.clone(),
+            namespace.to_owned(),
+            name.to_owned(),
+            uid.clone(),
+            news.clone(),
+        );
         let work = tokio::spawn(work).abort_handle();
         let cluster = object.cluster_name().map(str::to_owned);
         self.tasks.insert(uid, Task { namespace: namespace.to_owned(), cluster, news, work });
@@ -167,7 +185,14 @@ pub(crate) fn was_refused(conditions: &[Condition]) -> bool {
 }
 
 /// Takes steps until nothing is left to do for the object `uid`.
-async fn care<S: Steps>(steps: Arc<S>, namespace: String, name: String, uid: Uid, news: Arc<Notify>) {
+async fn care<S: Steps>(
+    steps: Arc<S>,
+    scope: Arc<Scope>,
+    namespace: String,
+    name: String,
+    uid: Uid,
+    news: Arc<Notify>,
+) {
     let mut pause = PAUSE;
     loop {
         let found = steps.stores().get::<S::Object>(&namespace, &name);
@@ -176,7 +201,8 @@ async fn care<S: Steps>(steps: Arc<S>, namespace: String, name: String, uid: Uid
         if object.meta().deletion_timestamp.is_some() {
             return;
         }
-        let done = steps.step(&object).await;
+        // A new label on its cluster is news.
+        let done = if scope.has(&*object) { steps.step(&object).await } else { Ok(After::Wait) };
         match done {
             Ok(After::End) => return,
             Ok(After::Look) => {}

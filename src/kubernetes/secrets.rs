@@ -229,6 +229,11 @@ impl Secrets {
         }
     }
 
+    /// No cluster is worked on any more. Ends the watches, and the reads that are being repeated.
+    pub fn forget_all(&self) {
+        *self.0.lock() = Held::default();
+    }
+
     /// The Secret of that name. Unknown if no cluster names it.
     pub fn get(&self, namespace: &str, name: &str) -> Named {
         let held = self.0.lock();

@@ -1,9 +1,14 @@
 //! Owns the command line: our flags, and those that the Go operator of the same API group takes, in
 //! Go's forms too (`-flag`, `--flag=false`). Does no I/O.
 
-use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, num::NonZeroU32, path::PathBuf, time::Duration};
 
-use clap::{ArgAction, Parser, builder::BoolishValueParser};
+use clap::{
+    ArgAction, Parser,
+    builder::{BoolishValueParser, TypedValueParser as _},
+};
+use etcd_operator_kubernetes::scope;
+use kube::core::Selector;
 
 /// Runs etcd clusters on Kubernetes through etcd's own membership API.
 #[derive(Debug, Clone, Parser)]
@@ -64,6 +69,15 @@ pub(crate) struct Args {
     /// Namespaces to watch, separated by commas. Default: all.
     #[arg(long, env = "WATCH_NAMESPACE", value_delimiter = ',')]
     pub(crate) watch_namespace: Vec<String>,
+
+    /// Manage only EtcdClusters with these labels, such as team=a,tier!=test. Default: all.
+    #[arg(long, env = "ETCD_OPERATOR_WATCH_SELECTOR", value_parser = scope::selector)]
+    pub(crate) watch_selector: Option<Selector>,
+
+    /// Number of shards, from 1 to 32. The replicas divide them among themselves. With 1, one replica works and the others stand by.
+    #[arg(long, env = "ETCD_OPERATOR_SHARDS", default_value = "1",
+          value_parser = clap::value_parser!(u32).range(1..=32).try_map(NonZeroU32::try_from))]
+    pub(crate) shards: NonZeroU32,
 
     /// Kubeconfig file. Default: KUBECONFIG, then ~/.kube/config, then the Pod's service account.
     #[arg(long)]

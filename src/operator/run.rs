@@ -1,31 +1,22 @@
 //! The composition root: puts the layers together, holds the Lease, and ends in order. Does I/O.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::{Arc, Mutex};
 
-use etcd_operator_actors::{Clock, Context, LaunchError, Metrics, News, Replacements, Running};
-use etcd_operator_api::names;
+use etcd_operator_actors::{Clock, LaunchError, Metrics, Replacements};
 use etcd_operator_core::reason::Reason;
 use etcd_operator_kubernetes::{
-    Kubernetes,
     calls::Calls,
     client,
-    defrags::{Defrag, Defrags},
     events::Events,
-    gate::Writer,
     lease::{self, LeaseLoop, LeaseSettings, Ownership},
     objects::PodSettings,
     other_operators::{Others, alone},
-    per_object::Tools,
-    policies::{Policies, Policy},
     reads::Reader,
     requests::Tell,
-    schedules::{Schedule, Schedules},
-    secrets::Secrets,
-    shards,
-    snapshots::{Snapshot, Snapshots},
+    shards::{self, Shards},
     stores::Stores,
-    upgrades::{Upgrade, Upgrades},
 };
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use kube::Client;
 use prometheus_client::registry::Registry;
@@ -36,8 +27,8 @@ use tokio::{
 
 use super::{
     args::{Args, bind_address, domain_of},
-    etcd::ProcessEtcd,
     http::{self, Ready},
+    work::{Halt, Work},
 };
 
 /// How the operator ended.
@@ -55,6 +46,9 @@ pub(crate) enum RunError {
     /// No client for the API server.
     #[error(transparent)]
     Connect(#[from] client::ConnectError),
+    /// Flags that contradict each other.
+    #[error("--shards needs the Lease to divide the clusters. Remove --shards or --leader-elect=false")]
+    ShardsWithoutLease,
     /// A bad address.
     #[error("{0}")]
     Address(String),
@@ -96,10 +90,16 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         cluster_domain,
         self_signed_lifetime,
         watch_namespace,
+        watch_selector,
+        shards,
         kubeconfig,
         log: _,
         log_text: _,
     } = args;
+    let shards = Shards::new(shards);
+    if shards.are_shared() && !leader_elect {
+        return Err(RunError::ShardsWithoutLease);
+    }
     let config = client::config(kubeconfig.as_deref()).await?;
     let lease_namespace = leader_elect_namespace.unwrap_or_else(|| config.default_namespace.clone());
     let mut registry = Registry::default();
@@ -115,16 +115,18 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
     let mut servers = serve(&health_probe_bind_address, &metrics_bind_address, &ready, registry)?;
     let mut ask_to_end = AskedToEnd::new()?;
 
-    let namespaces: Vec<String> = watch_namespace.into_iter().filter(|n| !n.is_empty()).collect();
+    let namespaces: Vec<String> =
+        watch_namespace.iter().map(|n| n.trim().to_owned()).filter(|n| !n.is_empty()).collect();
     let instance = std::env::var("POD_NAME").unwrap_or_else(|_| "etcd-operator".to_owned());
     let events = Events::start(api.clone(), instance);
     // A pool of its own: renewals must not queue behind other calls.
     let lease_client = client::client(&config, tell)?;
     let settings = leader_elect.then(|| LeaseSettings {
         namespace: lease_namespace,
-        name: shards::lease_name(0),
+        name: shards::LEASE.to_owned(),
         identity: lease::identity(),
         watches: namespaces.clone(),
+        shards: shards.clone(),
     });
     let tell = {
         let (events, metrics) = (events.clone(), metrics.clone());
@@ -133,7 +135,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
     let mut lease = None;
     let ownership = tokio::select! {
         ownership = owned(&lease_client, settings, &mut lease, tell) => ownership,
-        () = ask_to_end.asked() => return end(None, lease).await,
+        () = ask_to_end.asked() => return Ok(end(lease).await),
         Some(failed) = servers.join_next() => return Err(served(failed)),
     };
     metrics.leads();
@@ -142,12 +144,9 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         let metrics = metrics.clone();
         move || metrics.delayed()
     });
-    let writer = Writer::new(api.clone(), ownership.clone(), calls.clone()).shown_by(stores.clone());
-    let secrets = Secrets::new(api.clone(), calls.clone(), &namespaces, stores.clone());
-    let reader = Reader::new(api, calls);
     let image = match operator_image {
         Some(image) => Some(image),
-        None => own_image(&reader).await,
+        None => own_image(&Reader::new(api.clone(), calls.clone())).await,
     };
     let cluster_domain = cluster_domain.unwrap_or_else(|| {
         // Outside of a Pod the file says nothing of it, or is not there.
@@ -155,63 +154,42 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
     });
     let settings = PodSettings {
         image_repository: etcd_image_repository,
-        operator_image: image.clone(),
+        operator_image: image,
         cluster_domain,
         certificate_life: self_signed_lifetime,
     };
-    let tools = Tools {
-        stores: stores.clone(),
-        reader: reader.clone(),
-        writer: writer.clone(),
-        events: events.clone(),
-        image,
-    };
-    let tasks = Tasks {
-        snapshots: Snapshots::new(Snapshot(tools.clone())),
-        schedules: Schedules::new(Schedule(tools.clone())),
-        defrags: Defrags::new(Defrag(tools.clone())),
-        policies: Policies::new(Policy(tools.clone())),
-        upgrades: Upgrades::new(Upgrade(tools)),
-    };
-    let kubernetes = Kubernetes::new(stores.clone(), secrets, reader, writer, events, settings);
-    let etcd = ProcessEtcd::new(kubernetes.clone(), clock.clone(), metrics.clone());
-    let context = Arc::new(Context {
-        reads: Arc::new(kubernetes.clone()),
-        writes: Arc::new(kubernetes),
-        etcd: Arc::new(etcd),
-        clock,
-        metrics,
-        owns_for: {
-            let ownership = ownership.clone();
-            Arc::new(move |needed| ownership.valid_for(needed))
-        },
-        replacements: Replacements::new(max_concurrent_replacements),
-        lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
-        names: Arc::new(|cluster| format!("{cluster}-{}", names::suffix(rand::random())).into()),
-    });
     ready.unless({
         let stores = stores.clone();
         move || stores.waits_for()
     });
-    tokio::select! {
-        // Before every store is filled, "not there" means nothing.
-        () = stores.ready() => {}
-        () = ownership.lost() => return Ok(End::LeaseLost),
-        () = ask_to_end.asked() => return end(None, lease).await,
+    let work = Work {
+        api,
+        calls,
+        stores,
+        events,
+        namespaces,
+        selector: watch_selector.unwrap_or_default(),
+        shards,
+        tenure: ownership,
+        settings,
+        clock,
+        metrics,
+        replacements: Replacements::new(max_concurrent_replacements),
+        lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
+        listeners: Mutex::default(),
+    };
+    let ended = tokio::select! {
+        ended = work.until(ask_to_end.asked().shared()) => ended,
         Some(failed) = servers.join_next() => return Err(served(failed)),
-    }
-    tracing::info!("all objects are read. The operator starts its work");
-    let mut running = Running::launch(context, Arc::new(|_| true)).await?;
-    tokio::spawn(feed(stores, running.news(), tasks));
-    tokio::select! {
-        () = ownership.lost() => {
-            // No time for an orderly end: somebody else may own the clusters in a moment.
-            running.kill();
-            Ok(End::LeaseLost)
+    };
+    match ended {
+        Ok(()) => Ok(end(lease).await),
+        Err(Halt::LeaseLost) => Ok(End::LeaseLost),
+        Err(Halt::Stuck) => {
+            tracing::warn!("the actors did not end in time. The Lease is not released and expires by itself");
+            Ok(End::Asked)
         }
-        () = ask_to_end.asked() => end(Some(running), lease).await,
-        Some(failed) = servers.join_next() => Err(served(failed)),
-        () = running.ended() => Err(RunError::Ended("the root actor".into())),
+        Err(Halt::Failed(error)) => Err(error),
     }
 }
 
@@ -275,46 +253,14 @@ async fn own_image(reader: &Reader) -> Option<String> {
     containers.pop()?.image
 }
 
-/// What is done for the kinds that have no actor.
-struct Tasks {
-    snapshots: Snapshots,
-    schedules: Schedules,
-    defrags: Defrags,
-    policies: Policies,
-    upgrades: Upgrades,
-}
-
-/// Passes the watches' news on, for as long as the process lives.
-async fn feed(stores: Stores, news: News, mut tasks: Tasks) {
-    loop {
-        for touched in stores.feed().next().await {
-            tasks.snapshots.touched(&touched);
-            tasks.schedules.touched(&touched);
-            tasks.defrags.touched(&touched);
-            tasks.policies.touched(&touched);
-            tasks.upgrades.touched(&touched);
-            if let Some(cluster) = &touched.cluster {
-                news.touched(&touched.namespace, cluster);
-            }
-        }
-    }
-}
-
-/// Ends in order: the actors first, guards last in their turn, then the Lease, so that nothing of
-/// this process runs beside its successor.
-async fn end(running: Option<Running>, lease: Option<LeaseLoop>) -> Result<End, RunError> {
-    if let Some(running) = running
-        && !running.stop(Duration::from_secs(25)).await
-    {
-        tracing::warn!("the actors did not end in time. The Lease is not released and expires by itself");
-        return Ok(End::Asked);
-    }
+/// Gives the Lease back. All work must have stopped, so that nothing of this process runs beside its successor.
+async fn end(lease: Option<LeaseLoop>) -> End {
     if let Some(lease) = lease
         && let Err(failure) = lease.release().await
     {
         tracing::warn!(%failure, "cannot release the Lease. It expires by itself");
     }
-    Ok(End::Asked)
+    End::Asked
 }
 
 type Servers = JoinSet<Result<(), RunError>>;

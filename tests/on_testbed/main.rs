@@ -38,6 +38,7 @@ mod recovery;
 mod refusals;
 mod rolls;
 mod schedules;
+mod shards;
 mod slow;
 mod spread;
 mod takeover;

@@ -1,5 +1,10 @@
 //! Rules 8 and 9: no effect without ownership, and none on the wrong cluster.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
 use etcd_operator_kubernetes::failure::ApiFailure;
 
 use crate::world::{Fault, World, secs};
@@ -16,6 +21,35 @@ async fn a_cluster_of_another_shard_is_left_alone() {
     world.until_settled("mine", 1, secs(30)).await;
     world.run_for(secs(600)).await;
     assert!(world.at(|s| s.journal.begun.iter().all(|d| d.cluster == "mine")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_is_no_longer_selected_is_left_as_it_is_until_it_is_selected_again() {
+    let (mut world, selected) = (World::new(1), Arc::new(AtomicBool::new(true)));
+    world.create_cluster("c", 3);
+    let is = selected.clone();
+    world.own(move |_| is.load(Ordering::Relaxed));
+    world.start_operator().await;
+    world.until("it grows", secs(60), |w| w.members("c").len() == 2).await;
+    selected.store(false, Ordering::Relaxed);
+    world.touch("c");
+    world.run_for(secs(1)).await;
+    let before = world.at(|s| s.journal.begun.len());
+    world.run_for(secs(600)).await;
+    assert_eq!((world.at(|s| s.journal.begun.len()), world.members("c").len()), (before, 2));
+    assert!(!world.metrics().contains("etcd_cluster="));
+    selected.store(true, Ordering::Relaxed);
+    world.touch("c");
+    world.until_settled("c", 3, secs(60)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_is_handed_over_leaves_no_series_of_its_clusters() {
+    let mut world = World::with_formed(1).await;
+    assert!(world.metrics().contains("etcd_cluster="));
+    world.stop_operator().await;
+    assert!(!world.metrics().contains("etcd_cluster="));
+    assert_eq!(world.counter("etcd_operator_clusters"), 0);
 }
 
 #[tokio::test(start_paused = true)]

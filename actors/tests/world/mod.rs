@@ -133,8 +133,13 @@ impl World {
             names,
         });
         let (intake, slot) = (Intake::default(), WakerSlot::default());
-        let args =
-            OperatorArgs { context, intake: intake.clone(), slot: slot.clone(), owns: self.owned.clone() };
+        let owned = self.owned.clone();
+        let args = OperatorArgs {
+            context,
+            intake: intake.clone(),
+            slot: slot.clone(),
+            owns: Arc::new(move |key| owned(&key.uid)),
+        };
         self.operator = Some(Actor::spawn(None, Operator, args).await.unwrap());
         self.shared.attach(intake, slot.get().unwrap());
         self.touch_all();

@@ -7,12 +7,16 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 
-# Two or more share a Lease: one works, the others stand by.
+# Two or more share a Lease: one works, the others stand by. With manager.shards they all work.
 replicaCount: 1
 
 manager:
   # Namespaces to work in, as a list or separated by commas. Default: all.
   watchNamespaces: []
+  # Labels of the EtcdClusters to work on, such as team=a. Default: all.
+  watchSelector: ""
+  # Number of shards that the replicas divide among themselves, best a multiple of replicaCount. See docs/fleets.md.
+  shards: 1
   # More flags, such as --replace-lost-node-after=2h. docs/texts.md lists them.
   extraArgs: []
   # Default: those of the plain manifest, which has no CPU limit.

@@ -23,7 +23,7 @@ use crate::{
     seen::Seen,
 };
 
-/// The Lease of this operator and of the Go operator; further shards add a number.
+/// The Lease of this operator and of the Go operator.
 const LEASE: &str = "aa20b3a9.etcd-operator.cozystack.io";
 /// An operator renews its Lease every few seconds. The rest is for clocks that differ.
 const SILENT: i64 = 90;

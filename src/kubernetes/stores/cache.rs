@@ -124,6 +124,11 @@ impl<K: Watched> Cache<K> {
         self.read().objects.get(&(namespace.to_owned(), name.to_owned())).cloned()
     }
 
+    /// In no order.
+    pub(crate) fn all(&self) -> Vec<Arc<K>> {
+        self.read().objects.values().cloned().collect()
+    }
+
     /// Sorted by namespace and name.
     pub(crate) fn owned_by(&self, uid: &str) -> Vec<Arc<K>> {
         let inner = self.read();

@@ -20,7 +20,7 @@ use k8s_openapi::{
 use kube::Resource;
 use serde::de::DeserializeOwned;
 
-use super::{Starter, Unreadable, cache::Cache};
+use super::{Shared, Starter, Touched, Unreadable, cache::Cache};
 use crate::{objects::DATA_DIR_FLAG, owned::certificate::Certificate};
 
 /// A kind that has a store.
@@ -86,6 +86,17 @@ macro_rules! kinds {
                 $(all.extend(self.$name.unreadable().into_iter().map(|((namespace, name), why)| {
                     Unreadable { kind: Kind::$short, namespace, name, why }
                 }));)+
+                all
+            }
+        }
+
+        impl Shared {
+            /// Each object of our own kinds as news.
+            pub(super) fn everything(&self) -> Vec<Touched> {
+                let mut all = Vec::new();
+                $(if <$kind>::OWN {
+                    all.extend(self.caches.$name.all().iter().map(|object| self.news_of(object)));
+                })+
                 all
             }
         }

@@ -10,7 +10,7 @@ mod kinds;
 mod watch;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     marker::PhantomData,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -56,6 +56,10 @@ pub(crate) struct Shared {
     events: Option<Events>,
     progress: Mutex<Progress>,
     ready: Sender<bool>,
+    /// How often fresh lists were asked for.
+    round: Sender<u64>,
+    /// The last round that each watch has answered.
+    listed: Sender<BTreeMap<usize, u64>>,
 }
 
 impl Shared {
@@ -66,6 +70,8 @@ impl Shared {
             events,
             progress: Mutex::new(Progress { unfilled: (0..watches).collect(), ..Progress::default() }),
             ready: Sender::new(false),
+            round: Sender::default(),
+            listed: Sender::default(),
         }
     }
 
@@ -90,7 +96,7 @@ impl Shared {
 #[derive(Debug, Clone)]
 pub struct Stores {
     shared: Arc<Shared>,
-    _watches: Arc<JoinSet<()>>,
+    watches: Arc<JoinSet<()>>,
 }
 
 impl Stores {
@@ -116,7 +122,7 @@ impl Stores {
         for scope in &scopes {
             starter.watch_all(scope.as_deref());
         }
-        Self { shared, _watches: Arc::new(starter.watches) }
+        Self { shared, watches: Arc::new(starter.watches) }
     }
 
     /// [`Stores::start_telling`] without Events.
@@ -128,6 +134,21 @@ impl Stores {
     pub async fn ready(&self) {
         // The sender lives in `shared`, so this never fails.
         let _ = self.shared.ready.subscribe().wait_for(|ready| *ready).await;
+    }
+
+    /// Lists everything again, and returns when the stores show all that was written before this call. They stay usable meanwhile.
+    pub async fn read_again(&self) {
+        self.shared.round.send_modify(|round| *round += 1);
+        let round = *self.shared.round.borrow();
+        let all = |listed: &BTreeMap<usize, u64>| {
+            listed.values().filter(|of| **of >= round).count() == self.watches.len()
+        };
+        let _ = self.shared.listed.subscribe().wait_for(all).await;
+    }
+
+    /// Each object of our own kinds as news, for a listener that has missed the feed so far.
+    pub fn everything(&self) -> Vec<Touched> {
+        self.shared.everything()
     }
 
     /// Whether every store has been filled once.

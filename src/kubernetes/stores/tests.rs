@@ -58,7 +58,7 @@ struct Bench {
 impl Bench {
     fn new(watches: usize) -> Self {
         let shared = Arc::new(Shared::new(watches, None));
-        Self { stores: Stores { shared, _watches: Arc::new(JoinSet::new()) } }
+        Self { stores: Stores { shared, watches: Arc::new(JoinSet::new()) } }
     }
 
     async fn feed<K: Stored>(&self, number: usize, scope: Option<&str>, events: Vec<watcher::Event<Value>>) {

@@ -35,13 +35,23 @@ impl<K: Stored> Watch<K> {
     /// Lists and watches for ever. A failing watch is tried again more and more slowly; meanwhile
     /// the cache stays as it was.
     pub(super) async fn run(self, api: Api<Decoded<K>>, config: watcher::Config) {
-        self.follow(Box::pin(watcher(api, config))).await;
+        let mut rounds = self.shared.round.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                // A new watcher begins with a list.
+                _ = rounds.changed() => {}
+                () = self.follow(Box::pin(watcher(api.clone(), config.clone()))) => return,
+            }
+        }
     }
 
     pub(super) async fn follow(
-        self,
+        &self,
         mut stream: impl Stream<Item = watcher::Result<watcher::Event<Decoded<K>>>> + Unpin,
     ) {
+        let round = *self.shared.round.borrow();
+        let answered = || self.shared.listed.send_modify(|listed| listed.extend([(self.number, round)]));
         let mut relist = Relist::begin();
         let mut backoff = Backoff::default();
         while let Some(event) = stream.next().await {
@@ -51,11 +61,18 @@ impl<K: Stored> Watch<K> {
                 Ok(event) => {
                     backoff = Backoff::default();
                     self.shared.trouble(self.number, None);
+                    let is_done = matches!(event, watcher::Event::InitDone);
                     self.absorb(event, &mut relist);
+                    if is_done {
+                        answered();
+                    }
                 }
                 Err(error) => {
                     let unknown_kind = is_unknown_kind(&error);
                     K::cache(&self.shared.caches).failed(unknown_kind);
+                    if K::OPTIONAL && K::cache(&self.shared.caches).is_served() == Some(false) {
+                        answered();
+                    }
                     let missing = unknown_kind.then(missing_crd::<K>).flatten();
                     let text = missing.unwrap_or_else(|| error.to_string());
                     let is_news = self.shared.trouble(self.number, Some(text.clone()));
@@ -165,6 +182,10 @@ impl Shared {
     }
 
     fn tell<K: Stored>(&self, object: &Arc<K>) {
+        self.feed.push(self.news_of(object));
+    }
+
+    pub(super) fn news_of<K: Stored>(&self, object: &Arc<K>) -> Touched {
         let (namespace, name) = key_of(&**object);
         let owner = object
             .meta()
@@ -184,7 +205,7 @@ impl Shared {
         });
         let cluster = by_owner.or_else(|| object.cluster_name().map(str::to_owned));
         let owner_uid = owner.map(|owner| owner.uid.as_str().into());
-        self.feed.push(Touched { kind: K::KIND, namespace, name, owner_uid, cluster });
+        Touched { kind: K::KIND, namespace, name, owner_uid, cluster }
     }
 }
 

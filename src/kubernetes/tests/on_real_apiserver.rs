@@ -406,6 +406,7 @@ async fn another_operator_is_known_by_the_rights_that_the_shipped_role_grants() 
             name: namespace.into(),
             identity: "us".into(),
             watches: vec![],
+            ..Default::default()
         };
         let mut lease = None;
         let begun = alone(&bench.client, &settings, &mut lease, |found| println!("{found:?}"));

@@ -127,6 +127,15 @@ groups:
           summary: No etcd operator is at work, so no member is repaired or replaced
           runbook: docs/alerts.md#etcdoperatornotworking
 
+      - alert: EtcdShardWithoutOwner
+        expr: max by (shard) (etcd_operator_shard_owned) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No etcd operator works on shard {{ $labels.shard }}, so its clusters are not repaired
+          runbook: docs/alerts.md#etcdshardwithoutowner
+
       - alert: EtcdOperatorFails
         expr: sum by (actor) (increase(etcd_operator_actor_restarts_total[15m])) > 0
         labels:

@@ -13,6 +13,12 @@
 {{- with .Values.manager.watchNamespaces }}
 {{- $env = append $env (dict "name" "WATCH_NAMESPACE" "value" (join "," .)) }}
 {{- end }}
+{{- with .Values.manager.watchSelector }}
+{{- $env = append $env (dict "name" "ETCD_OPERATOR_WATCH_SELECTOR" "value" .) }}
+{{- end }}
+{{- if gt (int .Values.manager.shards) 1 }}
+{{- $env = append $env (dict "name" "ETCD_OPERATOR_SHARDS" "value" (toString .Values.manager.shards)) }}
+{{- end }}
 {{- $containers := list $operator }}
 {{- with .Values.kubeRbacProxy }}
 {{- if .enabled }}

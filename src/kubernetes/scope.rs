@@ -1,0 +1,97 @@
+//! Owns which clusters one set of actors and tasks works on: those of its shard that the operator's selector chooses. Does no I/O.
+//!
+//! The selector is not given to the watches. A cluster that lost its label would then look deleted.
+
+use etcd_operator_api::EtcdCluster;
+use kube::{
+    ResourceExt as _,
+    core::{Expression, Selector, SelectorExt as _},
+};
+
+use crate::{
+    shards::Shards,
+    stores::{Stores, Watched},
+};
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct Scope {
+    /// Where the labels of clusters are seen.
+    pub stores: Stores,
+    /// What these labels must match.
+    pub selector: Selector,
+    /// All shards.
+    pub shards: Shards,
+    /// This one.
+    pub shard: u32,
+}
+
+impl Scope {
+    /// Whether the cluster of this name is worked on here. One that is deleted needs no label: only an operator can release its members.
+    pub fn has_cluster(&self, namespace: &str, name: &str) -> bool {
+        self.shards.of(namespace, name) == self.shard
+            && self.stores.get::<EtcdCluster>(namespace, name).is_none_or(|cluster| {
+                cluster.metadata.deletion_timestamp.is_some() || self.selector.matches(cluster.labels())
+            })
+    }
+
+    /// Whether this object is of this shard. It goes with its cluster, or by its own name if it concerns many.
+    pub(crate) fn is_of_shard<K: Watched>(&self, object: &K) -> bool {
+        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        self.shards.of(&namespace, object.cluster_name().unwrap_or(&name)) == self.shard
+    }
+
+    /// Whether this object is worked on here.
+    pub(crate) fn has<K: Watched>(&self, object: &K) -> bool {
+        let namespace = object.namespace().unwrap_or_default();
+        match object.cluster_name() {
+            Some(cluster) => self.has_cluster(&namespace, cluster),
+            None => self.is_of_shard(object),
+        }
+    }
+}
+
+/// A label selector as kubectl takes it. An empty one chooses everything.
+///
+/// # Errors
+/// The part that cannot be read, with examples.
+pub fn selector(text: &str) -> Result<Selector, String> {
+    let mut in_list = false;
+    let parts = text.trim().split_terminator(|c| {
+        in_list = c == '(' || (in_list && c != ')');
+        c == ',' && !in_list
+    });
+    let invalid = |part: &str| {
+        format!("cannot read {part:?}: use key=value, key!=value, key, !key, key in (a,b) or key notin (a,b)")
+    };
+    parts.map(|part| expression(part.trim()).ok_or_else(|| invalid(part))).collect()
+}
+
+fn expression(text: &str) -> Option<Expression> {
+    let word = |text: &str, signs: &str| {
+        let text = text.trim();
+        text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c)).then(|| text.to_owned())
+    };
+    let key = |text: &str| word(text, "-_./").filter(|key| !key.is_empty());
+    let value = |text: &str| word(text, "-_.");
+    Some(if let Some((head, list)) = text.split_once('(') {
+        let values = list.strip_suffix(')')?.split(',').map(value).collect::<Option<_>>()?;
+        match head.trim_end().rsplit_once(' ')? {
+            (name, "in") => Expression::In(key(name)?, values),
+            (name, "notin") => Expression::NotIn(key(name)?, values),
+            _ => return None,
+        }
+    } else if let Some((name, other)) = text.split_once("!=") {
+        Expression::NotEqual(key(name)?, value(other)?)
+    } else if let Some((name, same)) = text.split_once("==").or_else(|| text.split_once('=')) {
+        Expression::Equal(key(name)?, value(same)?)
+    } else if let Some(name) = text.strip_prefix('!') {
+        Expression::DoesNotExist(key(name)?)
+    } else {
+        Expression::Exists(key(text)?)
+    })
+}
+
+#[cfg(test)]
+#[path = "scope_tests.rs"]
+mod tests;

@@ -1,0 +1,72 @@
+//! Several replicas at work at once, each on its own clusters.
+
+use std::{collections::BTreeSet, num::NonZeroU32};
+
+use etcd_operator_kubernetes::shards::Shards;
+use etcd_operator_testbed::{OperatorProcess, eventually};
+use serde_json::{Value, json};
+
+use crate::support::{LIMIT, Scene, converged::converged, trace, writer::Writer};
+
+const SHARDS: (&str, &str) = ("ETCD_OPERATOR_SHARDS", "3");
+const SELECTOR: (&str, &str) = ("ETCD_OPERATOR_WATCH_SELECTOR", "team=a");
+
+/// The clusters whose membership this replica has changed or tried to.
+fn changed_by(replica: &OperatorProcess) -> BTreeSet<String> {
+    let log = replica.log().unwrap();
+    let changes = log.lines().filter(|line| line.contains("\"etcd_operator::membership\""));
+    let cluster = |line: Value| line["member"].as_str().unwrap().split('-').next().unwrap().to_owned();
+    changes.map(|line| cluster(serde_json::from_str(line).unwrap())).collect()
+}
+
+#[tokio::test]
+async fn two_of_three_replicas_die_in_the_middle_of_changes_and_the_third_finishes_each_once() {
+    let mut scene = Scene::without_operator("shards").await;
+    scene.start(&[SHARDS, SELECTOR]).await;
+    // The first replica keeps shard 0.
+    let shards = Shards::new(NonZeroU32::new(3).unwrap());
+    let names = [1, 2].map(|shard| {
+        (0..1_000)
+            .map(|n| format!("db{n}"))
+            .find(|name| shards.of(scene.namespace.name(), name) == shard)
+            .unwrap()
+    });
+    scene.cluster("unlabelled", 1).await;
+    for name in &names {
+        scene.cluster(name, 1).await;
+        scene.edit(name, json!({"metadata": {"labels": {"team": "a"}}})).await;
+    }
+    for name in &names {
+        converged(&scene, name, 1, LIMIT).await;
+    }
+    let writer = Writer::start(&scene, &names[0]).await;
+
+    let mut doomed = ["member-add:after", "member-promote:after"]
+        .map(|point| scene.another(&[SHARDS, SELECTOR, ("ETCD_OPERATOR_FAILPOINTS", point)]));
+    for replica in &doomed {
+        let works = async || {
+            let log = replica.log().unwrap();
+            if log.contains("The operator starts its work") { Ok(()) } else { Err(log) }
+        };
+        eventually("a new replica gets a shard", LIMIT, works).await.unwrap();
+    }
+    for name in &names {
+        scene.scale(name, 2).await;
+    }
+    for replica in &mut doomed {
+        assert!(!replica.wait(LIMIT).await.unwrap().success());
+    }
+    let changed: BTreeSet<String> = doomed.iter().flat_map(changed_by).collect();
+    assert_eq!(changed, names.iter().cloned().collect());
+
+    for name in &names {
+        converged(&scene, name, 2, LIMIT).await;
+        let counts = trace::check_cluster(&scene, name, &[]).unwrap();
+        assert_eq!((counts["member-add"], counts["member-promote"]), (1, 1), "{name}");
+    }
+    writer.finish(&scene).await;
+    assert_eq!(scene.count().await, [4; 4], "members, Pods, PVCs, Services");
+    assert!(scene.get("unlabelled").await.status.is_none());
+    scene.stop().await;
+    scene.finish().await;
+}
