@@ -407,6 +407,7 @@ impl SupervisorState {
             && !self.context.replacements.enter(&self.key.uid, now);
         self.board.with(|memory| memory.hold_replacement(held));
         if held {
+            self.context.metrics.replacement_delayed();
             return self.pace.stretched(Duration::from_secs(1));
         }
         match action.rests_on() {

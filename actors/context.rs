@@ -6,7 +6,11 @@ use etcd_operator_core::ids::MemberName;
 use etcd_operator_etcd::{EtcdUpkeep, MemberReader, MembershipWriter, NoCredentials, RootAccess};
 use etcd_operator_kubernetes::ports::{ClusterKey, KubeReads, KubeWrites};
 
-use crate::{clock::Clock, limits::Replacements, metrics::Metrics};
+use crate::{
+    clock::Clock,
+    limits::{Replacements, Starts},
+    metrics::Metrics,
+};
 
 /// Makes the two ports to a cluster's etcd, each with the certificates of that cluster. A writer goes into one guard's life.
 pub trait EtcdPorts: Send + Sync {
@@ -39,6 +43,8 @@ pub struct Context {
     pub owns_for: Arc<dyn Fn(Duration) -> bool + Send + Sync>,
     /// How many clusters may be replacing a lost member at once.
     pub replacements: Replacements,
+    /// How fast the work on clusters begins.
+    pub starts: Starts,
     /// How long a member may be held by a node that is gone before it is replaced. None for ever.
     pub lost_node_after: Option<Duration>,
     /// Makes a name for a member to be created, never the same twice.

@@ -31,7 +31,7 @@ pub use clock::Clock;
 pub use context::{Context, EtcdPorts};
 pub use intake::Intake;
 pub use launch::{LaunchError, News, Running};
-pub use limits::Replacements;
+pub use limits::{Replacements, Starts};
 pub use messages::OperatorMsg;
 pub use metrics::{Metric, Metrics};
 pub use operator::{Operator, OperatorArgs};

@@ -1,14 +1,19 @@
-//! Owns the limit on replacements in the whole fleet: how many clusters may be replacing a lost member at once. A
-//! fault of many nodes must not become a storm of copies. Does no I/O.
+//! Owns the limits on all clusters of a process together: how many replace a lost member at once, and how fast the work on them
+//! begins. Does no I/O.
 
 use std::{
     collections::HashMap,
+    num::NonZeroU32,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use etcd_operator_core::{ids::Uid, replacement_limit::Replacing, situation::ClusterSituation, time::Time};
+use tokio::time::Instant;
 
-/// See the module. For how long a cluster counts is decided by [`Replacing`]. Clones share the limit.
+/// A fault of many nodes must not become a storm of copies.
+///
+/// For how long a cluster counts is decided by [`Replacing`]. Clones share the limit.
 #[derive(Debug, Clone)]
 pub struct Replacements {
     most: usize,
@@ -49,6 +54,29 @@ impl Replacements {
     // Each change is of whole values, so a panic in between leaves nothing half done.
     fn running(&self) -> MutexGuard<'_, HashMap<Uid, Replacing>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Spreads the first looks at clusters. Each opens a connection to every member. If a whole fleet did that at once, healthy members would
+/// seem not to answer. Clones share the limit.
+#[derive(Debug, Clone)]
+pub struct Starts {
+    each: Duration,
+    /// When all starts so far would be over, if they came one after the other.
+    booked: Arc<Mutex<Instant>>,
+}
+
+impl Starts {
+    /// So many at once, and then so many each second.
+    pub fn new(per_second: NonZeroU32) -> Self {
+        Self { each: Duration::from_secs(1) / per_second.get(), booked: Arc::new(Mutex::new(Instant::now())) }
+    }
+
+    /// Books one start, and returns how long it must wait.
+    pub(crate) fn book(&self) -> Duration {
+        let (mut booked, now) = (self.booked.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        *booked = now.max(*booked) + self.each;
+        (*booked - now).saturating_sub(Duration::from_secs(1))
     }
 }
 

@@ -71,6 +71,9 @@ impl Metrics {
         inner.process.leader();
         inner.process.another_operator_running();
         // Prometheus does not see the first step of a counter that appears with it.
+        inner.process.api_calls_delayed();
+        inner.process.starts_delayed();
+        inner.process.replacements_delayed();
         for actor in ["supervisor", "guard", "member"] {
             inner.process.actor_restarts(actor);
         }
@@ -176,6 +179,16 @@ impl Metrics {
     /// A call to the API server has to wait for others.
     pub fn delayed(&self) {
         self.0.process.api_calls_delayed().inc();
+    }
+
+    /// The work on a cluster begins later, because that on many others begins.
+    pub(crate) fn start_delayed(&self) {
+        self.0.process.starts_delayed().inc();
+    }
+
+    /// A replacement has to wait for those of other clusters.
+    pub(crate) fn replacement_delayed(&self) {
+        self.0.process.replacements_delayed().inc();
     }
 
     /// A request to the API server is over.

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use etcd_operator_core::{backoff::RestartBudget, ids::Uid, time::Time};
+use etcd_operator_core::{backoff::RestartBudget, ids::Uid};
 use etcd_operator_kubernetes::ports::ClusterKey;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 
@@ -47,7 +47,8 @@ struct Slot {
     key: ClusterKey,
     child: Option<(ActorId, Waker<SupervisorMsg>)>,
     budget: RestartBudget,
-    not_before: Time,
+    /// Whether it waits for a `Respawn`: after a fault, or for its turn to start.
+    waits: bool,
     /// What the last one died of.
     fault: Option<String>,
 }
@@ -88,8 +89,11 @@ impl Actor for Operator {
                     state.touched(&myself, namespace, name).await?;
                 }
             }
-            OperatorMsg::Respawn(uid) => match state.supervisors.get(&uid) {
-                Some(slot) if (state.owns)(&slot.key) => state.start(&myself, &uid).await?,
+            OperatorMsg::Respawn(uid) => match state.supervisors.get_mut(&uid) {
+                Some(slot) if (state.owns)(&slot.key) => {
+                    slot.waits = false;
+                    state.start(&myself, &uid).await?;
+                }
                 _ => state.dismiss(&myself, &uid),
             },
         }
@@ -140,6 +144,12 @@ impl OperatorState {
             let uid = key.uid.clone();
             if !self.supervisors.contains_key(&uid) {
                 self.context.metrics.supervised();
+                let pause = self.context.starts.book();
+                if !pause.is_zero() {
+                    self.context.metrics.start_delayed();
+                    let uid = uid.clone();
+                    myself.send_after(pause, move || OperatorMsg::Respawn(uid));
+                }
                 self.by_name.entry((namespace.clone(), name.clone())).or_default().insert(uid.clone());
                 self.supervisors.insert(
                     uid.clone(),
@@ -147,7 +157,7 @@ impl OperatorState {
                         key,
                         child: None,
                         budget: RestartBudget::for_actors(),
-                        not_before: Time(0),
+                        waits: !pause.is_zero(),
                         fault: None,
                     },
                 );
@@ -165,9 +175,8 @@ impl OperatorState {
 
     /// Starts the supervisor if there is none and its pause is over.
     async fn start(&mut self, myself: &ActorRef<OperatorMsg>, uid: &Uid) -> Result<(), ActorProcessingErr> {
-        let now = self.context.clock.now();
         let Some(slot) = self.supervisors.get_mut(uid) else { return Ok(()) };
-        if slot.child.is_some() || now < slot.not_before {
+        if slot.child.is_some() || slot.waits {
             return Ok(());
         }
         let waker = WakerSlot::default();
@@ -215,7 +224,7 @@ impl OperatorState {
         match fault {
             Some(fault) => {
                 let pause = slot.budget.failed(now);
-                slot.not_before = now + pause;
+                slot.waits = true;
                 tracing::error!(namespace = name.0, cluster = name.1, fault, ?pause, "a supervisor failed");
                 slot.fault = Some(fault);
                 self.context.metrics.restarted("supervisor");

@@ -125,7 +125,7 @@ impl Pace {
             };
             self.failures.failed(now)
         };
-        self.not_before = now + pause;
+        self.not_before = now + pause.max(failure.retry_after());
     }
 
     /// An effect succeeded, and somebody has undone it at once.

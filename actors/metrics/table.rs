@@ -148,6 +148,10 @@ metrics! {
         Histogram api_call_duration_seconds(verb, code) 0;
         /// Calls to the API server delayed by --max-api-calls
         Counter api_calls_delayed() 0;
+        /// Clusters whose first look was delayed by --max-starts-per-second
+        Counter starts_delayed() 0;
+        /// Tries to replace a member that were put off by --max-concurrent-replacements
+        Counter replacements_delayed() 0;
         /// Time until a member's etcd answered. Code is none if it did not
         Histogram etcd_call_duration_seconds(call, code) 0;
         /// When the API server last accepted this watch. It ends each within a minute, so an older one is broken

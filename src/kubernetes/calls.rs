@@ -8,8 +8,8 @@ use std::{fmt, future::Future, pin::pin, sync::Arc, time::Duration};
 
 use etcd_operator_core::time::timeouts;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::{Instant, timeout},
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -39,13 +39,13 @@ impl Calls {
     }
 
     /// Waits for a turn, first come, first served.
-    pub(crate) async fn turn(&self) -> Result<Turn<'_>, ApiFailure> {
-        if let Ok(permit) = self.turns.try_acquire() {
+    pub(crate) async fn turn(&self) -> Result<Turn, ApiFailure> {
+        if let Ok(permit) = self.turns.clone().try_acquire_owned() {
             return Ok(Turn { left: timeouts::API_CALL, permit });
         }
         (self.delayed)();
         let began = Instant::now();
-        match timeout(PATIENCE, self.turns.acquire()).await {
+        match timeout(PATIENCE, self.turns.clone().acquire_owned()).await {
             Ok(Ok(permit)) => Ok(Turn { left: timeouts::API_CALL - began.elapsed(), permit }),
             Ok(Err(_)) | Err(_) => Err(ApiFailure::Crowded),
         }
@@ -59,12 +59,12 @@ impl fmt::Debug for Calls {
 }
 
 /// The turn of one call.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Turn {
     left: Duration,
-    permit: SemaphorePermit<'a>,
+    permit: OwnedSemaphorePermit,
 }
 
-impl Turn<'_> {
+impl Turn {
     /// Makes the call, within what the wait has left of its time.
     pub(crate) async fn make<T>(
         self,
@@ -73,6 +73,14 @@ impl Turn<'_> {
     ) -> Result<T, ApiFailure> {
         let mut answer = pin!(deadline(call, self.left, request));
         if let Ok(answer) = timeout(HOLD, &mut answer).await {
+            // The turn rests, so the whole process slows down by as much as the API server refuses.
+            let rest = answer.as_ref().err().map(ApiFailure::retry_after).unwrap_or_default().min(HOLD);
+            if !rest.is_zero() {
+                tokio::spawn(async move {
+                    sleep(rest).await;
+                    drop(self.permit);
+                });
+            }
             return answer;
         }
         drop(self.permit);
@@ -144,6 +152,19 @@ mod tests {
         assert!(before.iter().all(|call| matches!(call, Err(ApiFailure::Ambiguous(_)))), "{before:?}");
         assert_eq!(last, Err(ApiFailure::Crowded));
         assert!(!api.take_log().iter().any(|seen| creates(seen, "last")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_call_that_an_overloaded_api_server_refuses_takes_one_turn_away_for_a_while() {
+        let (calls, began) = (Calls::new(2, || {}), Instant::now());
+        let mut seconds = Vec::new();
+        for _ in 0..6 {
+            let status = serde_json::from_value(json!({"code": 429, "details": {"retryAfterSeconds": 1}}));
+            let refusal = async { Err::<(), _>(kube::Error::Api(status.unwrap())) };
+            assert!(calls.turn().await.unwrap().make(Call::Write, refusal).await.is_err());
+            seconds.push(began.elapsed().as_secs());
+        }
+        assert_eq!(seconds, [0, 0, 1, 1, 2, 2]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,6 +12,7 @@ use kube::{
 
 use crate::{
     failure::{ApiFailure, Call},
+    overload,
     requests::{Tell, Telling},
 };
 
@@ -87,7 +88,8 @@ pub(crate) fn limited(mut config: Config) -> Config {
 /// When the TLS material in the configuration is not usable.
 pub fn client(config: &Config, tell: Tell) -> Result<Client, ConnectError> {
     let layer = tower::layer::layer_fn(|inner| Telling { inner, tell: tell.clone() });
-    Ok(ClientBuilder::try_from(config.clone())?.with_layer(&layer).build())
+    let overload = tower::util::MapResultLayer::new(overload::noticed);
+    Ok(ClientBuilder::try_from(config.clone())?.with_layer(&layer).with_layer(&overload).build())
 }
 
 /// Makes one call with a limit on its whole duration.

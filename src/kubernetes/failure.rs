@@ -4,6 +4,9 @@ use std::{error::Error as _, time::Duration};
 
 use kube::core::Status;
 
+/// The longest Retry-After that is honoured, in seconds. The API server asks for 32 at most, but a webhook can ask for anything.
+const LONGEST_RETRY_AFTER: u32 = 60;
+
 /// Whether a call could have changed something. Doubt matters for writes only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -80,7 +83,12 @@ impl ApiFailure {
             (400 | 413 | 415 | 422, _) => Self::Invalid(message()),
             (401 | 403, _) => Self::Forbidden(message()),
             (429, _) => {
-                let seconds = status.details.as_ref().map_or(0, |d| d.retry_after_seconds);
+                // A budget that has just changed asks for 10 s, and is ready in a moment. That is no overload.
+                let details = status
+                    .details
+                    .as_ref()
+                    .filter(|d| d.causes.iter().all(|c| c.reason != "DisruptionBudget"));
+                let seconds = details.map_or(0, |d| d.retry_after_seconds.min(LONGEST_RETRY_AFTER));
                 Self::Throttled {
                     retry_after: (seconds > 0).then(|| Duration::from_secs(u64::from(seconds))),
                 }
@@ -97,6 +105,14 @@ impl ApiFailure {
         match call {
             Call::Read => Self::Unreachable(why),
             Call::Write => Self::Ambiguous(why),
+        }
+    }
+
+    /// How long the API server has asked to wait before the next try. Zero if it has not.
+    pub fn retry_after(&self) -> Duration {
+        match self {
+            Self::Throttled { retry_after: Some(time) } => *time,
+            _ => Duration::ZERO,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The Kubernetes adapter: the only layer that talks to an API server.
 //!
 //! - [`client`], [`failure`]: how a call is made, and what its failure says about the world.
-//! - [`calls`]: how many calls are under way at once. [`requests`]: how each went, for metrics.
+//! - [`calls`]: how many calls are under way at once. [`requests`]: how each went, for metrics. `overload`: Retry-After.
 //! - [`lease`], [`other_operators`], [`shards`], [`scope`]: which process owns which clusters.
 //! - [`gate`]: the one way by which anything is written.
 //! - [`view`], [`status`]: translation to and from the values of core.
@@ -29,6 +29,7 @@ pub mod lease;
 pub mod meaning;
 pub mod objects;
 pub mod other_operators;
+mod overload;
 pub mod owned;
 mod ownership;
 pub mod patch;

@@ -216,6 +216,7 @@ async fn care<S: Steps>(
                 if let Err(failure) = done {
                     let kind = S::Object::KIND;
                     tracing::warn!(namespace, name, ?kind, %failure, "a step failed and is repeated");
+                    pause = pause.max(failure.retry_after());
                 }
                 sleep(pause).await;
                 pause = (pause * 2).min(LONGEST_PAUSE);

@@ -286,14 +286,14 @@ impl Shared {
                 Ok(turn) => turn.make(Call::Read, api.get_opt(&key.1)).await,
                 Err(failure) => Err(failure),
             };
-            let failed = answer.is_err();
+            let failed = answer.as_ref().err().map(ApiFailure::retry_after);
             let done = self.know(&key, answer);
             drop(one);
             if done {
                 return;
             }
-            if failed {
-                tokio::time::sleep(backoff.next()).await;
+            if let Some(asked) = failed {
+                tokio::time::sleep(backoff.next().max(asked)).await;
             }
         }
     }
@@ -373,7 +373,7 @@ async fn follow(shared: Weak<Shared>, api: Api<PartialObjectMeta<Secret>>, scope
             Err(error) => {
                 tracing::warn!(scope, %error, "cannot watch the metadata of Secrets. Trying again");
                 drop(shared);
-                tokio::time::sleep(backoff.next()).await;
+                tokio::time::sleep(backoff.after(&error)).await;
             }
         }
     }

@@ -52,6 +52,10 @@ pub(crate) struct Args {
     #[arg(long, default_value = "50", value_parser = clap::value_parser!(u16).range(5..=1_000))]
     pub(crate) max_api_calls: u16,
 
+    /// Maximum number of clusters that the operator begins to work on each second, such as after a restart.
+    #[arg(long, default_value = "200")]
+    pub(crate) max_starts_per_second: NonZeroU32,
+
     /// Replace a member after its node has been gone for this long, such as 30m or 2h. Minimum 1m. 0 disables it. A node
     /// that is only down looks the same, so set it longer than your longest repair.
     #[arg(long, env = "ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", default_value = "0", value_parser = duration)]

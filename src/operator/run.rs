@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use etcd_operator_actors::{Clock, LaunchError, Metrics, Replacements};
+use etcd_operator_actors::{Clock, LaunchError, Metrics, Replacements, Starts};
 use etcd_operator_core::reason::Reason;
 use etcd_operator_kubernetes::{
     calls::Calls,
@@ -86,6 +86,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         etcd_image_repository,
         max_concurrent_replacements,
         max_api_calls,
+        max_starts_per_second,
         replace_lost_node_after,
         cluster_domain,
         self_signed_lifetime,
@@ -176,6 +177,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         metrics,
         replacements: Replacements::new(max_concurrent_replacements),
         lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
+        starts: Starts::new(max_starts_per_second),
         listeners: Mutex::default(),
     };
     let ended = tokio::select! {

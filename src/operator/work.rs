@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_actors::{Clock, Context, Metrics, News, Replacements, Running};
+use etcd_operator_actors::{Clock, Context, Metrics, News, Replacements, Running, Starts};
 use etcd_operator_api::names;
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -52,6 +52,7 @@ pub(super) struct Work {
     pub(super) clock: Clock,
     pub(super) metrics: Metrics,
     pub(super) replacements: Replacements,
+    pub(super) starts: Starts,
     pub(super) lost_node_after: Option<Duration>,
     /// Of each shard that is worked on.
     pub(super) listeners: Mutex<BTreeMap<u32, Listeners>>,
@@ -161,6 +162,7 @@ impl Work {
             metrics: metrics.clone(),
             owns_for: Arc::new(move |needed| ownership.valid_for(needed)),
             replacements: self.replacements.clone(),
+            starts: self.starts.clone(),
             lost_node_after: self.lost_node_after,
             names: Arc::new(|cluster| format!("{cluster}-{}", names::suffix(rand::random())).into()),
         });

@@ -49,7 +49,7 @@ async fn a_shard_that_is_handed_over_leaves_no_series_of_its_clusters() {
     assert!(world.metrics().contains("etcd_cluster="));
     world.stop_operator().await;
     assert!(!world.metrics().contains("etcd_cluster="));
-    assert_eq!(world.counter("etcd_operator_clusters"), 0);
+    assert!(world.metrics().replace("{}", "").contains("\netcd_operator_clusters 0\n"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,9 @@
 //! What one cluster takes of what all share.
 
 use etcd_operator_core::etcd::Refusal;
+use etcd_operator_kubernetes::failure::ApiFailure;
 
-use crate::world::{Fault, World, secs};
+use crate::world::{Fault, World, millis, secs};
 
 #[tokio::test(start_paused = true)]
 async fn clusters_whose_new_members_find_no_node_do_not_hold_up_the_replacements_of_others() {
@@ -44,4 +45,46 @@ async fn a_member_list_that_is_too_long_to_be_read_is_told_and_leads_to_nothing(
     assert_eq!((world.members("c"), world.standing("c").voters), (before, 3));
     world.clear_faults();
     world.until_settled("c", 5, secs(120)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_work_on_a_fleet_begins_at_the_allowed_rate_however_often_it_is_touched() {
+    let mut world = World::new(1);
+    let names: Vec<String> = (0..60).map(|n| format!("c{n}")).collect();
+    names.iter().for_each(|name| world.create_cluster(name, 1));
+    world.run_for(secs(1)).await;
+    world.start_operator().await;
+    world.run_for(millis(25)).await;
+    for expected in [20, 40, 60] {
+        let begun = |name: &&String| world.at(|s| s.journal.begun.iter().any(|done| done.cluster == **name));
+        assert_eq!(names.iter().filter(begun).count(), expected);
+        world.touch_all();
+        world.run_for(secs(1)).await;
+    }
+    assert_eq!(world.counter("starts_delayed"), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_that_waits_for_others_shows_in_a_metric() {
+    let mut world = World::new(3);
+    let names: Vec<String> = (0..6).map(|n| format!("c{n}")).collect();
+    names.iter().for_each(|name| world.create_cluster(name, 3));
+    world.start_operator().await;
+    world.run_for(secs(60)).await;
+    let delayed = |w: &World| w.counter("replacements_delayed") > 0;
+    assert!(!delayed(&world));
+    names.iter().for_each(|name| world.replace_volume(&world.members(name)[2]));
+    world.until("the sixth waits", secs(30), delayed).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_tried_again_sooner_than_the_api_server_asks() {
+    let world = World::with_cluster(1).await;
+    world.fault(&[], u32::MAX, Fault::Api(ApiFailure::Throttled { retry_after: Some(secs(30)) }));
+    world.run_for(secs(5)).await;
+    let tries = world.at(|s| s.journal.begun.len());
+    world.clear_faults();
+    world.run_for(secs(24)).await;
+    assert_eq!(world.at(|s| s.journal.begun.len()), tries);
+    world.until_settled("c", 1, secs(60)).await;
 }

@@ -15,7 +15,7 @@ mod writes;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, Intake, Metrics, Operator, OperatorArgs, OperatorMsg, Replacements, WakerSlot,
+    Clock, Context, Intake, Metrics, Operator, OperatorArgs, OperatorMsg, Replacements, Starts, WakerSlot,
 };
 use etcd_operator_core::{
     etcd::MemberList,
@@ -129,6 +129,7 @@ impl World {
             clock: self.shared.clock.clone(),
             metrics,
             replacements: Replacements::new(5),
+            starts: Starts::new(20.try_into().unwrap()),
             lost_node_after: self.lost_node_after,
             names,
         });

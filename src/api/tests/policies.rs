@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, path::Path};
 use etcd_operator_api::{examples, labels};
 use k8s_openapi::api::{
     admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding},
+    flowcontrol::v1::FlowSchema,
     networking::v1::NetworkPolicy,
 };
 use kube::core::cel::cel::{Context, Program, Value as CelValue, to_value};
@@ -66,6 +67,7 @@ fn kubernetes_knows_every_field_and_each_policy_is_in_force() {
             }
             "ValidatingAdmissionPolicyBinding" => {}
             "NetworkPolicy" => drop(typed::<NetworkPolicy>(object)),
+            "FlowSchema" => drop(typed::<FlowSchema>(object)),
             other => panic!("{other} {name} is no policy"),
         }
     }

@@ -19,7 +19,10 @@ use super::{
     feed::Touched,
     kinds::{self, Stored},
 };
-use crate::decoded::Decoded;
+use crate::{
+    decoded::Decoded,
+    failure::{ApiFailure, Call},
+};
 
 /// One watch of a kind.
 pub(super) struct Watch<K> {
@@ -82,7 +85,7 @@ impl<K: Stored> Watch<K> {
                         tracing::warn!(kind = ?K::KIND, scope = self.scope, error = text, "a watch failed and is retried");
                     }
                     // The stream asks for nothing while it is not polled.
-                    tokio::time::sleep(backoff.next()).await;
+                    tokio::time::sleep(backoff.after(&error)).await;
                 }
             }
         }
@@ -239,6 +242,16 @@ impl Default for Backoff {
 }
 
 impl Backoff {
+    /// The next pause, or what the API server has asked for if that is longer.
+    pub(crate) fn after(&mut self, error: &watcher::Error) -> Duration {
+        match error {
+            watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error) => {
+                self.next().max(ApiFailure::classify(error, Call::Read).retry_after())
+            }
+            _ => self.next(),
+        }
+    }
+
     pub(crate) fn next(&mut self) -> Duration {
         let pause = self.0.mul_f64(1.0 + rand::random::<f64>());
         self.0 = (self.0 * 2).min(Duration::from_secs(30));
