@@ -59,7 +59,7 @@ docs: crds ## Write the generated pages, manifests and stories
 crds: ## Write deploy/crds and deploy/examples from the Rust types
 	cargo run --quiet --locked --bin crdgen -- deploy/crds
 
-image: ## Build the operator's image as an archive, without a container engine
+image: ## Build the operator's image as an archive, without a container engine. ARCH=arm64 for that processor
 	@.ci/image
 
 plugin: ## Build kubectl-etcd as one static file, with its krew manifest

@@ -21,6 +21,7 @@ pub struct Image {
     command: Vec<String>,
     environment: Vec<String>,
     user: String,
+    architecture: Option<String>,
     labels: BTreeMap<String, String>,
     entries: BTreeMap<String, Entry>,
 }
@@ -64,6 +65,13 @@ impl Image {
     #[must_use]
     pub fn user(mut self, user: impl Into<String>) -> Self {
         self.user = user.into();
+        self
+    }
+
+    /// The processor that its programs are for, such as `arm64`. Unset it is this machine's.
+    #[must_use]
+    pub fn architecture(mut self, architecture: impl Into<String>) -> Self {
+        self.architecture = Some(architecture.into());
         self
     }
 
@@ -119,7 +127,7 @@ impl Image {
         };
         let layer = self.layer()?;
         let layer_digest = digest(&layer);
-        let architecture = match std::env::consts::ARCH {
+        let architecture = match self.architecture.as_deref().unwrap_or(std::env::consts::ARCH) {
             "x86_64" => "amd64",
             "aarch64" => "arm64",
             other => other,

@@ -108,6 +108,9 @@ struct Mkimage {
     /// UID:GID of the process
     #[arg(long, default_value = "")]
     user: String,
+    /// The processor that the programs are for: amd64 or arm64
+    #[arg(long, default_value = std::env::consts::ARCH)]
+    architecture: String,
     /// KEY=VALUE; repeat for more
     #[arg(long)]
     label: Vec<String>,
@@ -164,6 +167,7 @@ fn mkimage(arguments: &Mkimage) -> Result<()> {
     let mut image = Image::new(&arguments.reference)
         .entrypoint(&arguments.entrypoint)
         .command(&arguments.cmd)
+        .architecture(&arguments.architecture)
         .user(&arguments.user);
     for assignment in &arguments.env {
         image = image.env(assignment);
