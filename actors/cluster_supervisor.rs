@@ -167,7 +167,7 @@ impl Actor for ClusterSupervisor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             SupervisorMsg::Wake => {
-                state.me.arrived();
+                state.context.metrics.woke("supervisor", state.me.arrived());
                 state.pace.news();
             }
             SupervisorMsg::Tick(generation) if !state.pace.is_current(generation) => return Ok(()),

@@ -150,7 +150,7 @@ impl Actor for MemberActor {
         let _inside = span.enter();
         match message {
             // Whether it is news shows in the view.
-            MemberMsg::Wake => state.me.arrived(),
+            MemberMsg::Wake => state.args.metrics.woke("member", state.me.arrived()),
             MemberMsg::Tick(generation) if !state.pace.is_current(generation) => return Ok(()),
             MemberMsg::Tick(_) => {}
             MemberMsg::Read(result) => state.read(&myself, result),

@@ -171,6 +171,11 @@ impl Metrics {
         self.0.process.spec_warnings(reason.as_str()).inc();
     }
 
+    /// An actor has got to its news after this time.
+    pub(crate) fn woke(&self, actor: &str, after: Duration) {
+        self.0.process.queue_duration_seconds(actor).observe(after.as_secs_f64());
+    }
+
     /// An actor failed and will be started again.
     pub(crate) fn restarted(&self, actor: &str) {
         self.0.process.actor_restarts(actor).inc();

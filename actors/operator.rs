@@ -84,7 +84,7 @@ impl Actor for Operator {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             OperatorMsg::Wake => {
-                state.me.arrived();
+                state.context.metrics.woke("operator", state.me.arrived());
                 for (namespace, name) in state.intake.take() {
                     state.touched(&myself, namespace, name).await?;
                 }

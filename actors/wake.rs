@@ -3,19 +3,19 @@
 
 use std::{
     fmt,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
 };
 
 use ractor::{ActorRef, Message};
+use tokio::time::Instant;
 
 /// Wakes one actor.
 pub struct Waker<M: Message> {
     actor: ActorRef<M>,
     wake: fn() -> M,
-    pending: Arc<AtomicBool>,
+    /// When the wake that is on its way was sent.
+    pending: Arc<Mutex<Option<Instant>>>,
 }
 
 impl<M: Message> Clone for Waker<M> {
@@ -33,20 +33,25 @@ impl<M: Message> fmt::Debug for Waker<M> {
 impl<M: Message> Waker<M> {
     /// Wakes `actor` with the message that `wake` makes.
     pub fn new(actor: ActorRef<M>, wake: fn() -> M) -> Self {
-        Self { actor, wake, pending: Arc::new(AtomicBool::new(false)) }
+        Self { actor, wake, pending: Arc::default() }
     }
 
     /// Wakes it, unless a wake is on its way already.
     pub fn wake(&self) {
-        if !self.pending.swap(true, Ordering::AcqRel) && self.actor.cast((self.wake)()).is_err() {
-            // It has ended; its supervisor sees to that.
-            self.pending.store(false, Ordering::Release);
+        let mut pending = self.pending();
+        // If it has ended, its supervisor sees to that.
+        if pending.is_none() && self.actor.cast((self.wake)()).is_ok() {
+            *pending = Some(Instant::now());
         }
     }
 
-    /// The actor's own, first thing when a wake arrives: what comes now is news again.
-    pub fn arrived(&self) {
-        self.pending.store(false, Ordering::Release);
+    /// The actor's own, first thing when a wake arrives: what comes now is news again. Returns how long the wake was on its way.
+    pub fn arrived(&self) -> Duration {
+        self.pending().take().map(|sent| sent.elapsed()).unwrap_or_default()
+    }
+
+    fn pending(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The actor that it wakes.

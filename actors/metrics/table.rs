@@ -144,6 +144,8 @@ metrics! {
         Counter spec_warnings(reason) 0;
         /// Actors restarted after a failure. Each is a bug worth reporting
         Counter actor_restarts(actor) 0;
+        /// Time that news waited for an actor. It grows when the operator lacks CPU
+        Histogram queue_duration_seconds(actor) 0;
         /// Time until the API server answered, watches and the Lease included. Code is none if it did not
         Histogram api_call_duration_seconds(verb, code) 0;
         /// Calls to the API server delayed by --max-api-calls

@@ -114,3 +114,14 @@ async fn metrics_give_the_reasons_of_the_status_also_while_it_cannot_be_written(
     let told = |w: &World| lost.iter().all(|line| w.metrics().contains(line));
     world.until("the metrics tell", secs(30), told).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn news_that_wait_for_an_actor_show_their_age() {
+    let world = World::with_formed(1).await;
+    world.touch("c");
+    // The clock jumps before any actor runs.
+    tokio::time::advance(secs(2)).await;
+    world.run_for(secs(1)).await;
+    let page = world.metrics();
+    assert!(page.contains("queue_duration_seconds_sum{actor=\"operator\"} 2.0"), "{page}");
+}
