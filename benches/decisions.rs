@@ -6,18 +6,22 @@
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
+use std::sync::Arc;
 use std::time::Duration;
 
-use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use etcd_operator_api::{ObservedClusterSpec, examples};
 use etcd_operator_core::{
     action::{ClusterDecision, MemberDecision},
     cluster,
     etcd::{ListedMember, Look, MemberList, MemberStatus, quorum},
-    guard::{Change, Evidence, STEADY, Verdict, judge},
+    guard::{Change, GuardMemory, STEADY, Turn, Verdict, judge},
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     joining, member,
+    memory::ClusterMemory,
     reason::Reason,
     record::{ClusterRecord, MemberRecord},
+    seen::{SeenCluster, SeenMember},
     situation::{ClusterSituation, Departure, ListFact, MemberFacts, MemberSituation, Owner, ThrownOut},
     spec::{Blueprint, Drift, Target},
     status::report,
@@ -25,6 +29,7 @@ use etcd_operator_core::{
     version::EtcdVersion,
     view::{BudgetState, ClusterView, MemberView, ObjectState, Owned, PodView, Presence, PvcView},
 };
+use etcd_operator_kubernetes::objects::{self, NewMember, PodSettings};
 
 const CLUSTER: ClusterId = ClusterId(0xcafe);
 const NOW: Time = Time(1_800_000_000_000);
@@ -229,7 +234,7 @@ fn decisions(criterion: &mut Criterion) {
     }
 }
 
-/// The longest chain of checks: a promotion that is allowed.
+/// The guard's turn without its calls, with the longest chain of checks: a promotion that is allowed.
 fn judgement(criterion: &mut Criterion) {
     for voters in [2, 4, 6] {
         let learner = voters + 1;
@@ -237,23 +242,68 @@ fn judgement(criterion: &mut Criterion) {
         let looks: BTreeMap<_, _> =
             (1..=learner).map(|n| (MemberId(n), look(n, n == learner, NOW))).collect();
         let second = look(learner, true, NOW + STEADY);
-        let evidence = Evidence {
-            now: NOW + STEADY + Duration::from_millis(1),
-            cluster_id: Some(CLUSTER),
-            list: &members,
-            looks: &looks,
-            second_look: Some(&second),
-            restarting: None,
-            doomed: false,
-            doubt: None,
-        };
+        let began = NOW + STEADY + Duration::from_millis(1);
+        let turn = Turn { began, list: &members, looks: &looks, second_look: Some(&second) };
+        let (memory, seen) = (GuardMemory::new(NOW, true), seen(learner));
         let change = Change::Promote { peer_url: peer_url(learner) };
-        assert!(matches!(judge(&change, &evidence), Verdict::Allow(_)), "the bench measures a permission");
-        criterion.bench_with_input(BenchmarkId::new("judge_promotion", learner), &evidence, |b, e| {
-            b.iter(|| judge(black_box(&change), black_box(e)));
-        });
+        let verdict = || judge(&change, &memory.evidence(&change, black_box(&turn), &seen));
+        assert!(matches!(verdict(), Verdict::Allow(_)), "the bench measures a permission");
+        criterion.bench_function(&format!("guard_turn/{learner}"), |b| b.iter(verdict));
     }
 }
 
-criterion_group!(benches, decisions, judgement);
+/// A cluster as the stores show it.
+fn seen(voters: u64) -> SeenCluster {
+    let ClusterSituation { cluster, objects, budget, untidy, members, former, .. } = cluster_of(voters);
+    let member = |MemberFacts { member, pod, pvc, untidy, .. }| SeenMember { member, pod, pvc, untidy };
+    let members = members.into_iter().map(member).collect();
+    SeenCluster { cluster: Presence::Present(cluster), objects, budget, untidy, members, former }
+}
+
+/// What the four actors of a cluster of three decide after fresh answers of etcd, through the memory that they share.
+fn is_settled(memory: &mut ClusterMemory, seen: &SeenCluster) -> bool {
+    // A new view, so that nothing is taken from the last round.
+    let seen = Arc::new(seen.clone());
+    memory.listed(ListFact::Known { at: NOW, list: list(3, false) });
+    memory.members_read(NOW);
+    for (n, of) in (1..).zip(&seen.members) {
+        memory.looked(&of.member.uid, Uid(format!("pod-{n}")), look(n, false, NOW));
+    }
+    memory.situation(&seen, NOW).is_some_and(|s| cluster::decide(&s) == ClusterDecision::Settled)
+        && seen.members.iter().all(|of| {
+            memory
+                .member(&seen, &of.member.uid, NOW)
+                .is_some_and(|s| member::decide(&s) == MemberDecision::Settled)
+        })
+}
+
+fn fleet(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("fleet_decisions");
+    for clusters in [10, 100, 1_000] {
+        let mut fleet: Vec<_> = (0..clusters).map(|_| (ClusterMemory::new(NOW, None), seen(3))).collect();
+        group.throughput(Throughput::Elements(clusters * 4));
+        group.bench_function(BenchmarkId::from_parameter(clusters), |b| {
+            b.iter(|| assert!(fleet.iter_mut().all(|(memory, seen)| is_settled(memory, seen))));
+        });
+    }
+    group.finish();
+}
+
+/// The EtcdMember, PVC and Pod of one new member.
+fn building(criterion: &mut Criterion) {
+    let mut cluster = examples::cluster("bench");
+    (cluster.metadata.namespace, cluster.metadata.uid) = (Some("ns".into()), Some("cluster".into()));
+    let (target, settings) = (ObservedClusterSpec::from(&cluster.spec), PodSettings::default());
+    let instruction = joining::instruction(&facts(2).member, true);
+    let build = || {
+        let new = NewMember { name: "bench-x7k2p", seed: false };
+        let mut member = objects::member(black_box(&cluster), &target, new).ok()?;
+        member.metadata.uid = Some("member".into());
+        Some((objects::pvc(&member).ok()?, objects::pod(&member, &settings, instruction.as_ref()?).ok()?))
+    };
+    assert!(build().is_some(), "the bench measures objects that can be built");
+    criterion.bench_function("member_objects", |b| b.iter(build));
+}
+
+criterion_group!(benches, decisions, judgement, fleet, building);
 criterion_main!(benches);
