@@ -1,5 +1,7 @@
 //! Clusters that are left alone for minutes: what is parked or settled writes nothing.
 
+mod dashboards;
+
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};

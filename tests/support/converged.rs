@@ -60,7 +60,7 @@ pub async fn says_within(
 }
 
 /// The status says `n` members, nothing to do, nothing wrong, about the present generation.
-fn settled(cluster: &EtcdCluster, n: usize) -> Result<&EtcdCluster, String> {
+pub fn settled(cluster: &EtcdCluster, n: usize) -> Result<&EtcdCluster, String> {
     let status = cluster.status_or_default();
     let wanted = [
         (conditions::AVAILABLE, "True"),
