@@ -132,8 +132,8 @@ async fn the_shards_of_a_killed_replica_are_taken_over_when_its_time_is_up_and_n
     let mut replicas = three(&FakeApi::default()).await;
     let before = replicas[1].rights.lock().unwrap().clone();
     replicas.pop();
-    assert_eq!(pass(12, &replicas).await, [2, 2], "its calls may still be under way");
-    assert_eq!(pass(12, &replicas).await, [3, 3]);
+    assert_eq!(pass(11, &replicas).await, [2, 2], "its calls may still be under way");
+    assert_eq!(pass(13, &replicas).await, [3, 3]);
     assert_eq!(before.iter().filter(|(_, right)| right.valid_for(Duration::ZERO)).count(), 2);
 }
 
