@@ -71,6 +71,9 @@ impl Metrics {
         inner.process.leader();
         inner.process.another_operator_running();
         // Prometheus does not see the first step of a counter that appears with it.
+        inner.process.api_calls_delayed();
+        inner.process.starts_delayed();
+        inner.process.replacements_delayed();
         for actor in ["supervisor", "guard", "member"] {
             inner.process.actor_restarts(actor);
         }
@@ -89,9 +92,20 @@ impl Metrics {
         self.0.process.another_operator_running().set(yields.into());
     }
 
-    /// How many supervisors there are.
-    pub(crate) fn clusters(&self, n: usize) {
-        self.0.process.clusters().set(whole(n));
+    /// Whether this process works on a shard.
+    pub fn owns(&self, shard: u32, owns: bool) {
+        self.0.process.shard_owned(&shard.to_string()).set(owns.into());
+    }
+
+    /// One more cluster is managed.
+    pub(crate) fn supervised(&self) {
+        self.0.process.clusters().inc();
+    }
+
+    /// This cluster is no longer managed here.
+    pub(crate) fn unsupervised(&self, key: &ClusterKey) {
+        self.0.process.clusters().dec();
+        self.cluster_gone(key);
     }
 
     /// A cluster's report.
@@ -157,6 +171,11 @@ impl Metrics {
         self.0.process.spec_warnings(reason.as_str()).inc();
     }
 
+    /// An actor has got to its news after this time.
+    pub(crate) fn woke(&self, actor: &str, after: Duration) {
+        self.0.process.queue_duration_seconds(actor).observe(after.as_secs_f64());
+    }
+
     /// An actor failed and will be started again.
     pub(crate) fn restarted(&self, actor: &str) {
         self.0.process.actor_restarts(actor).inc();
@@ -165,6 +184,16 @@ impl Metrics {
     /// A call to the API server has to wait for others.
     pub fn delayed(&self) {
         self.0.process.api_calls_delayed().inc();
+    }
+
+    /// The work on a cluster begins later, because that on many others begins.
+    pub(crate) fn start_delayed(&self) {
+        self.0.process.starts_delayed().inc();
+    }
+
+    /// A replacement has to wait for those of other clusters.
+    pub(crate) fn replacement_delayed(&self) {
+        self.0.process.replacements_delayed().inc();
     }
 
     /// A request to the API server is over.

@@ -126,6 +126,8 @@ metrics! {
         Gauge build_info(version) 0;
         /// 1 while this process holds the Lease and works, 0 while it stands by
         Gauge leader() 0;
+        /// 1 while this process works on the clusters of this shard
+        Gauge shard_owned(shard) 0;
         /// 1 while this operator does nothing because another one manages the same clusters
         Gauge another_operator_running() 0;
         /// Clusters that this process manages
@@ -142,10 +144,16 @@ metrics! {
         Counter spec_warnings(reason) 0;
         /// Actors restarted after a failure. Each is a bug worth reporting
         Counter actor_restarts(actor) 0;
+        /// Time that news waited for an actor. It grows when the operator lacks CPU
+        Histogram queue_duration_seconds(actor) 0;
         /// Time until the API server answered, watches and the Lease included. Code is none if it did not
         Histogram api_call_duration_seconds(verb, code) 0;
         /// Calls to the API server delayed by --max-api-calls
         Counter api_calls_delayed() 0;
+        /// Clusters whose first look was delayed by --max-starts-per-second
+        Counter starts_delayed() 0;
+        /// Tries to replace a member that were put off by --max-concurrent-replacements
+        Counter replacements_delayed() 0;
         /// Time until a member's etcd answered. Code is none if it did not
         Histogram etcd_call_duration_seconds(call, code) 0;
         /// When the API server last accepted this watch. It ends each within a minute, so an older one is broken

@@ -1,8 +1,8 @@
 //! The Kubernetes adapter: the only layer that talks to an API server.
 //!
 //! - [`client`], [`failure`]: how a call is made, and what its failure says about the world.
-//! - [`calls`]: how many calls are under way at once. [`requests`]: how each went, for metrics.
-//! - [`lease`], [`other_operators`], [`shards`]: which process owns which clusters.
+//! - [`calls`]: how many calls are under way at once. [`requests`]: how each went, for metrics. `overload`: Retry-After.
+//! - [`lease`], [`other_operators`], [`shards`], [`scope`]: which process owns which clusters.
 //! - [`gate`]: the one way by which anything is written.
 //! - [`view`], [`status`]: translation to and from the values of core.
 //! - [`snapshots`], [`schedules`], [`defrags`], [`policies`]: what is done for each object of these kinds, by [`per_object`]'s tasks.
@@ -29,6 +29,7 @@ pub mod lease;
 pub mod meaning;
 pub mod objects;
 pub mod other_operators;
+mod overload;
 pub mod owned;
 mod ownership;
 pub mod patch;
@@ -39,6 +40,7 @@ pub mod reads;
 mod recovery;
 pub mod requests;
 pub mod schedules;
+pub mod scope;
 pub mod secrets;
 mod self_signed;
 pub mod shards;

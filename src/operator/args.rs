@@ -1,9 +1,14 @@
 //! Owns the command line: our flags, and those that the Go operator of the same API group takes, in
 //! Go's forms too (`-flag`, `--flag=false`). Does no I/O.
 
-use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, num::NonZeroU32, path::PathBuf, time::Duration};
 
-use clap::{ArgAction, Parser, builder::BoolishValueParser};
+use clap::{
+    ArgAction, Parser,
+    builder::{BoolishValueParser, TypedValueParser as _},
+};
+use etcd_operator_kubernetes::scope;
+use kube::core::Selector;
 
 /// Runs etcd clusters on Kubernetes through etcd's own membership API.
 #[derive(Debug, Clone, Parser)]
@@ -47,6 +52,10 @@ pub(crate) struct Args {
     #[arg(long, default_value = "50", value_parser = clap::value_parser!(u16).range(5..=1_000))]
     pub(crate) max_api_calls: u16,
 
+    /// Maximum number of clusters that the operator begins to work on each second, such as after a restart.
+    #[arg(long, default_value = "200")]
+    pub(crate) max_starts_per_second: NonZeroU32,
+
     /// Replace a member after its node has been gone for this long, such as 30m or 2h. Minimum 1m. 0 disables it. A node
     /// that is only down looks the same, so set it longer than your longest repair.
     #[arg(long, env = "ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", default_value = "0", value_parser = duration)]
@@ -64,6 +73,15 @@ pub(crate) struct Args {
     /// Namespaces to watch, separated by commas. Default: all.
     #[arg(long, env = "WATCH_NAMESPACE", value_delimiter = ',')]
     pub(crate) watch_namespace: Vec<String>,
+
+    /// Manage only EtcdClusters with these labels, such as team=a,tier!=test. Default: all.
+    #[arg(long, env = "ETCD_OPERATOR_WATCH_SELECTOR", value_parser = scope::selector)]
+    pub(crate) watch_selector: Option<Selector>,
+
+    /// Number of shards, from 1 to 32. The replicas divide them among themselves. With 1, one replica works and the others stand by.
+    #[arg(long, env = "ETCD_OPERATOR_SHARDS", default_value = "1",
+          value_parser = clap::value_parser!(u32).range(1..=32).try_map(NonZeroU32::try_from))]
+    pub(crate) shards: NonZeroU32,
 
     /// Kubeconfig file. Default: KUBECONFIG, then ~/.kube/config, then the Pod's service account.
     #[arg(long)]

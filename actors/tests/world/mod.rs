@@ -15,7 +15,7 @@ mod writes;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, Intake, Metrics, Operator, OperatorArgs, OperatorMsg, Replacements, WakerSlot,
+    Clock, Context, Intake, Metrics, Operator, OperatorArgs, OperatorMsg, Replacements, Starts, WakerSlot,
 };
 use etcd_operator_core::{
     etcd::MemberList,
@@ -129,12 +129,18 @@ impl World {
             clock: self.shared.clock.clone(),
             metrics,
             replacements: Replacements::new(5),
+            starts: Starts::new(20.try_into().unwrap()),
             lost_node_after: self.lost_node_after,
             names,
         });
         let (intake, slot) = (Intake::default(), WakerSlot::default());
-        let args =
-            OperatorArgs { context, intake: intake.clone(), slot: slot.clone(), owns: self.owned.clone() };
+        let owned = self.owned.clone();
+        let args = OperatorArgs {
+            context,
+            intake: intake.clone(),
+            slot: slot.clone(),
+            owns: Arc::new(move |key| owned(&key.uid)),
+        };
         self.operator = Some(Actor::spawn(None, Operator, args).await.unwrap());
         self.shared.attach(intake, slot.get().unwrap());
         self.touch_all();

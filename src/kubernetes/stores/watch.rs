@@ -19,7 +19,10 @@ use super::{
     feed::Touched,
     kinds::{self, Stored},
 };
-use crate::decoded::Decoded;
+use crate::{
+    decoded::Decoded,
+    failure::{ApiFailure, Call},
+};
 
 /// One watch of a kind.
 pub(super) struct Watch<K> {
@@ -35,13 +38,23 @@ impl<K: Stored> Watch<K> {
     /// Lists and watches for ever. A failing watch is tried again more and more slowly; meanwhile
     /// the cache stays as it was.
     pub(super) async fn run(self, api: Api<Decoded<K>>, config: watcher::Config) {
-        self.follow(Box::pin(watcher(api, config))).await;
+        let mut rounds = self.shared.round.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                // A new watcher begins with a list.
+                _ = rounds.changed() => {}
+                () = self.follow(Box::pin(watcher(api.clone(), config.clone()))) => return,
+            }
+        }
     }
 
     pub(super) async fn follow(
-        self,
+        &self,
         mut stream: impl Stream<Item = watcher::Result<watcher::Event<Decoded<K>>>> + Unpin,
     ) {
+        let round = *self.shared.round.borrow();
+        let answered = || self.shared.listed.send_modify(|listed| listed.extend([(self.number, round)]));
         let mut relist = Relist::begin();
         let mut backoff = Backoff::default();
         while let Some(event) = stream.next().await {
@@ -51,11 +64,18 @@ impl<K: Stored> Watch<K> {
                 Ok(event) => {
                     backoff = Backoff::default();
                     self.shared.trouble(self.number, None);
+                    let is_done = matches!(event, watcher::Event::InitDone);
                     self.absorb(event, &mut relist);
+                    if is_done {
+                        answered();
+                    }
                 }
                 Err(error) => {
                     let unknown_kind = is_unknown_kind(&error);
                     K::cache(&self.shared.caches).failed(unknown_kind);
+                    if K::OPTIONAL && K::cache(&self.shared.caches).is_served() == Some(false) {
+                        answered();
+                    }
                     let missing = unknown_kind.then(missing_crd::<K>).flatten();
                     let text = missing.unwrap_or_else(|| error.to_string());
                     let is_news = self.shared.trouble(self.number, Some(text.clone()));
@@ -65,7 +85,7 @@ impl<K: Stored> Watch<K> {
                         tracing::warn!(kind = ?K::KIND, scope = self.scope, error = text, "a watch failed and is retried");
                     }
                     // The stream asks for nothing while it is not polled.
-                    tokio::time::sleep(backoff.next()).await;
+                    tokio::time::sleep(backoff.after(&error)).await;
                 }
             }
         }
@@ -165,6 +185,10 @@ impl Shared {
     }
 
     fn tell<K: Stored>(&self, object: &Arc<K>) {
+        self.feed.push(self.news_of(object));
+    }
+
+    pub(super) fn news_of<K: Stored>(&self, object: &Arc<K>) -> Touched {
         let (namespace, name) = key_of(&**object);
         let owner = object
             .meta()
@@ -184,7 +208,7 @@ impl Shared {
         });
         let cluster = by_owner.or_else(|| object.cluster_name().map(str::to_owned));
         let owner_uid = owner.map(|owner| owner.uid.as_str().into());
-        self.feed.push(Touched { kind: K::KIND, namespace, name, owner_uid, cluster });
+        Touched { kind: K::KIND, namespace, name, owner_uid, cluster }
     }
 }
 
@@ -218,6 +242,16 @@ impl Default for Backoff {
 }
 
 impl Backoff {
+    /// The next pause, or what the API server has asked for if that is longer.
+    pub(crate) fn after(&mut self, error: &watcher::Error) -> Duration {
+        match error {
+            watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error) => {
+                self.next().max(ApiFailure::classify(error, Call::Read).retry_after())
+            }
+            _ => self.next(),
+        }
+    }
+
     pub(crate) fn next(&mut self) -> Duration {
         let pause = self.0.mul_f64(1.0 + rand::random::<f64>());
         self.0 = (self.0 * 2).min(Duration::from_secs(30));
