@@ -373,7 +373,9 @@ fn labels_stripped_from_a_volume_are_put_back_and_a_foreign_volume_is_left_alone
         situation(m)
     };
     assert_eq!(act(&strip(true)), MemberAction::PatchPvc { pvc_uid: "pvc1".into() });
-    assert_eq!(waits(&strip(false)), Reason::ForeignObject);
+    let mut foreign = strip(false);
+    foreign.facts.member.recorded.pvc_uid = Some("another".into());
+    assert_eq!(waits(&foreign), Reason::ForeignObject);
 }
 
 // Drained, and somebody keeps taking the labels off its volume.
