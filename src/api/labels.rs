@@ -36,6 +36,8 @@ pub const MEMBER_FINALIZER: &str = "etcd-operator.cozystack.io/member-cleanup";
 /// On an EtcdMember: name of the headless Service that its DNS name is under, where that is not the cluster's
 /// (an adopted member).
 pub const HEADLESS_SERVICE_NAME: &str = "etcd-operator.cozystack.io/headless-service-name";
+/// On an EtcdMember: the host in its peer URL, where that is a shorter or longer form of its DNS name (an adopted member).
+pub const PEER_HOST: &str = "etcd-operator.cozystack.io/peer-host";
 /// On an EtcdMember: directory inside the volume that holds the data (an adopted member), until `status.dataDir` has it.
 /// Read it through [`data_dir_subpath`].
 pub const DATA_DIR_SUBPATH: &str = "etcd-operator.cozystack.io/data-dir-subpath";

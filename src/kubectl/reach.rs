@@ -171,7 +171,7 @@ fn etcd(pod: &Pod) -> Option<&Container> {
 }
 
 /// The Secret that holds the file which etcd is given by this flag.
-pub(crate) fn secret_with(pod: &Pod, name: &str) -> Option<String> {
+pub fn secret_with(pod: &Pod, name: &str) -> Option<String> {
     let container = etcd(pod)?;
     let file = flag(container, name)?;
     let mounts = container.volume_mounts.iter().flatten().filter(|m| file.starts_with(&m.mount_path));
@@ -180,8 +180,15 @@ pub(crate) fn secret_with(pod: &Pod, name: &str) -> Option<String> {
     volume.secret.as_ref()?.secret_name.clone()
 }
 
-/// The value of a flag; empty for a flag without one.
+/// The value of a flag, or of the variable that etcd takes for it.
 fn flag<'a>(container: &'a Container, name: &str) -> Option<&'a str> {
+    let variable = format!("ETCD_{}", name.trim_start_matches('-').to_uppercase().replace('-', "_"));
+    let set = container.env.iter().flatten().rfind(|set| set.name == variable);
+    argument(container, name).or_else(|| set?.value.as_deref().filter(|value| !value.is_empty()))
+}
+
+/// The value of a flag; empty for a flag without one.
+fn argument<'a>(container: &'a Container, name: &str) -> Option<&'a str> {
     let words: Vec<&str> =
         container.command.iter().chain(&container.args).flatten().map(String::as_str).collect();
     let at = words

@@ -1,6 +1,6 @@
 //! Owns the calls to the API server: reads that are repeated until they are answered, and one write at a time. Does I/O.
 
-use std::{collections::BTreeMap, fmt::Debug, time::Duration};
+use std::{fmt::Debug, time::Duration};
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, names};
 use etcd_operator_core::time::timeouts;
@@ -29,9 +29,10 @@ use serde_json::Value;
 
 use crate::{
     Wishes,
-    found::{Found, MIGRATED_FROM},
+    found::{Found, MIGRATED_FROM, STANDALONE},
     legacy::{self, LegacyCluster},
     secrets::Credentials,
+    sources::statefulset::{RELEASE, describe},
     steps::Kind,
     translate::root_secret,
 };
@@ -141,12 +142,44 @@ impl Api {
             legacy.metadata.name = cluster.metadata.name.clone();
             legacy.metadata.namespace = cluster.metadata.namespace.clone();
             legacy.metadata.uid = from;
+            legacy.standalone = cluster.annotations().contains_key(STANDALONE);
             let found = Found { legacy, cluster: Some(cluster), ..Found::default() };
             if !known && found.is_under_way() {
                 all.push(found.legacy);
             }
         }
         Ok(all)
+    }
+
+    /// The cluster of a StatefulSet, which its migration may have deleted already.
+    pub(crate) async fn statefulset(&self, namespace: &str, name: &str) -> Result<LegacyCluster, Failure> {
+        let set: Option<StatefulSet> = self.get(namespace, name).await?;
+        let clusters: Vec<EtcdCluster> = self.list(Some(namespace), &ListParams::default()).await?;
+        let cluster = clusters.into_iter().find(|cluster| cluster.name_any() == name);
+        let begun = cluster.filter(|cluster| cluster.annotations().contains_key(STANDALONE));
+        let from = begun.and_then(|cluster| cluster.annotations().get(MIGRATED_FROM).cloned());
+        let uid = from.or_else(|| set?.uid()).ok_or_else(|| {
+            Failure::Refused(format!(
+                "there is no StatefulSet {namespace}/{name}. See kubectl -n {namespace} get statefulsets"
+            ))
+        })?;
+        let mut legacy = LegacyCluster { standalone: true, ..LegacyCluster::default() };
+        legacy.metadata.name = Some(name.to_owned());
+        legacy.metadata.namespace = Some(namespace.to_owned());
+        legacy.metadata.uid = Some(uid);
+        Ok(legacy)
+    }
+
+    /// The Helm release that has the StatefulSet. Helm keeps its records in Secrets.
+    async fn release(&self, found: &Found) -> Result<Option<String>, Failure> {
+        let set = found.statefulset.as_ref().filter(|_| found.successor().is_none());
+        let Some(notes) = set.map(|set| set.annotations()) else { return Ok(None) };
+        let Some(release) = notes.get(RELEASE) else { return Ok(None) };
+        let home = notes.get("meta.helm.sh/release-namespace").map_or(found.namespace(), String::as_str);
+        let named = ListParams::default().labels(&format!("name={release}"));
+        let secrets: Vec<Secret> = self.list(Some(home), &named).await?;
+        let is_record = |secret: &Secret| secret.labels().get("owner").is_some_and(|owner| owner == "helm");
+        Ok(secrets.iter().any(is_record).then(|| release.clone()))
     }
 
     /// Reads all that belongs to a cluster.
@@ -157,7 +190,7 @@ impl Api {
         let (all, here) = (ListParams::default(), Some(namespace.as_str()));
         let old = Kind::LegacyCluster.resource();
         let old = kube::Api::<DynamicObject>::namespaced_with(self.0.clone(), &namespace, &old);
-        let old = self.read(|| old.get_opt(&name)).await;
+        let old = if legacy.standalone { Ok(None) } else { self.read(|| old.get_opt(&name)).await };
         let old = old.map_err(told(format!("reading the old EtcdCluster {namespace}/{name}")))?;
         let old = old.as_ref().map(understood).transpose()?.filter(|old| old.metadata.uid == meta.uid);
         let clusters: Vec<EtcdCluster> = self.list(here, &all).await?;
@@ -171,13 +204,18 @@ impl Api {
             claims: self.list(here, &all).await?,
             services: self.list(here, &all).await?,
             budget: self.get(&namespace, &names::disruption_budget(&name)).await?,
-            state: self.get(&namespace, &format!("{name}-cluster-state")).await?,
-            schedules: Vec::new(),
-            secrets: BTreeMap::new(),
-            root_password: None,
+            ..Found::default()
         };
-        if found.successor().is_none() {
-            found.schedules = self.schedules(&namespace, &name).await?;
+        if legacy.standalone {
+            found.legacy.spec = describe(&found, wishes);
+            found.budgets = self.list(here, &all).await?;
+            found.policies = self.list(here, &all).await?;
+            found.release = self.release(&found).await?;
+        } else {
+            found.state = self.get(&namespace, &format!("{name}-cluster-state")).await?;
+            if found.successor().is_none() {
+                found.schedules = self.schedules(&namespace, &name).await?;
+            }
         }
         let security = found.legacy.security();
         let tls = security.tls;

@@ -10,7 +10,8 @@ use clap::{
 use etcd_operator_api::{PvcSnapshotLocation, S3SnapshotLocation, SnapshotLocation};
 use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::SignedDuration};
 
-/// Moves etcd clusters of the old API (etcd.aenix.io/v1alpha1) to etcd-operator.cozystack.io/v1alpha2.
+/// Moves etcd clusters of the old API (etcd.aenix.io/v1alpha1), of a StatefulSet or of the Bitnami chart to
+/// etcd-operator.cozystack.io/v1alpha2.
 ///
 /// The members keep running, on the same volumes. Without --apply nothing is changed: the plan is shown. Scale both operators
 /// to zero first.
@@ -59,6 +60,9 @@ pub struct Options {
     /// Only the cluster of this name. May be repeated
     #[arg(long = "cluster", value_name = "NAME")]
     pub clusters: Vec<String>,
+    /// Migrate this StatefulSet, your own or the Bitnami chart's, in place of clusters of the old API
+    #[arg(long, value_name = "NAME", requires = "namespace", conflicts_with = "clusters")]
+    pub statefulset: Option<String>,
     /// Show the plan in this form
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub output: Output,

@@ -27,7 +27,7 @@ use crate::{
     api::Api,
     args::{Backup, Options, Place},
     etcd::Members,
-    found::{Found, Live, is_headless, is_owned_by},
+    found::{Found, Live, is_headless},
 };
 
 /// Between two looks at the agent's Pod.
@@ -77,6 +77,12 @@ async fn there(
     name: &str,
     (found, live, cluster): (&Found, &Live, &EtcdCluster),
 ) -> Result<String, Failure> {
+    if found.legacy.standalone && cluster.spec.auth.is_some() {
+        return Err(Failure::Refused(
+            "the backup agent cannot log in to this etcd before its migration. Use --backup-dir".to_owned(),
+        ));
+    }
+    let service = client_service(found)?;
     let image = image(api, options).await?;
     let namespace = found.namespace();
     let cluster_ref = LocalObjectReference { name: found.name().to_owned() };
@@ -99,7 +105,6 @@ async fn there(
     });
     let mut pod =
         snapshot_pod(&snapshot, &cluster, &[], &image).map_err(|e| Failure::Refused(e.to_string()))?;
-    let service = client_service(found)?;
     let variables =
         pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).flat_map(|c| &mut c.env).flatten();
     for variable in variables.filter(|variable| variable.name == "ETCD_ENDPOINTS") {
@@ -115,10 +120,8 @@ async fn there(
 
 /// The Service by which clients reach the old cluster.
 fn client_service(found: &Found) -> Result<String, Failure> {
-    let parties = found.parties();
-    let ours =
-        |s: &&k8s_openapi::api::core::v1::Service| is_owned_by(&s.metadata, &parties) && !is_headless(s);
-    let service = found.services.iter().find(ours).map(|service| service.name_any());
+    let service =
+        found.services.iter().find(|s| found.has(s) && !is_headless(s)).map(|service| service.name_any());
     service.ok_or_else(|| {
         Failure::Refused(
             "the cluster has no Service for clients, so the backup cannot reach it. Use --backup-dir"

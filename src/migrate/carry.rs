@@ -19,7 +19,8 @@ use crate::{
     legacy::LegacyCluster,
     objects::LATER,
     operators::Operators,
-    plan::{Plan, plan, plan_back},
+    plan::{Plan, plan},
+    rollback::plan_back,
     steps::{Action, Kind, Step},
     translate::root_secret,
 };
@@ -315,4 +316,4 @@ fn new_password(namespace: &str, name: &str) -> Secret {
 
 #[cfg(test)]
 #[path = "carry_tests.rs"]
-mod tests;
+pub(crate) mod tests;

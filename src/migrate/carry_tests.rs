@@ -60,6 +60,16 @@ fn options() -> crate::Options {
 /// Runs until the write with this number, and ends there. Whether that one is carried out is the caller's choice. Returns
 /// whether there was such a write.
 async fn ended_at(api: &FakeApi, write: usize, fault: Fault, back: bool) -> bool {
+    ended_in(api, write, fault, migrate(api, back)).await
+}
+
+/// The same for any run.
+pub(crate) async fn ended_in(
+    api: &FakeApi,
+    write: usize,
+    fault: Fault,
+    run: impl Future<Output = Result<(), Failure>>,
+) -> bool {
     let (end, mut writes) = (Arc::new(Notify::new()), 0);
     let notify = end.clone();
     api.faults(move |seen| {
@@ -73,14 +83,14 @@ async fn ended_at(api: &FakeApi, write: usize, fault: Fault, back: bool) -> bool
     let ended = tokio::select! {
         biased;
         () = end.notified() => true,
-        result = migrate(api, back) => { result.unwrap(); false }
+        result = run => { result.unwrap(); false }
     };
     api.faults(|_| Fault::None);
     ended
 }
 
 /// What the garbage collector does when nothing is ever orphaned: whatever has only owners that are gone goes too.
-fn collect(api: &FakeApi) {
+pub(crate) fn collect(api: &FakeApi) {
     api.with(|objects| {
         loop {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -111,7 +121,7 @@ fn collect(api: &FakeApi) {
 }
 
 /// All objects, with names in place of the UIDs that the server has given them.
-fn state(api: &FakeApi) -> Vec<Value> {
+pub(crate) fn state(api: &FakeApi) -> Vec<Value> {
     fn rename(value: &mut Value, uids: &BTreeMap<String, String>) {
         match value {
             Value::String(text) => {
@@ -141,7 +151,7 @@ fn state(api: &FakeApi) -> Vec<Value> {
 }
 
 /// Compares object by object, so that a difference can be read.
-fn same(now: &[Value], wanted: &[Value], when: &str) {
+pub(crate) fn same(now: &[Value], wanted: &[Value], when: &str) {
     for (now, wanted) in now.iter().zip(wanted) {
         assert!(now == wanted, "{when}:\n{now}\ninstead of\n{wanted}");
     }

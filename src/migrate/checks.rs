@@ -12,6 +12,7 @@ use crate::{
     Wishes,
     found::{Found, Live, Root, is_headless, is_owned_by},
     objects,
+    sources::statefulset,
     translate::root_secret,
 };
 
@@ -40,15 +41,18 @@ pub(crate) fn of_objects(found: &Found) -> Vec<String> {
         return no;
     }
     pods_and_volumes(found, set, &mut no);
+    if found.legacy.standalone {
+        no.extend(statefulset::refusals(found));
+    }
     no
 }
 
 /// Objects under names that the new operator needs.
 fn names_in_use(found: &Found, no: &mut Vec<String>) {
-    let (name, parties) = (found.name(), found.parties());
+    let name = found.name();
     for service in [names::headless_service(name), names::client_service(name)] {
         let Some(live) = found.service(&service) else { continue };
-        if !is_owned_by(&live.metadata, &parties) {
+        if !found.has(live) {
             no.push(format!(
                 "Service {service} belongs to something else, and the new operator needs the name. Rename or delete it"
             ));
@@ -115,7 +119,7 @@ fn moved_ports(found: &Found) -> Vec<String> {
 fn set_at_rest(found: &Found, set: &StatefulSet, no: &mut Vec<String>) {
     let name = found.name();
     if set.metadata.deletion_timestamp.is_some() {
-        no.push(format!("StatefulSet {name} is being deleted. Wait until the old operator has made it anew"));
+        no.push(format!("StatefulSet {name} is being deleted. Wait until it is there again"));
     }
     let legacy = found.legacy.metadata.uid.clone().unwrap_or_default();
     if found.legacy_exists && !owns(&set.metadata, &legacy) {
@@ -125,7 +129,7 @@ fn set_at_rest(found: &Found, set: &StatefulSet, no: &mut Vec<String>) {
     }
     if found.ordinals().is_empty() {
         no.push(format!(
-            "cluster {name} is scaled to 0, and only members that run can be taken over. Scale it up with the old operator first"
+            "cluster {name} is scaled to 0, and only members that run can be taken over. Scale it up first"
         ));
     }
     let status = set.status.clone().unwrap_or_default();
@@ -185,7 +189,7 @@ fn pods_and_volumes(found: &Found, set: &StatefulSet, no: &mut Vec<String>) {
         found.pods.iter().filter(|pod| owns(&pod.metadata, &uid) && !ordinals.contains(&pod.name_any()));
     for pod in more {
         no.push(format!(
-            "Pod {} is more than the StatefulSet wants. Let the old operator finish scaling first",
+            "Pod {} is more than the StatefulSet wants. Finish the scaling first",
             pod.name_any()
         ));
     }
@@ -225,7 +229,7 @@ pub(crate) fn of_etcd(found: &Found, live: &Live, members: &[EtcdMember]) -> Vec
     }
     for name in &ordinals {
         let Some(listed) = live.list.members.iter().find(|m| m.name == *name) else {
-            no.push(format!("Pod {name} is no member of the cluster. Repair it with the old operator first"));
+            no.push(format!("Pod {name} is no member of the cluster. Repair it first"));
             continue;
         };
         match live.statuses.get(name) {
@@ -302,7 +306,7 @@ pub(crate) fn of_successor(
             ));
         }
     }
-    if !security.enable_auth && live.root != Root::Unasked {
+    if !found.legacy.standalone && !security.enable_auth && live.root != Root::Unasked {
         no.push(
             "etcd asks for authentication, and spec.security.enableAuth is false. Turn one of them off"
                 .to_owned(),

@@ -11,9 +11,10 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 
 use crate::{
+    Wishes,
     api::{Api, password},
     found::{Found, Live, Root},
-    translate::tls,
+    translate::{root_secret, tls},
 };
 
 /// For the few entries in etcd's log that a new root costs.
@@ -33,11 +34,12 @@ pub(crate) trait Members {
 pub(crate) struct Forwarded {
     pub(crate) kubernetes: Kubernetes,
     pub(crate) api: Api,
+    pub(crate) wishes: Wishes,
 }
 
 impl Forwarded {
     async fn reach(&self, found: &Found) -> Result<(Reach, Vec<Endpoint>), Failure> {
-        // Only how clients connect is taken from it. Authentication is by certificate.
+        // Only how clients connect is taken from it.
         let mut spec = EtcdClusterSpec::new("");
         spec.tls = match found.successor() {
             Some(cluster) => cluster.spec.tls.clone(),
@@ -49,7 +51,11 @@ impl Forwarded {
         let names: Vec<String> = names.into_iter().chain(members.map(|m| m.name_any())).collect();
         let pods: Vec<Pod> =
             found.pods.iter().filter(|pod| names.contains(&pod.name_any())).cloned().collect();
-        let reach = Reach::open(&self.kubernetes, &Place::default(), Some(&cluster), &[], &pods).await?;
+        // The old operator's certificate is root's. Other clusters want the password.
+        let credentials_secret = (found.legacy.standalone && found.legacy.security().enable_auth)
+            .then(|| format!("{}/{}", found.namespace(), root_secret(found, &self.wishes)));
+        let place = Place { credentials_secret, ..Place::default() };
+        let reach = Reach::open(&self.kubernetes, &place, Some(&cluster), &[], &pods).await?;
         let targets: Vec<Endpoint> = reach.targets.values().cloned().collect();
         if targets.is_empty() {
             return Err(Failure::Refused("none of its Pods runs".to_owned()));

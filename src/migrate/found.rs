@@ -8,16 +8,19 @@ use k8s_openapi::{
     api::{
         apps::v1::StatefulSet,
         core::v1::{ConfigMap, Container, PersistentVolumeClaim, Pod, Service},
+        networking::v1::NetworkPolicy,
         policy::v1::PodDisruptionBudget,
     },
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::{Resource, ResourceExt as _};
 
-use crate::{legacy::LegacyCluster, secrets::Credentials};
+use crate::{legacy::LegacyCluster, secrets::Credentials, sources::selectors};
 
 /// On an EtcdCluster: UID of the cluster of the old API that it continues.
 pub const MIGRATED_FROM: &str = "etcd-operator.cozystack.io/migrated-from";
+/// On an EtcdCluster: it continues a StatefulSet that no operator has made, and [`MIGRATED_FROM`] has the UID of that.
+pub const STANDALONE: &str = "etcd-operator.cozystack.io/migrated-statefulset";
 /// On an EtcdCluster while it is migrated: its client Service, whose address is free for a moment.
 pub const CLIENT_SERVICE: &str = "etcd-operator.cozystack.io/migrated-client-service";
 
@@ -42,6 +45,12 @@ pub struct Found {
     pub services: Vec<Service>,
     /// The PodDisruptionBudget of the cluster's name.
     pub budget: Option<PodDisruptionBudget>,
+    /// PodDisruptionBudgets. Read for a standalone StatefulSet only.
+    pub budgets: Vec<PodDisruptionBudget>,
+    /// NetworkPolicies. The same.
+    pub policies: Vec<NetworkPolicy>,
+    /// The Helm release that has the StatefulSet, if Helm still knows it.
+    pub release: Option<String>,
     /// The ConfigMap that containers of the old operator read at each start.
     pub state: Option<ConfigMap>,
     /// Names of the EtcdBackupSchedules of the old API that save this cluster.
@@ -118,6 +127,14 @@ impl Found {
     /// Whether the StatefulSet is gone or on its way out.
     pub(crate) fn is_past_return(&self) -> bool {
         self.statefulset.as_ref().is_none_or(|set| set.metadata.deletion_timestamp.is_some())
+    }
+
+    /// Whether a Service is one of this cluster's.
+    pub(crate) fn has(&self, service: &Service) -> bool {
+        if self.legacy.standalone {
+            return selectors::serves(self, service);
+        }
+        is_owned_by(&service.metadata, &self.parties())
     }
 
     pub(crate) fn service(&self, name: &str) -> Option<&Service> {

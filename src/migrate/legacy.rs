@@ -18,6 +18,9 @@ pub struct LegacyCluster {
     pub metadata: ObjectMeta,
     /// What its user has written.
     pub spec: LegacySpec,
+    /// Whether it is only a StatefulSet. Then name and UID are the StatefulSet's, and the spec is read off it.
+    #[serde(skip)]
+    pub standalone: bool,
 }
 
 /// What its user has written. Most of it is read off the StatefulSet, where the defaults are in.

@@ -1,4 +1,5 @@
-//! `etcd-migrate`: moves clusters of the old API, `etcd.aenix.io/v1alpha1`, to this operator. No Pod restarts and no data moves.
+//! `etcd-migrate`: moves clusters of the old API, `etcd.aenix.io/v1alpha1`, and the StatefulSets of `sources` to this operator.
+//! No Pod restarts and no data moves.
 //!
 //! The pure part turns what was read into a [`Plan`]: [`found`], [`translate`], [`checks`], [`objects`], [`steps`], [`plan`]. The
 //! other part reads, carries one step out, and reads again.
@@ -14,8 +15,10 @@ pub mod legacy;
 mod objects;
 mod operators;
 mod plan;
+mod rollback;
 pub mod secrets;
 pub mod show;
+mod sources;
 pub mod steps;
 mod translate;
 
@@ -29,7 +32,8 @@ use etcd_operator_api::EtcdCluster;
 use etcd_operator_kubectl::{Failure, Kubernetes};
 use legacy::LegacyCluster;
 use operators::Operators;
-pub use plan::{Plan, Wishes, plan, plan_back};
+pub use plan::{Plan, Wishes, plan};
+pub use rollback::plan_back;
 
 // The API server in memory of the Kubernetes adapter, which asks its crate for this.
 #[cfg(test)]
@@ -62,11 +66,14 @@ pub async fn run(arguments: Arguments, out: Out<'_>) -> Result<(), Failure> {
     let kubernetes = open(&options).await?;
     let api = Api(kubernetes.client.clone());
     let wishes = Wishes { version: options.version.clone(), auth_secret: options.auth_secret.clone() };
-    let members = Forwarded { kubernetes, api: api.clone() };
+    let members = Forwarded { kubernetes, api: api.clone(), wishes: wishes.clone() };
     let carrier =
         Carrier { api: api.clone(), members: &members, operators: operators.as_ref(), wishes: &wishes };
 
-    let mut clusters = api.clusters(options.namespace.as_deref()).await?;
+    let mut clusters = match (options.namespace.as_deref(), &options.statefulset) {
+        (Some(namespace), Some(name)) => vec![api.statefulset(namespace, name).await?],
+        (namespace, _) => api.clusters(namespace).await?,
+    };
     let wanted = |legacy: &LegacyCluster| {
         options.clusters.is_empty()
             || legacy.metadata.name.as_ref().is_some_and(|name| options.clusters.contains(name))
@@ -137,7 +144,10 @@ fn show(options: &Options, plans: &[Plan], running: &[String], out: Out<'_>) -> 
         Output::Text => {}
     }
     if plans.is_empty() {
-        writeln!(out, "There is no cluster of the old API (etcd.aenix.io/v1alpha1) to migrate")?;
+        writeln!(
+            out,
+            "There is no cluster of the old API (etcd.aenix.io/v1alpha1) to migrate. For any other etcd, see --statefulset"
+        )?;
     }
     for plan in plans {
         writeln!(out, "{}", show::text(plan))?;
@@ -184,6 +194,9 @@ async fn migrate(
             format!("{}/{}", namespace.as_deref().unwrap_or_default(), name.as_deref().unwrap_or_default());
         writeln!(out, "{name}")?;
         match one(carrier, options, place, legacy, out).await {
+            Ok(()) if options.rollback && legacy.standalone => {
+                writeln!(out, "{name} is back with its StatefulSet")?
+            }
             Ok(()) if options.rollback => {
                 writeln!(out, "{name} is back with the old operator, which you can start now")?
             }
@@ -198,7 +211,8 @@ async fn migrate(
         return Err(Failure::Refused(format!("{failed} of {} clusters failed. See above", clusters.len())));
     }
     if !options.rollback {
-        writeln!(out, "Now start the new operator. Leave the old one down")?;
+        let old = if options.statefulset.is_some() { "" } else { ". Leave the old one down" };
+        writeln!(out, "Now start the new operator{old}")?;
     }
     Ok(())
 }

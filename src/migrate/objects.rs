@@ -22,7 +22,8 @@ use kube::{Resource, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::{
-    found::{CLIENT_SERVICE, Found, Live, MIGRATED_FROM, etcd, is_headless},
+    found::{CLIENT_SERVICE, Found, Live, MIGRATED_FROM, STANDALONE, etcd, is_headless},
+    sources::selectors,
     translate::{Translated, flags},
 };
 
@@ -37,6 +38,9 @@ pub(crate) fn cluster(found: &Found, translated: &Translated) -> EtcdCluster {
         (MIGRATED_FROM.to_owned(), from),
         (labels::RECONCILE_PAUSED.to_owned(), "true".to_owned()),
     ]);
+    if found.legacy.standalone {
+        notes.insert(STANDALONE.to_owned(), "true".to_owned());
+    }
     if translated.peer_auto_tls {
         notes.insert(labels::PEER_AUTO_TLS.to_owned(), "true".to_owned());
     }
@@ -57,7 +61,7 @@ pub(crate) fn in_the_way(found: &Found) -> Option<&Service> {
 
 /// The client Service with the address, ports, labels and annotations that the old one has. Its owner is not in it.
 fn client(found: &Found, cluster: &EtcdCluster) -> Option<Value> {
-    let old = in_the_way(found)?;
+    let old = selectors::numbered(found, in_the_way(found)?);
     let wanted = client_service(cluster, cluster.spec.additional_metadata.as_ref()).ok()?;
     let annotations = labels::merged(BTreeMap::new(), old.annotations());
     let metadata = ObjectMeta {
@@ -144,7 +148,14 @@ pub(crate) fn member(
     let extra = cluster.spec.additional_metadata.clone().unwrap_or_default();
     let mut notes = labels::merged(BTreeMap::new(), &extra.annotations);
     let service = pod.spec.as_ref().and_then(|spec| spec.subdomain.clone()).unwrap_or_default();
-    if service != names::headless_service(found.name()) {
+    let listed = live.list.members.iter().find(|listed| listed.name == name);
+    if let Some(url) = listed.and_then(|listed| listed.peer_urls.first())
+        && url.host() != names::host(&name, &service, found.namespace())
+    {
+        notes.insert(labels::PEER_HOST.to_owned(), url.host().to_owned());
+    }
+    // A later run knows the members of a migration by it, and those of a StatefulSet may have no other note.
+    if found.legacy.standalone || service != names::headless_service(found.name()) {
         notes.insert(labels::HEADLESS_SERVICE_NAME.to_owned(), service);
     }
     if let Some(subpath) = subpath {
@@ -197,6 +208,7 @@ pub(crate) fn subpath(pod: &Pod) -> Result<Option<String>, String> {
     let container = etcd(&spec.containers).ok_or_else(|| format!("Pod {name} has no container etcd"))?;
     let mount = container.volume_mounts.iter().flatten().find(|mount| mount.name == volume.name);
     let data = flags(container).remove("data-dir").unwrap_or_default();
+    let mount = mount.filter(|mount| mount.sub_path_expr.is_none());
     let below = mount.filter(|mount| mount.sub_path.as_deref().is_none_or(str::is_empty)).and_then(|mount| {
         let rest = data.strip_prefix(mount.mount_path.trim_end_matches('/'))?;
         (rest.is_empty() || rest.starts_with('/')).then(|| rest.trim_matches('/').to_owned())

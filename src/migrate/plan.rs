@@ -1,4 +1,4 @@
-//! Decides what is left to do to migrate a cluster, or to take that back. Pure: what was read goes in, steps come out.
+//! Decides what is left to do to migrate a cluster. Pure: what was read goes in, steps come out.
 //!
 //! A plan is made anew from what there is after every step, so it does not matter where the last run ended, or who ran it. What
 //! holds at each moment:
@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -18,6 +17,7 @@ use crate::{
     checks,
     found::{CLIENT_SERVICE, Found, Live, Root, is_headless, is_owned_by},
     objects::{self, controller, user},
+    sources::{selectors, statefulset},
     steps::{Action, Kind, Step, delete, hand_over, patch, step},
     translate::{root_secret, translate},
 };
@@ -55,7 +55,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    fn new(found: &Found) -> Self {
+    pub(crate) fn new(found: &Found) -> Self {
         Self { namespace: found.namespace().to_owned(), name: found.name().to_owned(), ..Self::default() }
     }
 }
@@ -106,7 +106,9 @@ fn before(found: &Found, live: Result<&Live, &str>, wishes: &Wishes, plan: &mut 
     let live = match live {
         Ok(live) => live,
         Err(why) => {
-            plan.refusals.push(format!("its etcd cannot be asked: {why}"));
+            let locked = found.legacy.standalone && !found.legacy.security().enable_auth;
+            let hint = if locked { ". If it wants a password, see --auth-secret" } else { "" };
+            plan.refusals.push(format!("its etcd cannot be asked: {why}{hint}"));
             return;
         }
     };
@@ -149,6 +151,10 @@ fn before(found: &Found, live: Result<&Live, &str>, wishes: &Wishes, plan: &mut 
         })
         .collect();
     plan.refusals.extend(checks::of_etcd(found, live, &members));
+    if found.legacy.standalone {
+        plan.refusals.extend(statefulset::refusals_of_etcd(found, live, wishes));
+        plan.warnings.extend(statefulset::warnings(found));
+    }
     if found.legacy.security().enable_auth && live.root == Root::Refused {
         plan.refusals.push(format!(
             "etcd's user root has a password, and it is not in Secret {}. Put it there under the key password, or into a Secret that you name with --auth-secret",
@@ -187,7 +193,7 @@ fn manifest(cluster: &EtcdCluster) -> Value {
 /// The new operator logs in as root, whom the old one made without a password.
 fn root(found: &Found, live: &Live, wishes: &Wishes) -> Vec<Step> {
     let lacks = matches!(live.root, Root::Unasked | Root::Passwordless);
-    if !found.legacy.security().enable_auth || !lacks {
+    if found.legacy.standalone || !found.legacy.security().enable_auth || !lacks {
         return Vec::new();
     }
     let secret = root_secret(found, wishes);
@@ -250,6 +256,11 @@ fn all(labels: BTreeMap<String, String>) -> Labels {
 /// Gives what members need to owners that stay.
 fn give(found: &Found, cluster: &EtcdCluster, members: &[EtcdMember]) -> Vec<Step> {
     let (name, parties, none) = (found.name(), found.parties(), Labels::new());
+    // Services, budget and shared labels of a standalone StatefulSet wait for the point of no return: see `selectors`.
+    let standalone = found.legacy.standalone;
+    let of_member = |m: &EtcdMember| {
+        all(if standalone { labels::cluster_selector(name) } else { labels::for_member(name, &m.name_any()) })
+    };
     let state = found.state.as_ref().and_then(|state| {
         let pods = members.iter().filter_map(|m| found.pod(&m.name_any())).map(user).collect();
         let kept = hand_over(Kind::ConfigMap, &state.metadata, &parties, pods, &none);
@@ -297,18 +308,18 @@ fn give(found: &Found, cluster: &EtcdCluster, members: &[EtcdMember]) -> Vec<Ste
         });
     let claims = members.iter().filter_map(|m| {
         let claim = found.claim(&m.name_any())?;
-        let labels = all(labels::for_member(name, &m.name_any()));
+        let labels = of_member(m);
         hand_over(Kind::PersistentVolumeClaim, &claim.metadata, &parties, vec![controller(m)], &labels)
     });
     let pods = members.iter().filter_map(|m| {
         let pod = found.pod(&m.name_any())?;
-        let mut labels = all(labels::for_member(name, &m.name_any()));
+        let mut labels = of_member(m);
         labels.insert(labels::ROLE.to_owned(), Some(labels::ROLE_VOTER.to_owned()));
         hand_over(Kind::Pod, &pod.metadata, &parties, vec![controller(m)], &labels)
     });
     [
         step(format!("keep ConfigMap {name}-cluster-state for as long as a Pod reads it"), state),
-        step("keep the Services and the disruption budget", services.chain(budget)),
+        step("keep the Services and the disruption budget", services.chain(budget)).filter(|_| !standalone),
         step("give each volume to its EtcdMember", claims),
         step("give each Pod to its EtcdMember", pods),
     ]
@@ -348,13 +359,15 @@ fn after(found: &Found, cluster: &EtcdCluster) -> Vec<Step> {
     let notes = json!({ labels::RECONCILE_PAUSED: null, CLIENT_SERVICE: null });
     let begin =
         patch(Kind::EtcdCluster, &cluster.metadata, json!({ "metadata": { "annotations": notes } }), false);
+    let what = if cluster.annotations().contains_key(CLIENT_SERVICE) {
+        format!("give the address of Service {headless} to Service {client}, and make {headless} headless")
+    } else {
+        format!("create the headless Service {headless}")
+    };
     [
-        step(
-            format!(
-                "give the address of Service {headless} to Service {client}, and make {headless} headless"
-            ),
-            services,
-        ),
+        selectors::lead(found, cluster).filter(|_| found.legacy.standalone),
+        step(what, services),
+        selectors::relabel(found).filter(|_| found.legacy.standalone),
         step(format!("let the new operator care for EtcdCluster {name}"), [begin]),
         farewell(found),
     ]
@@ -372,121 +385,6 @@ fn farewell(found: &Found) -> Option<Step> {
         format!("delete the EtcdCluster {} of the old API", found.name()),
         there.then(|| delete(Kind::LegacyCluster, meta)),
     )
-}
-
-/// A migration that was ended while root got its password has left etcd open to everybody.
-fn lock(
-    found: &Found,
-    live: Result<&Live, &str>,
-    wishes: &Wishes,
-    warnings: &mut Vec<String>,
-) -> Option<Step> {
-    if !found.legacy.security().enable_auth {
-        return None;
-    }
-    let secret = root_secret(found, wishes);
-    match live {
-        Ok(live) if live.root != Root::Unasked => None,
-        Ok(_) if found.root_password == Some(true) => step(
-            format!("let etcd ask again who its clients are. Root has the password in Secret {secret}"),
-            [Action::RenewRoot { secret }],
-        ),
-        Ok(_) => {
-            warnings.push("etcd lets everybody in, and spec.security.enableAuth is true. If a migration with --auth-secret was ended there, name the same Secret again".to_owned());
-            None
-        }
-        Err(why) => {
-            warnings.push(format!(
-                "it is not known whether etcd lets everybody in: {why}. Run this again when it answers"
-            ));
-            None
-        }
-    }
-}
-
-/// The plan for taking a migration back. `live` is only needed for a cluster with authentication.
-pub fn plan_back(found: &Found, live: Result<&Live, &str>, wishes: &Wishes) -> Plan {
-    let mut plan = Plan::new(found);
-    let name = found.name();
-    let lock = lock(found, live, wishes, &mut plan.warnings);
-    // Somebody may have deleted the EtcdCluster, and its EtcdMembers wait for their finalizers.
-    let deserted = found.cluster.is_none() && found.adopted().next().is_some();
-    if found.successor().is_none() && !deserted {
-        plan.is = "not migrated".to_owned();
-        plan.steps.extend(lock);
-        return plan;
-    }
-    let set = found.statefulset.as_ref().filter(|_| !found.is_past_return());
-    let (Some(set), true) = (set, found.legacy_exists && (deserted || found.is_under_way())) else {
-        plan.refusals.push(format!(
-            "StatefulSet {name} is deleted, so this migration cannot be taken back. Run it again without --rollback to finish it"
-        ));
-        return plan;
-    };
-    plan.is = "half migrated".to_owned();
-    let ordinals = found.ordinals();
-    let ours = || found.members.iter().filter(|m| m.spec.cluster_name == name);
-    // Nobody would take over the Pods and volumes of these.
-    let lost: Vec<String> = ours().map(|m| m.name_any()).filter(|m| !ordinals.contains(m)).collect();
-    if !lost.is_empty() {
-        plan.refusals.push(format!(
-            "StatefulSet {name} wants {} Pods, and {} would be lost with their volumes. Set its spec.replicas back to what it was",
-            ordinals.len(),
-            lost.join(", ")
-        ));
-        return plan;
-    }
-    let parties = found.parties();
-    let back = |kind: Kind, meta: &ObjectMeta, owners: Vec<OwnerReference>| {
-        // The old operator sets the others too, but not on this kind.
-        let own = [labels::CLUSTER, labels::COMPONENT, labels::ROLE];
-        let more = [labels::NAME, labels::INSTANCE, labels::MANAGED_BY];
-        let more = more.iter().filter(|_| kind == Kind::PodDisruptionBudget);
-        let gone = own.iter().chain(more).map(|key| ((*key).to_owned(), None)).collect();
-        hand_over(kind, meta, &parties, owners, &gone)
-    };
-    let set = OwnerReference { block_owner_deletion: Some(true), ..controller(set) };
-    let pods =
-        ordinals.iter().filter_map(|pod| back(Kind::Pod, &found.pod(pod)?.metadata, vec![set.clone()]));
-    let claims = ordinals
-        .iter()
-        .filter_map(|pod| back(Kind::PersistentVolumeClaim, &found.claim(pod)?.metadata, Vec::new()));
-    let legacy = || vec![found.legacy.owner()];
-    let owned = |meta: &ObjectMeta| is_owned_by(meta, &parties);
-    let services = found.services.iter().filter(|s| owned(&s.metadata));
-    let services = services.filter_map(|s| back(Kind::Service, &s.metadata, legacy()));
-    let budget = found.budget.iter().filter(|b| owned(&b.metadata));
-    let budget = budget.filter_map(|b| back(Kind::PodDisruptionBudget, &b.metadata, legacy()));
-    let state = found.state.iter().filter_map(|s| back(Kind::ConfigMap, &s.metadata, legacy()));
-    // Its finalizer keeps what somebody gives it meanwhile. So it is released at a later look, when it has nothing.
-    let members = ours().map(|m| {
-        let uid = m.uid().into_iter().collect();
-        let pods = found.pods.iter().map(|pod| &pod.metadata);
-        let mut all = pods.chain(found.claims.iter().map(|claim| &claim.metadata));
-        if m.metadata.deletion_timestamp.is_none() {
-            delete(Kind::EtcdMember, &m.metadata)
-        } else if all.any(|meta| is_owned_by(meta, &uid)) {
-            Action::Wait { until: format!("EtcdMember {} has no Pod and no volume", m.name_any()) }
-        } else {
-            patch(Kind::EtcdMember, &m.metadata, json!({ "metadata": { "finalizers": null } }), false)
-        }
-    });
-    let cluster = found.successor().map(|cluster| delete(Kind::EtcdCluster, &cluster.metadata));
-    plan.steps = [
-        step("give each Pod back to the StatefulSet", pods),
-        step("release the volumes", claims),
-        step(
-            "give Services, disruption budget and ConfigMap back to the old EtcdCluster",
-            services.chain(budget).chain(state),
-        ),
-        step("delete the EtcdMembers", members),
-        step(format!("delete EtcdCluster {name} of the new API"), cluster),
-        lock,
-    ]
-    .into_iter()
-    .flatten()
-    .collect();
-    plan
 }
 
 #[cfg(test)]

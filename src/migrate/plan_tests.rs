@@ -6,6 +6,7 @@ use etcd_operator_core::{etcd::ListedMember, ids::MemberId};
 use serde_json::json;
 
 use super::*;
+use crate::plan_back;
 use crate::scene::{found, live, objects, of};
 
 type Edit = fn(&mut Vec<Value>);
@@ -298,6 +299,7 @@ fn every_field_of_the_old_spec_is_carried_over_or_named() {
 #[test]
 fn certificates_that_restarted_members_could_not_work_with_are_refused() {
     let credentials = |trusts: &[&str]| crate::secrets::Credentials {
+        names: vec![],
         trusts: Ok(trusts.iter().map(|id| (*id).to_owned()).collect()),
         trusts_itself: true,
         wrong: vec!["tls.crt is not valid for *.db.tenant.svc".to_owned()],
@@ -343,8 +345,12 @@ fn root_gets_a_password_before_anything_else_and_no_plan_shows_one() {
     let mut live = live();
     live.root = Root::Passwordless;
     let mut found = found(&all);
-    let trusted =
-        crate::secrets::Credentials { trusts: Ok(BTreeSet::new()), trusts_itself: true, wrong: vec![] };
+    let trusted = crate::secrets::Credentials {
+        names: vec![],
+        trusts: Ok(BTreeSet::new()),
+        trusts_itself: true,
+        wrong: vec![],
+    };
     found.secrets.insert("server".to_owned(), Some(trusted));
     let first = plan(&found, Ok(&live), &Wishes::default());
     assert_eq!(first.refusals, [""; 0]);

@@ -1,7 +1,5 @@
 //! A cluster of the old API for tests: its objects, and what its etcd says.
 
-use std::collections::BTreeMap;
-
 use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus},
     ids::{ClusterId, MemberId},
@@ -15,7 +13,7 @@ use crate::{
     legacy,
 };
 
-fn items(text: &str) -> Vec<Value> {
+pub(crate) fn items(text: &str) -> Vec<Value> {
     let mut list: Value = serde_yaml_ng::from_str(text).unwrap();
     serde_json::from_value(list["items"].take()).unwrap()
 }
@@ -54,9 +52,7 @@ pub(crate) fn found(objects: &[Value]) -> Found {
         services: all(objects, "Service"),
         budget: all(objects, "PodDisruptionBudget").pop(),
         state: all(objects, "ConfigMap").pop(),
-        schedules: vec![],
-        secrets: BTreeMap::new(),
-        root_password: None,
+        ..Found::default()
     }
 }
 
@@ -95,7 +91,7 @@ pub(crate) fn live() -> Live {
 fn path(object: &Value) -> String {
     let version = object["apiVersion"].as_str().unwrap();
     let root = if version.contains('/') { "apis" } else { "api" };
-    let kind = object["kind"].as_str().unwrap().to_lowercase();
+    let kind = object["kind"].as_str().unwrap().to_lowercase().replace("policy", "policie");
     let name = object["metadata"]["name"].as_str().unwrap();
     format!("/{root}/{version}/namespaces/tenant/{kind}s/{name}")
 }

@@ -13,6 +13,8 @@ pub struct Credentials {
     pub trusts: Result<BTreeSet<String>, String>,
     /// Whether one of them vouches for the certificate.
     pub trusts_itself: bool,
+    /// The DNS names of the certificate.
+    pub names: Vec<String>,
     /// What the new operator will find wrong with the certificate when it makes a member.
     pub wrong: Vec<String>,
 }
@@ -30,7 +32,13 @@ impl Credentials {
         let both = Purpose { server: true, client: true };
         let wrong = pki::leaf(get(CERTIFICATE), get(KEY), both, &[members]).err().unwrap_or_default();
         let trusts = authorities.map(|all| all.into_iter().map(|authority| authority.id).collect());
-        Self { trusts, trusts_itself, wrong }
+        Self { trusts, trusts_itself, names: leaf.map(|leaf| leaf.names).unwrap_or_default(), wrong }
+    }
+
+    /// Whether the certificate is valid for this host. A wildcard counts only before two labels or more.
+    pub(crate) fn is_for(&self, host: &str) -> bool {
+        let domain = host.split_once('.').map(|(_, domain)| domain).filter(|domain| domain.contains('.'));
+        self.names.iter().any(|name| name == host || (domain.is_some() && name.strip_prefix("*.") == domain))
     }
 }
 
@@ -64,6 +72,8 @@ mod tests {
         let (one, other) = (ca(), ca());
         let good = credentials(&one, &[&one, &other], "*.db.ns.svc");
         assert!(good.trusts_itself && good.wrong.is_empty(), "{good:?}");
+        assert!(good.is_for("db-0.db.ns.svc") && !good.is_for("db-0.db.ns.svc.cluster.local"));
+        assert!(!credentials(&one, &[&one], "*.db").is_for("db-0.db"));
         assert_eq!(good.trusts.unwrap().len(), 2);
         assert!(!credentials(&one, &[&other], "*.db.ns.svc").trusts_itself);
         let old = credentials(&one, &[&one], "*.db-headless.ns.svc");

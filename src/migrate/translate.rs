@@ -18,6 +18,7 @@ use crate::{
     Wishes,
     found::{Found, Live, etcd},
     legacy::Security,
+    sources::{selectors, statefulset::is_for_scripts},
 };
 
 /// The image that both operators use unless they are told otherwise.
@@ -30,6 +31,18 @@ const CARRIED: [&str; 6] = [
     "priorityClassName",
     "tolerations",
     "topologySpreadConstraints",
+];
+
+/// Flags that must not end unnoticed: without them a member misses its data, or lets in clients that it keeps out now.
+const VITAL: [&str; 8] = [
+    "auto-tls",
+    "client-cert-allowed-hostname",
+    "client-crl-file",
+    "force-new-cluster",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "peer-crl-file",
+    "wal-dir",
 ];
 
 /// What a cluster becomes.
@@ -53,6 +66,14 @@ pub(crate) fn translate(found: &Found, live: &Live, wishes: &Wishes) -> Translat
     let container = etcd(&template.containers).unwrap_or(&nothing);
     let mut flags = flags(container);
     let (mut warnings, mut refusals) = (Vec::new(), Vec::new());
+    flags.retain(|flag, _| !is_for_scripts(container, flag));
+    for flag in VITAL {
+        if flags.remove(flag).is_some_and(|value| value != "false") {
+            refusals.push(format!(
+                "etcd runs with --{flag}, which the new API does not have, and it is not safe to drop it. Run the members without it first, or restore a snapshot into a new cluster"
+            ));
+        }
+    }
 
     let mut spec = EtcdClusterSpec::new(version(live, wishes, &mut refusals));
     spec.replicas = i32::try_from(live.list.members.len()).unwrap_or(i32::MAX);
@@ -84,7 +105,7 @@ pub(crate) fn translate(found: &Found, live: &Live, wishes: &Wishes) -> Translat
     for (flag, secret) in
         [("cert-file", &security.tls.server_secret), ("peer-cert-file", &security.tls.peer_secret)]
     {
-        if flags.contains_key(flag) == secret.is_empty() {
+        if !found.legacy.standalone && flags.contains_key(flag) == secret.is_empty() {
             refusals.push(format!(
                 "members run with another --{flag} than spec.security says. Let the old operator roll the change out first, or take it back"
             ));
@@ -114,6 +135,9 @@ pub(crate) fn translate(found: &Found, live: &Live, wishes: &Wishes) -> Translat
             spec.version
         ));
     }
+    if found.legacy.standalone {
+        spec = selectors::keep_apart(found, spec);
+    }
     Translated { spec, peer_auto_tls, warnings, refusals }
 }
 
@@ -132,9 +156,7 @@ fn version(live: &Live, wishes: &Wishes, refusals: &mut Vec<String>) -> String {
         live.statuses.values().flatten().filter_map(|status| status.version).collect();
     let (Some(oldest), Some(newest)) = (run.first(), run.last()) else { return String::new() };
     if oldest != newest {
-        refusals.push(format!(
-            "members run etcd {oldest} and {newest}. Let the old operator finish the upgrade first"
-        ));
+        refusals.push(format!("members run etcd {oldest} and {newest}. Finish the upgrade first"));
     }
     let Some(wanted) = &wishes.version else { return newest.to_string() };
     let same =
@@ -170,10 +192,26 @@ pub(crate) fn tls(security: &Security) -> Option<EtcdClusterTls> {
     (client.is_some() || peer.is_some()).then_some(EtcdClusterTls { client, peer })
 }
 
-/// The flags that a container gives to etcd. The last of several wins, as in Go.
+/// The flags that a container gives to etcd, in variables or as arguments. The last of several wins, as in Go. A value that
+/// comes from another object stays `$(NAME)`.
 pub(crate) fn flags(container: &Container) -> BTreeMap<String, String> {
     let mut words = container.command.iter().chain(&container.args).flatten().peekable();
     let mut flags = BTreeMap::new();
+    let mut variables = BTreeMap::new();
+    let expanded = |text: String, variables: &BTreeMap<String, String>| {
+        variables.iter().fold(text, |text, (reference, value)| text.replace(reference, value))
+    };
+    for variable in container.env.iter().flatten() {
+        let reference = format!("$({})", variable.name);
+        let value = match variable.value_from {
+            Some(_) => reference.clone(),
+            None => expanded(variable.value.clone().unwrap_or_default(), &variables),
+        };
+        if let Some(flag) = variable.name.strip_prefix("ETCD_").filter(|_| !value.is_empty()) {
+            flags.insert(flag.to_lowercase().replace('_', "-"), value.clone());
+        }
+        variables.insert(reference, value);
+    }
     while let Some(word) = words.next() {
         let Some(flag) = word.strip_prefix('-') else { continue };
         let flag = flag.strip_prefix('-').unwrap_or(flag);
@@ -181,7 +219,7 @@ pub(crate) fn flags(container: &Container) -> BTreeMap<String, String> {
             Some((name, value)) => (name, value.to_owned()),
             None => (flag, words.next_if(|next| !next.starts_with('-')).cloned().unwrap_or_default()),
         };
-        flags.insert(name.to_owned(), value);
+        flags.insert(name.to_owned(), expanded(value, &variables));
     }
     flags
 }
@@ -195,10 +233,10 @@ fn options(flags: &mut BTreeMap<String, String>, refusals: &mut Vec<String>) -> 
             let fits =
                 |value: &Value| serde_json::from_value::<EtcdOptions>(json!({ option.field: value })).is_ok();
             let spellings = [json!(text), text.parse::<i64>().map_or(Value::Null, Value::from)];
-            match spellings.into_iter().find(|value| !value.is_null() && fits(value)) {
+            match spellings.into_iter().find(|value| !value.is_null() && !text.contains("$(") && fits(value)) {
                 Some(value) => drop(fields.insert(option.field.to_owned(), value)),
                 None => refusals.push(format!(
-                    "etcd runs with --{}={text}, which {} does not take. Change spec.options while the old operator runs",
+                    "etcd runs with --{}={text}, which {} does not take. Run the members with another value first",
                     flag.name, option.path
                 )),
             }

@@ -86,7 +86,18 @@ pub fn dns_name(member: &EtcdMember) -> String {
 /// The member's peer URL: a name, never an address.
 pub fn peer_url(member: &EtcdMember) -> String {
     let (name, namespace) = name_and_namespace(member);
-    names::peer_url(peer_scheme(member), name, &service(member), namespace)
+    match peer_host(member) {
+        Some(host) => format!("{}://{host}:{}", peer_scheme(member).as_str(), names::PEER_PORT),
+        None => names::peer_url(peer_scheme(member), name, &service(member), namespace),
+    }
+}
+
+/// The host by which etcd knows an adopted member. Only its own DNS name counts: cut after the Service or the namespace, or with
+/// the cluster's domain.
+fn peer_host(member: &EtcdMember) -> Option<&str> {
+    let host = member.metadata.annotations.as_ref()?.get(labels::PEER_HOST)?;
+    let is_own = host.split('.').zip(dns_name(member).split('.')).all(|(has, wants)| has == wants);
+    (is_own && host.contains('.') && host.split('.').all(is_dns_label)).then_some(host.as_str())
 }
 
 /// The cluster ID that etcd computes when this member forms a cluster alone (`--initial-cluster-state=new` with

@@ -1,0 +1,9 @@
+//! Clusters that no operator has made: a plain StatefulSet, or the Bitnami chart. They are described as a cluster of the old API,
+//! and get the same plan. Pure.
+
+mod bitnami;
+pub(crate) mod selectors;
+pub(crate) mod statefulset;
+
+#[cfg(test)]
+mod tests;

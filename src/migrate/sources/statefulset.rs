@@ -1,0 +1,232 @@
+//! Reads off a StatefulSet how its etcd runs, and refuses what cannot be known or carried over. Pure.
+
+use etcd_operator_api::{AdditionalMetadata, labels};
+use etcd_operator_kubectl::secret_with;
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use kube::ResourceExt as _;
+use serde_json::{Map, Value, json};
+
+use super::{bitnami, selectors};
+use crate::{
+    Wishes,
+    found::{Found, Live, Root, etcd},
+    legacy::{LegacySpec, PodTemplate, Security, Tls},
+    translate::{flags, root_secret},
+};
+
+/// On an object that Helm has installed: the name of its release.
+pub(crate) const RELEASE: &str = "meta.helm.sh/release-name";
+
+fn template(found: &Found) -> Pod {
+    let spec = found.statefulset.as_ref().and_then(|set| set.spec.as_ref());
+    let template = spec.map(|spec| spec.template.clone()).unwrap_or_default();
+    Pod { metadata: template.metadata.unwrap_or_default(), spec: template.spec, status: None }
+}
+
+fn container(pod: &Pod) -> Container {
+    pod.spec.as_ref().and_then(|spec| etcd(&spec.containers)).cloned().unwrap_or_default()
+}
+
+/// Whether a variable that looks like this flag is not meant for etcd.
+pub(crate) fn is_for_scripts(container: &Container, flag: &str) -> bool {
+    bitnami::made(container) && bitnami::OF_SCRIPTS.contains(&flag)
+}
+
+/// The spec that this cluster would have in the old API.
+pub(crate) fn describe(found: &Found, wishes: &Wishes) -> LegacySpec {
+    let pod = template(found);
+    let secret = |flag| secret_with(&pod, flag).unwrap_or_default();
+    let (server_secret, client_trusted_ca) = (secret("--cert-file"), secret("--trusted-ca-file"));
+    let tls = Tls {
+        // With an authority, etcd asks each client for a certificate. The server's own is the only one that is known.
+        client_secret: if client_trusted_ca.is_empty() { String::new() } else { server_secret.clone() },
+        server_secret,
+        client_trusted_ca,
+        peer_secret: secret("--peer-cert-file"),
+        peer_trusted_ca: secret("--peer-trusted-ca-file"),
+        ..Tls::default()
+    };
+    let enable_auth =
+        found.successor().map_or(wishes.auth_secret.is_some(), |cluster| cluster.spec.auth.is_some());
+    LegacySpec {
+        replicas: i64::try_from(found.ordinals().len()).ok(),
+        pod_template: PodTemplate { metadata: metadata(&pod), spec: chosen(pod.spec.as_ref()) },
+        security: Some(Security { tls, enable_auth }),
+        rest: Map::new(),
+    }
+}
+
+/// Labels and annotations that stay true of members under the operator.
+fn metadata(pod: &Pod) -> AdditionalMetadata {
+    let own = labels::for_member("", "");
+    let stale = ["helm.sh/", "checksum/", "kubectl.kubernetes.io/", "app.kubernetes.io/version"];
+    let mut kept =
+        AdditionalMetadata { labels: pod.labels().clone(), annotations: pod.annotations().clone() };
+    for all in [&mut kept.labels, &mut kept.annotations] {
+        all.retain(|key, _| !own.contains_key(key) && !stale.iter().any(|stale| key.starts_with(stale)));
+    }
+    kept
+}
+
+/// A PodSpec without the API server's defaults, and without what is translated by other means.
+fn chosen(spec: Option<&PodSpec>) -> Map<String, Value> {
+    let defaults = json!({"dnsPolicy": "ClusterFirst", "restartPolicy": "Always", "schedulerName": "default-scheduler",
+        "securityContext": {}, "terminationGracePeriodSeconds": 30});
+    let Value::Object(mut fields) = json!(spec) else { return Map::new() };
+    fields.retain(|field, value| defaults[field] != *value);
+    let usual =
+        ["imagePullPolicy", "ports", "terminationMessagePath", "terminationMessagePolicy", "volumeMounts"];
+    let containers = fields.get_mut("containers").and_then(Value::as_array_mut).into_iter().flatten();
+    for container in containers.filter_map(Value::as_object_mut) {
+        container.retain(|field, _| !usual.contains(&field.as_str()));
+    }
+    fields
+}
+
+/// What stands in the way, as far as the objects tell.
+pub(crate) fn refusals(found: &Found) -> Vec<String> {
+    let Some(set) = &found.statefulset else { return Vec::new() };
+    let (name, namespace) = (found.name(), found.namespace());
+    let mut no = Vec::new();
+    if set.metadata.uid != found.legacy.metadata.uid {
+        no.push(format!(
+            "StatefulSet {name} was created again during its migration. Stop what applies it, then delete it with --cascade=orphan"
+        ));
+    }
+    if let Some(owner) = set.owner_references().first() {
+        no.push(format!(
+            "StatefulSet {name} belongs to {} {}, which would create it again. For a cluster of the old API, leave out --statefulset. Else delete the owner with --cascade=orphan",
+            owner.kind, owner.name
+        ));
+    }
+    if let Some(release) = &found.release {
+        no.push(format!(
+            "Helm release {release} has StatefulSet {name}. A later helm upgrade or uninstall would break the migrated cluster. If the release is etcd alone, let Helm forget it: kubectl -n {namespace} delete secret -l owner=helm,name={release}. Else see docs/migration-bitnami.md"
+        ));
+    }
+    let pod = template(found);
+    let wrong = of_start(&pod).into_iter().chain(of_security(found, &pod));
+    no.extend(wrong.map(|why| format!("StatefulSet {name}: {why}")));
+    no.extend(selectors::refusals(found));
+    no
+}
+
+fn that_apply<const N: usize>(checks: [(bool, &str); N]) -> Vec<String> {
+    checks.into_iter().filter(|(applies, _)| *applies).map(|(_, why)| why.to_owned()).collect()
+}
+
+/// Whether all settings can be read, and nothing but the operator will change the membership.
+fn of_start(pod: &Pod) -> Vec<String> {
+    let container = container(pod);
+    let (flags, is_bitnami) = (flags(&container), bitnami::made(&container));
+    let program = container.command.iter().chain(&container.args).flatten().next();
+    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let mut no = that_apply([
+        (
+            program.is_some_and(|word| !word.starts_with('-') && word.rsplit('/').next() != Some("etcd")),
+            "a script starts etcd, so its flags cannot be read. Start etcd itself, with args or env",
+        ),
+        (
+            flags.contains_key("config-file") || (is_bitnami && bitnami::has_file(&container, &flags)),
+            "etcd has a configuration file, which cannot be read from here. Move its settings to env",
+        ),
+        (
+            container.env_from.as_ref().is_some_and(|all| !all.is_empty()),
+            "etcd has settings in envFrom, which may have changed since it started. Move them to env",
+        ),
+        (
+            containers.any(|c| c.lifecycle.as_ref().is_some_and(|hooks| hooks.pre_stop.is_some())),
+            if is_bitnami {
+                "its preStop hook removes a member from etcd at each restart. Upgrade the release with removeMemberOnContainerTermination=false and without lifecycleHooks first"
+            } else {
+                "its preStop hook may remove a member from etcd at each restart. Remove the hook first"
+            },
+        ),
+        (
+            pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true)),
+            "it uses hostNetwork, and the operator's Pods do not. Lead clients to a Service and turn it off first",
+        ),
+    ]);
+    if is_bitnami {
+        no.extend(bitnami::refusals(&flags));
+    }
+    no
+}
+
+fn of_security(found: &Found, pod: &Pod) -> Vec<String> {
+    let (flags, security) = (flags(&container(pod)), found.legacy.security());
+    let has = |flag: &str| flags.get(flag).is_some_and(|value| value != "false");
+    let auth = security.enable_auth || bitnami::has_password(&flags);
+    let mut no = that_apply([
+        (
+            auth && !has("cert-file"),
+            "etcd takes passwords without TLS, and an EtcdCluster cannot do that. Turn TLS for clients on first, or authentication off",
+        ),
+        (
+            auth && !security.enable_auth,
+            "etcd's user root has a password. Put it into a Secret under the key password, and name that with --auth-secret",
+        ),
+        (
+            auth && flags.get("auth-token").is_some_and(|token| token != "simple"),
+            "restarted members would refuse the tokens of the others. Set --auth-token=simple first (auth.token.type in the Bitnami chart)",
+        ),
+        (
+            has("client-cert-auth") && !has("trusted-ca-file"),
+            "etcd asks clients for certificates and names no authority. Set --trusted-ca-file first",
+        ),
+        (
+            has("peer-cert-file") && !has("peer-trusted-ca-file"),
+            "members do not ask each other for certificates, and restarted ones will. Set --peer-trusted-ca-file first",
+        ),
+    ]);
+    for flag in ["cert-file", "peer-cert-file", "trusted-ca-file", "peer-trusted-ca-file"] {
+        let Some(file) = flags.get(flag) else { continue };
+        if secret_with(pod, &format!("--{flag}")).is_none() {
+            no.push(format!(
+                "the file of --{flag} is not in a volume of one Secret. Mount it from one first"
+            ));
+        } else if flag.ends_with("ca-file") && !file.ends_with("/ca.crt") {
+            no.push(format!(
+                "--{flag} is {file}, and restarted members will trust ca.crt. Use that key first"
+            ));
+        }
+    }
+    no
+}
+
+/// What stands in the way, as etcd tells. Authentication of these clusters is never changed.
+pub(crate) fn refusals_of_etcd(found: &Found, live: &Live, wishes: &Wishes) -> Vec<String> {
+    let security = found.legacy.security();
+    let mut no = Vec::new();
+    match (security.enable_auth, live.root) {
+        (true, Root::Unasked) => no.push("etcd asks for no password. Leave out --auth-secret".to_owned()),
+        (true, Root::Passwordless) | (false, Root::Passwordless | Root::Refused | Root::Welcome) => no.push(format!(
+            "the operator needs a password of etcd's user root. Put it into Secret {} under the key password, and name that with --auth-secret",
+            root_secret(found, wishes)
+        )),
+        _ => {}
+    }
+    let secret = &security.tls.server_secret;
+    if let Some(Some(server)) = found.secrets.get(secret) {
+        let mut hosts = live.list.members.iter().flat_map(|m| &m.peer_urls).map(|url| url.host());
+        no.extend(hosts.find(|host| !server.is_for(host)).map(|host| {
+            format!("Secret {secret}: tls.crt is not valid for {host}, which the operator verifies. Add the host of each peer URL")
+        }));
+    }
+    no
+}
+
+/// What a person should know before.
+pub(crate) fn warnings(found: &Found) -> Vec<String> {
+    let (name, namespace) = (found.name(), found.namespace());
+    let mut all = vec![
+        format!(
+            "nothing may apply or prune the manifests of StatefulSet {name} and its Services again. Take them out of Argo CD, Flux or the like first, without deleting the objects"
+        ),
+        format!(
+            "a container that restarts in its old Pod starts as before, and on an empty volume it may form a new cluster. When the operator runs, give the members new Pods: kubectl etcd -n {namespace} restart {name}"
+        ),
+    ];
+    all.extend(selectors::warnings(found));
+    all
+}

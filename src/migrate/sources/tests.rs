@@ -1,0 +1,238 @@
+//! A plain StatefulSet and the Bitnami chart, on an API server in memory.
+
+use std::path::Path;
+
+use etcd_operator_api::labels;
+use etcd_operator_kubectl::Failure;
+use serde_json::{Value, json};
+
+use crate::{
+    Plan, Wishes,
+    api::Api,
+    carry::{
+        Carrier,
+        tests::{collect, ended_in, same, state},
+    },
+    etcd::Members,
+    fake_api::{FakeApi, Fault},
+    found::{Found, Live},
+    scene::{items, live, of, server},
+};
+
+/// The manifests of a source, and what follows a member's name in its peer URL.
+#[derive(Clone, Copy)]
+struct Source(&'static str, &'static str);
+
+const BITNAMI: Source =
+    Source(include_str!("../fixtures/bitnami.yaml"), "db-headless.tenant.svc.cluster.local");
+const PLAIN: Source = Source(include_str!("../fixtures/statefulset.yaml"), "db");
+
+impl Members for Source {
+    async fn look(&self, _: &Found, _: &str) -> Result<Live, Failure> {
+        let mut live = live();
+        for member in &mut live.list.members {
+            member.peer_urls = vec![format!("http://{}.{}:2380", member.name, self.1).into()];
+        }
+        Ok(live)
+    }
+
+    async fn renew_root(&self, _: &Found, _: &str) -> Result<(), Failure> {
+        panic!("authentication was changed")
+    }
+
+    async fn save(&self, _: &Found, _: &Path) -> Result<u64, Failure> {
+        Ok(0)
+    }
+}
+
+impl Source {
+    /// The manifests, with what Kubernetes makes of them.
+    fn objects(self) -> Vec<Value> {
+        let mut all = items(self.0);
+        for (n, object) in all.iter_mut().enumerate() {
+            object["metadata"]["uid"] = json!(format!("object-{n}"));
+        }
+        set(&mut all)["metadata"]["uid"] = json!("set-db");
+        let spec = set(&mut all)["spec"].clone();
+        for n in 0..3 {
+            let mut two = items(&include_str!("../fixtures/member.yaml").replace('@', &n.to_string()));
+            two[0]["metadata"]["labels"] = spec["template"]["metadata"]["labels"].clone();
+            two[0]["spec"]["containers"] = spec["template"]["spec"]["containers"].clone();
+            two[0]["spec"]["subdomain"] = spec["serviceName"].clone();
+            two[1]["metadata"]["labels"] = spec["selector"]["matchLabels"].clone();
+            all.extend(two);
+        }
+        all
+    }
+
+    async fn plan(self, api: &FakeApi, wishes: &Wishes) -> Plan {
+        let carrier = Carrier { api: Api(api.client()), members: &self, operators: None, wishes };
+        let cluster = carrier.api.statefulset("tenant", "db").await.unwrap();
+        carrier.plan(&cluster, false).await.unwrap().2
+    }
+
+    async fn migrate(self, api: &FakeApi, back: bool) -> Result<(), Failure> {
+        let wishes = Wishes::default();
+        let carrier = Carrier { api: Api(api.client()), members: &self, operators: None, wishes: &wishes };
+        // A run without --statefulset finds a migration that has begun, and must finish it in the same way.
+        let cluster = match carrier.api.clusters(None).await?.pop() {
+            Some(begun) => begun,
+            None => carrier.api.statefulset("tenant", "db").await?,
+        };
+        carrier.carry_out(&cluster, back, &mut Vec::new()).await
+    }
+}
+
+fn set(all: &mut [Value]) -> &mut Value {
+    of(all, "StatefulSet", "db")
+}
+
+fn container(all: &mut [Value]) -> &mut Value {
+    &mut set(all)["spec"]["template"]["spec"]["containers"][0]
+}
+
+fn env(all: &mut [Value], name: &str, value: &str) {
+    container(all)["env"].as_array_mut().unwrap().push(json!({"name": name, "value": value}));
+}
+
+/// No Pod or volume is gone, and each Service, budget and StatefulSet selects every member.
+fn all_is_selected(api: &FakeApi, when: &str) {
+    collect(api);
+    let mut all = state(api);
+    for n in 0..3 {
+        of(&mut all, "PersistentVolumeClaim", &format!("data-db-{n}"));
+        let has = of(&mut all, "Pod", &format!("db-{n}"))["metadata"]["labels"].clone();
+        for selector in all.iter().filter_map(|object| object["spec"].get("selector")) {
+            let wants = selector.get("matchLabels").unwrap_or(selector).as_object().unwrap();
+            assert!(wants.iter().all(|(key, value)| has[key] == *value), "{when}: {selector} misses {has}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn wherever_it_is_ended_no_service_loses_a_member_and_the_next_run_comes_to_the_same_objects() {
+    for source in [BITNAMI, PLAIN] {
+        let whole = server(&source.objects());
+        source.migrate(&whole, false).await.unwrap();
+        let mut wanted = state(&whole);
+        for (kind, name) in [("Pod", "db-2"), ("PersistentVolumeClaim", "data-db-2"), ("Service", "db")] {
+            assert_eq!(
+                of(&mut wanted, kind, name)["metadata"]["labels"][labels::MANAGED_BY],
+                "etcd-operator"
+            );
+        }
+        for write in 1.. {
+            let (api, when) = (server(&source.objects()), format!("after write {write}"));
+            if !ended_in(&api, write, Fault::LoseReply, source.migrate(&api, false)).await {
+                assert!(write > 20, "only {write} writes");
+                break;
+            }
+            all_is_selected(&api, &when);
+            source.migrate(&api, false).await.unwrap();
+            same(&state(&api), &wanted, &when);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_leaves_every_object_as_it_was() {
+    for source in [BITNAMI, PLAIN] {
+        for write in 1.. {
+            let api = server(&source.objects());
+            let before = state(&api);
+            assert!(ended_in(&api, write, Fault::LoseReply, source.migrate(&api, false)).await);
+            if let Err(refused) = source.migrate(&api, true).await {
+                assert!(
+                    write > 14 && refused.to_string().contains("cannot be taken back"),
+                    "{write}: {refused}"
+                );
+                break;
+            }
+            collect(&api);
+            same(&state(&api), &before, &format!("taken back after write {write}"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn settings_in_variables_are_carried_over_and_members_stay_apart() {
+    let spec = async |source: Source| {
+        let plan = source.plan(&server(&source.objects()), &Wishes::default()).await;
+        assert_eq!(plan.refusals, [""; 0]);
+        assert_eq!(plan.manifest["spec"]["options"], json!({"quotaBackendBytes": 500_000_000}));
+        assert!(!plan.warnings.concat().contains("--on-k8s"), "{:?}", plan.warnings);
+        plan.manifest["spec"].clone()
+    };
+    assert_eq!(spec(PLAIN).await["additionalMetadata"]["labels"], json!({"app": "store"}));
+    let affinity = spec(BITNAMI).await["affinity"].to_string();
+    assert!(affinity.contains(labels::CLUSTER) && !affinity.contains("store"), "{affinity}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_would_harm_the_cluster_later_is_refused_before_any_write() {
+    type Edit = fn(&mut Vec<Value>);
+    let cases: [(&str, Edit); 19] = [
+        ("removeMemberOnContainerTermination=false", |all| {
+            container(all)["lifecycle"] = json!({"preStop": {}})
+        }),
+        ("disasterRecovery.enabled=false", |all| env(all, "ETCD_DISASTER_RECOVERY", "yes")),
+        ("passwords without TLS", |all| env(all, "ETCD_ROOT_PASSWORD", "s3cret")),
+        ("--auth-token=simple", |all| {
+            env(all, "ETCD_ROOT_PASSWORD_FILE", "/password");
+            env(all, "ETCD_AUTH_TOKEN", "jwt");
+        }),
+        ("--wal-dir", |all| env(all, "ETCD_WAL_DIR", "/bitnami/etcd/wal")),
+        ("--client-crl-file", |all| env(all, "ETCD_CLIENT_CRL_FILE", "/revoked")),
+        ("--snapshot-count", |all| env(all, "ETCD_SNAPSHOT_COUNT", "$(ELSEWHERE)")),
+        ("configuration file", |all| env(all, "ETCD_CFG_MAX_WALS", "9")),
+        ("not in a volume of one Secret", |all| env(all, "ETCD_CERT_FILE", "/tls.crt")),
+        ("a script starts etcd", |all| container(all)["command"] = json!(["sh", "-c", "exec etcd"])),
+        ("envFrom", |all| container(all)["envFrom"] = json!([{"configMapRef": {"name": "more"}}])),
+        ("whenDeleted to Retain", |all| {
+            set(all)["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenDeleted": "Delete"});
+        }),
+        ("belongs to Store x", |all| {
+            set(all)["metadata"]["ownerReferences"] =
+                json!([{"apiVersion": "a/v1", "kind": "Store", "name": "x", "uid": "x"}]);
+        }),
+        ("Helm release store", |all| {
+            set(all)["metadata"]["annotations"] = json!({super::statefulset::RELEASE: "store"});
+            all.push(json!({"apiVersion": "v1", "kind": "Secret",
+                "metadata": {"name": "record", "uid": "r", "labels": {"owner": "helm", "name": "store"}}}));
+        }),
+        ("labels that stay: app.kubernetes.io/name=etcd", |all| {
+            all.push(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "n", "uid": "n"},
+                "spec": {"podSelector": {}, "egress": [{"to": [{"podSelector": {"matchLabels": {labels::INSTANCE: "store"}}}]}]}}));
+        }),
+        ("a Pod with two", |all| of(all, "PodDisruptionBudget", "db")["metadata"]["name"] = json!("other")),
+        ("Service db belongs to something else", |all| {
+            of(all, "Service", "db")["spec"]["selector"] = json!({"a": "b"})
+        }),
+        ("another port than 2379", |all| of(all, "Service", "db")["spec"]["ports"][0]["port"] = json!(80)),
+        ("also leads to Pod proxy", |all| {
+            let mut pod = of(all, "Pod", "db-0").clone();
+            pod["metadata"] = json!({"name": "proxy", "uid": "p", "labels": pod["metadata"]["labels"]});
+            all.push(pod);
+        }),
+    ];
+    for (words, edit) in cases {
+        let mut all = BITNAMI.objects();
+        edit(&mut all);
+        let api = server(&all);
+        let refused = BITNAMI.migrate(&api, false).await.expect_err(words).to_string();
+        assert!(refused.contains(words), "{words}: {refused}");
+        same(&state(&api), &state(&server(&all)), words);
+        assert!(!json!(BITNAMI.plan(&api, &Wishes::default()).await).to_string().contains("s3cret"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_url_outside_the_pods_service_and_a_password_that_etcd_does_not_want_are_refused() {
+    let wishes = Wishes { auth_secret: Some("root".to_owned()), ..Wishes::default() };
+    let refused =
+        Source(PLAIN.0, "db.example.com").plan(&server(&PLAIN.objects()), &wishes).await.refusals.concat();
+    assert!(
+        refused.contains("etcdctl member update") && refused.contains("asks for no password"),
+        "{refused}"
+    );
+}
