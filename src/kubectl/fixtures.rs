@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember};
+use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::{
     etcd::{EtcdFailure, ListedMember, MemberList, MemberStatus},
     ids::{ClusterId, MemberId},
@@ -28,7 +28,7 @@ fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
 
 pub(crate) fn pod(name: &str, node: &str) -> Pod {
     serde_json::from_value(json!({
-        "metadata": {"name": name, "namespace": "demo", "uid": name},
+        "metadata": {"name": name, "namespace": "demo", "uid": name, "labels": labels::voter_selector("db")},
         "spec": {"nodeName": node, "hostname": name, "subdomain": "db", "containers": [{"name": "etcd"}]},
         "status": {
             "phase": "Running", "podIP": "10.0.0.1",
@@ -110,8 +110,13 @@ pub(crate) fn around() -> Around {
         }))
         .unwrap()
     };
+    let service = |name: &str, port: u16| {
+        let spec = json!({"selector": labels::cluster_selector("db"), "ports": [{"port": port}]});
+        serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+    };
     Around {
         now: NOW,
+        services: Some(vec![service("db", 2380), service("db-client", 2379)]),
         volumes: MEMBERS.into_iter().map(volume).collect(),
         nodes: (1..=3).map(|id| node(&format!("node-{id}"), "True")).collect(),
         sees_nodes: true,

@@ -76,6 +76,27 @@ impl Kubernetes {
         list(&self.api::<K>(namespace), &ours).await
     }
 
+    /// The objects of these names, also those that have lost the cluster's label: they must not be taken for gone.
+    pub(crate) async fn named<K>(
+        &self,
+        namespace: &str,
+        cluster: &str,
+        names: Vec<String>,
+    ) -> Result<Vec<K>, Failure>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
+    {
+        let mut found: Vec<K> = self.of_cluster(namespace, cluster).await?;
+        found.retain(|object| names.contains(&object.name_any()));
+        for name in names {
+            if found.iter().all(|object| object.name_any() != name) {
+                let by_name = ListParams::default().fields(&format!("metadata.name={name}"));
+                found.extend(list(&self.api::<K>(namespace), &by_name).await?);
+            }
+        }
+        Ok(found)
+    }
+
     /// The EtcdMembers of a cluster, oldest first. By name, since adopted ones may lack the label.
     pub(crate) async fn members(&self, cluster: &EtcdCluster) -> Result<Vec<EtcdMember>, Failure> {
         let namespace = cluster.namespace().unwrap_or_default();

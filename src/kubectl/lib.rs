@@ -26,13 +26,23 @@ mod snapshot;
 pub mod tables;
 mod upkeep;
 
+// The faults of the chaos run, for the doctor's tests.
+#[cfg(test)]
+#[allow(dead_code, reason = "it serves the chaos run")]
+#[path = "../../tests/chaos/blows.rs"]
+mod blows;
+#[cfg(test)]
+#[allow(dead_code, reason = "it serves the chaos run")]
+#[path = "../../tests/chaos/spec.rs"]
+mod spec;
+
 pub use args::Arguments;
 pub use args::Place;
 use args::{AlarmAction, Command};
 pub use complete::complete;
 pub use failure::Failure;
 pub use kubernetes::Kubernetes;
-pub use reach::Reach;
+pub use reach::{Reach, secret_with};
 pub use screen::Screen;
 pub use seen::{Seen, Voice};
 pub use snapshot::store;

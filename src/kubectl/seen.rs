@@ -62,10 +62,10 @@ pub(crate) async fn reach(
 ) -> Result<(Vec<EtcdMember>, Vec<Pod>, Result<Reach, Failure>), Failure> {
     let namespace = cluster.namespace().unwrap_or_default();
     let name = cluster.name_any();
-    let (members, mut pods) =
-        futures::try_join!(kubernetes.members(cluster), kubernetes.of_cluster::<Pod>(&namespace, &name))?;
+    let members = kubernetes.members(cluster).await?;
     // Snapshot Jobs of the Go operator carry the cluster's label too.
-    pods.retain(|pod| members.iter().any(|m| m.name_any() == pod.name_any()));
+    let pods =
+        kubernetes.named::<Pod>(&namespace, &name, members.iter().map(|m| m.name_any()).collect()).await?;
     let reach = Reach::open(kubernetes, place, Some(cluster), &members, &pods).await;
     Ok((members, pods, reach))
 }

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use k8s_openapi::{
     api::{
         coordination::v1::Lease,
-        core::v1::{Node, PersistentVolumeClaim, Secret},
+        core::v1::{Node, PersistentVolumeClaim, Secret, Service},
     },
     jiff::Timestamp,
 };
@@ -61,6 +61,8 @@ pub struct Around {
     pub now: i64,
     /// The members' volumes.
     pub volumes: Vec<PersistentVolumeClaim>,
+    /// The two Services. None if they could not be read.
+    pub services: Option<Vec<Service>>,
     /// The nodes of the members' Pods. One that is missing is gone.
     pub nodes: Vec<Node>,
     /// Whether nodes could be read.
@@ -82,8 +84,11 @@ pub(crate) async fn operator(kubernetes: &Kubernetes) -> Result<Lookout, Failure
 pub(crate) async fn around(kubernetes: &Kubernetes, seen: &Seen) -> Around {
     let namespace = seen.cluster.namespace().unwrap_or_default();
     let cluster = seen.cluster.name_any();
-    let (volumes, nodes, (certificates, unread), operator) = futures::join!(
-        kubernetes.of_cluster::<PersistentVolumeClaim>(&namespace, &cluster),
+    let claims = seen.members.iter().map(|member| names::pvc(&member.name_any())).collect();
+    let services = vec![names::headless_service(&cluster), names::client_service(&cluster)];
+    let (volumes, services, nodes, (certificates, unread), operator) = futures::join!(
+        kubernetes.named::<PersistentVolumeClaim>(&namespace, &cluster, claims),
+        kubernetes.named::<Service>(&namespace, &cluster, services),
         nodes(kubernetes, seen),
         certificates(kubernetes.api(&namespace), seen),
         operator(kubernetes),
@@ -92,12 +97,22 @@ pub(crate) async fn around(kubernetes: &Kubernetes, seen: &Seen) -> Around {
     let mut blind = Vec::new();
     let mut or_blind = |what: &str, failure: Failure| blind.push(format!("{what}. {failure}"));
     let volumes = volumes.map_err(|e| or_blind("volumes", e)).unwrap_or_default();
+    let services = services.map_err(|e| or_blind("Services", e)).ok();
     let nodes = nodes.map_err(|e| or_blind("nodes", e)).unwrap_or_default();
     if let Some(failure) = unread {
         or_blind("some certificates", failure);
     }
     let operator = operator.map_err(|e| or_blind("whether an operator runs", e)).unwrap_or(Lookout::Unknown);
-    Around { now: Timestamp::now().as_second(), volumes, nodes, sees_nodes, certificates, operator, blind }
+    Around {
+        now: Timestamp::now().as_second(),
+        volumes,
+        services,
+        nodes,
+        sees_nodes,
+        certificates,
+        operator,
+        blind,
+    }
 }
 
 async fn nodes(kubernetes: &Kubernetes, seen: &Seen) -> Result<Vec<Node>, Failure> {

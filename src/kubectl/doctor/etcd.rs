@@ -34,6 +34,12 @@ pub(super) fn quorum(seen: &Seen, picture: &Picture) -> Vec<Finding> {
             "See whether an operator runs, and what the conditions below say",
         )],
         Health::NoQuorum => vec![no_quorum(&name, picture)],
+        Health::Paused => vec![Finding::new(
+            Severity::Hint,
+            format!("{name} is stopped"),
+            "Its spec.replicas is 0",
+            "To start it again, raise spec.replicas",
+        )],
         _ => identity(seen, &name),
     }
 }

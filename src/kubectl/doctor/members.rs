@@ -3,8 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use etcd_operator_api::{Reason, StorageMedium, conditions};
-use etcd_operator_core::last_words::{self, Cause};
+use etcd_operator_api::{Reason, StorageMedium, conditions, names};
+use etcd_operator_core::{
+    etcd::EtcdFailure,
+    last_words::{self, Cause},
+};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
@@ -125,6 +128,19 @@ fn cause(member: &Member, seen: &Seen, around: &Around, quorum: bool) -> (String
         );
     }
     let trouble = member.trouble.clone().unwrap_or_else(|| format!("Its Pod is {}", member.pod));
+    let mut containers = pod.status.iter().flat_map(|s| s.container_statuses.iter().flatten());
+    let silent = seen.voices.get(name).is_some_and(|voice| {
+        matches!(voice.status, Err(EtcdFailure::Unreachable(_) | EtcdFailure::Ambiguous(_)))
+    });
+    if silent
+        && containers
+            .any(|c| c.name == names::CONTAINER && c.state.as_ref().is_some_and(|s| s.running.is_some()))
+    {
+        return said(
+            format!("Its process runs and does not answer, so it starts or hangs: {trouble}"),
+            "See kubectl logs {}, and the disk and CPU of its node. The kubelet restarts a process that hangs",
+        );
+    }
     said(trouble, "See kubectl logs {}, and kubectl etcd events {cluster}")
 }
 
@@ -187,6 +203,13 @@ fn stuck(container: &ContainerStatus, quorum: bool) -> Option<(String, &'static 
         let why =
             format!("etcd was killed because it used too much memory, {} times", container.restart_count);
         return Some((why, "Raise resources.limits.memory in the EtcdCluster"));
+    }
+    // 128 and the number of SIGKILL.
+    if container.state.as_ref()?.terminated.as_ref().is_some_and(|end| end.exit_code == 137) {
+        return Some((
+            "etcd was killed".to_owned(),
+            "The kubelet starts it again. If that repeats, see kubectl describe pod {}",
+        ));
     }
     let waiting = container.state.as_ref()?.waiting.as_ref()?;
     let reason = waiting.reason.as_deref().unwrap_or("Waiting");
@@ -290,6 +313,14 @@ pub(super) fn at_risk(seen: &Seen, picture: &Picture, around: &Around) -> Vec<Fi
             let advice = "Do not delete the Pod. The operator replaces the member while it still serves";
             findings.push(Finding::new(Severity::Warning, what, why, advice).covering(TROUBLES));
         }
+    }
+    for member in seen.members.iter().filter(|m| m.metadata.deletion_timestamp.is_some()) {
+        findings.push(Finding::new(
+            Severity::Hint,
+            format!("{} is leaving the cluster", member.name_any()),
+            "Its EtcdMember was deleted",
+            "Nothing. The operator removes it when that is safe. Do not remove its finalizer",
+        ));
     }
     findings.extend(together(&pods));
     findings

@@ -4,6 +4,7 @@
 mod around;
 mod etcd;
 mod members;
+mod routes;
 mod told;
 
 use std::fmt::Write as _;
@@ -71,6 +72,7 @@ pub fn findings(seen: &Seen, around: &Around) -> Vec<Finding> {
     findings.extend(members::down(seen, &picture, around));
     findings.extend(etcd::data(seen, &picture));
     findings.extend(members::at_risk(seen, &picture, around));
+    findings.extend(routes::findings(seen, around));
     findings.extend(around::expiring(around));
     findings.extend(told::findings(seen, &picture, around, &findings));
     // Stable, so that causes stay in the order in which they are best read.
@@ -114,5 +116,7 @@ pub fn report(heading: &str, findings: &[Finding], around: &Around, style: Style
     text
 }
 
+#[cfg(test)]
+mod chaos_tests;
 #[cfg(test)]
 mod tests;

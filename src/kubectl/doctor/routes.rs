@@ -1,0 +1,48 @@
+//! Whether clients and members find the members: Services, and the labels that they select by. A port-forward needs neither, so
+//! etcd may answer here and nowhere else. Pure.
+
+use etcd_operator_api::{labels, names};
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
+
+use super::{Around, Finding, Severity};
+use crate::seen::Seen;
+
+const ADVICE: &str = "The operator repairs that within seconds. If it lasts, see whether the operator runs, and what else edits the object";
+
+pub(super) fn findings(seen: &Seen, around: &Around) -> Vec<Finding> {
+    let cluster = seen.cluster.name_any();
+    let bare = seen.pods.iter().filter(|pod| pod.labels().get(labels::CLUSTER) != Some(&cluster));
+    let mut findings: Vec<Finding> = bare
+        .map(|pod| {
+            let why = format!("Its Pod has lost the label {}", labels::CLUSTER);
+            Finding::new(Severity::Warning, format!("No Service leads to {}", pod.name_any()), why, ADVICE)
+        })
+        .collect();
+    let Some(services) = around.services.as_ref().filter(|_| !seen.pods.is_empty()) else { return findings };
+    for (name, port, severity, what) in [
+        (names::client_service(&cluster), names::CLIENT_PORT, Severity::Outage, "Clients cannot connect"),
+        (
+            names::headless_service(&cluster),
+            names::PEER_PORT,
+            Severity::Warning,
+            "Members may not find each other",
+        ),
+    ] {
+        let why = match services.iter().find(|service| service.name_any() == name) {
+            None => format!("Service {name} does not exist"),
+            Some(service) if is_right(service, &cluster, port) => continue,
+            Some(_) => format!("Service {name} does not lead to port {port} of the members"),
+        };
+        findings.push(Finding::new(severity, what, why, ADVICE));
+    }
+    findings
+}
+
+fn is_right(service: &Service, cluster: &str, port: u16) -> bool {
+    let selectors = [labels::cluster_selector(cluster), labels::voter_selector(cluster)];
+    service.spec.as_ref().is_some_and(|spec| {
+        spec.selector.as_ref().is_some_and(|selector| selectors.contains(selector))
+            && spec.ports.iter().flatten().any(|has| has.port == i32::from(port))
+    })
+}
