@@ -7,6 +7,7 @@
 //! - [`view`], [`status`]: translation to and from the values of core.
 //! - [`snapshots`], [`schedules`], [`defrags`], [`policies`]: what is done for each object of these kinds, by [`per_object`]'s tasks.
 //!   [`calendar`]: when a schedule's times come. [`upgrades`]: the snapshot before a change of version.
+//!   [`adoption`]: an owner for EtcdMembers that have none.
 //! - [`stores`], [`reads`]: what is known without asking, and what the API server itself says. [`secrets`]: the Secrets that
 //!   clusters name.
 //! - [`events`]: what people are told.
@@ -15,6 +16,7 @@
 //! - [`meaning`]: whether two specs mean the same. `certificates`, `credentials`: what Secrets mean.
 
 mod adapter;
+pub mod adoption;
 pub mod calendar;
 pub mod calls;
 mod certificates;

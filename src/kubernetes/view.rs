@@ -65,7 +65,12 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         uid: uid(object),
         deleting: object.metadata.deletion_timestamp.is_some(),
         paused,
-        refused: not_yet.chain(never).chain(damaged).chain(too_large).collect(),
+        refused: not_yet
+            .chain(never)
+            .chain(damaged)
+            .chain(too_large)
+            .chain(unchecked_peers(object))
+            .collect(),
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
         template: wanted.template,
         blueprint: wanted.blueprint,
@@ -102,6 +107,20 @@ fn too_large(object: &EtcdCluster) -> Option<RefusedField> {
         why: format!(
             "it is larger than {} KiB. Remove what the cluster does not need, such as long annotations in additionalMetadata",
             LARGEST_SPEC >> 10
+        ),
+        not_yet: false,
+    })
+}
+
+/// Members that do not check each other are carried over by a migration. No new cluster gets them.
+fn unchecked_peers(object: &EtcdCluster) -> Option<RefusedField> {
+    let asked = object.annotations().get(labels::PEER_AUTO_TLS).is_some_and(|value| value == "true");
+    let is_new = object.status.as_ref().is_none_or(|s| s.cluster_id.is_none() && s.observed.is_none());
+    (asked && is_new).then(|| RefusedField {
+        field: "metadata.annotations".to_owned(),
+        why: format!(
+            "{} is only for migrated clusters, because members would not check each other. Create the cluster without it, and with tls.peer",
+            labels::PEER_AUTO_TLS
         ),
         not_yet: false,
     })

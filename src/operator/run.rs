@@ -7,6 +7,7 @@ use etcd_operator_api::names;
 use etcd_operator_core::reason::Reason;
 use etcd_operator_kubernetes::{
     Kubernetes,
+    adoption::{Adoption, Adoptions},
     calls::Calls,
     client,
     defrags::{Defrag, Defrags},
@@ -23,7 +24,7 @@ use etcd_operator_kubernetes::{
     secrets::Secrets,
     shards,
     snapshots::{Snapshot, Snapshots},
-    stores::Stores,
+    stores::{Kind, Stores},
     upgrades::{Upgrade, Upgrades},
 };
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
@@ -171,6 +172,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         schedules: Schedules::new(Schedule(tools.clone())),
         defrags: Defrags::new(Defrag(tools.clone())),
         policies: Policies::new(Policy(tools.clone())),
+        adoptions: Adoptions::new(Adoption(tools.clone())),
         upgrades: Upgrades::new(Upgrade(tools)),
     };
     let kubernetes = Kubernetes::new(stores.clone(), secrets, reader, writer, events, settings);
@@ -281,6 +283,7 @@ struct Tasks {
     schedules: Schedules,
     defrags: Defrags,
     policies: Policies,
+    adoptions: Adoptions,
     upgrades: Upgrades,
 }
 
@@ -293,6 +296,10 @@ async fn feed(stores: Stores, news: News, mut tasks: Tasks) {
             tasks.defrags.touched(&touched);
             tasks.policies.touched(&touched);
             tasks.upgrades.touched(&touched);
+            // Most news is of members that have an owner, and costs no task.
+            if touched.kind != Kind::Member || touched.owner_uid.is_none() {
+                tasks.adoptions.touched(&touched);
+            }
             if let Some(cluster) = &touched.cluster {
                 news.touched(&touched.namespace, cluster);
             }

@@ -222,6 +222,9 @@ reasons! {
     /// EtcdMembers of a deleted EtcdCluster with this name still exist and may serve its data. The cluster starts when they
     /// are gone. Save the data that you need, then delete them, or use another name.
     Warning FormerCluster,
+    /// An EtcdMember of this cluster has no owner reference, as after the Go operator's migration tool. The operator adds it within
+    /// seconds. If that lasts, its log says what refuses the change.
+    Warning MemberWithoutOwner,
     /// An object with a name that the cluster needs exists and does not belong to it. The operator never adopts it. Delete
     /// or rename it.
     Warning ForeignObject,

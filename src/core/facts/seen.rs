@@ -26,7 +26,7 @@ pub struct SeenCluster {
     pub untidy: Vec<Untidy>,
     /// Its EtcdMembers, by owner UID, sorted by name.
     pub members: Vec<SeenMember>,
-    /// EtcdMembers of a former EtcdCluster of the same name, while this one has not formed.
+    /// EtcdMembers of a former EtcdCluster of the same name, while this one has not formed. Then its own that have no owner yet.
     pub former: Vec<FormerMember>,
 }
 

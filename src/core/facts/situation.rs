@@ -126,7 +126,7 @@ pub struct ClusterSituation {
     pub untidy: Vec<Untidy>,
     /// Every EtcdMember that has this cluster as its owner by UID, sorted by name.
     pub members: Vec<MemberFacts>,
-    /// EtcdMembers of a former EtcdCluster of the same name that may still run. Looked for until the cluster has formed.
+    /// EtcdMembers of a former EtcdCluster of the same name that may still run. Once it has formed, only its own that have no owner yet.
     pub former: Vec<FormerMember>,
     /// The last member list.
     pub list: ListFact,

@@ -17,6 +17,7 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::False, locked_out_before_it_formed),
     (Verdict::False, bootstrap_failed),
     (Verdict::False, not_formed),
+    (Verdict::Unknown, members_without_owner),
     (Verdict::False, all_members_lost),
     (Verdict::False, recovering),
     (Verdict::False, alarm_raised),
@@ -37,6 +38,11 @@ fn stopped_before_it_formed(case: &Case<'_>) -> Option<Told> {
 
 fn no_certificates_to_form_with(case: &Case<'_>) -> Option<Told> {
     certificates_missing(case).filter(|_| case.record.cluster_id.is_none())
+}
+
+/// They may serve, and are not looked at yet.
+fn members_without_owner(case: &Case<'_>) -> Option<Told> {
+    case.stop.clone().filter(|_| case.s.former.iter().any(|m| !m.owned))
 }
 
 fn not_formed(case: &Case<'_>) -> Option<Told> {

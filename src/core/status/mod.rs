@@ -154,7 +154,7 @@ fn paused(case: &Case<'_>) -> Option<Told> {
 
 fn all_members_lost(case: &Case<'_>) -> Option<Told> {
     let words = "all EtcdMembers are gone, and their volumes with them. Create a new EtcdCluster from a snapshot with bootstrap.restore";
-    case.s.members.is_empty().then(|| (Reason::AllMembersLost, words.into()))
+    (case.s.members.is_empty() && case.s.former.is_empty()).then(|| (Reason::AllMembersLost, words.into()))
 }
 
 fn recovering(case: &Case<'_>) -> Option<Told> {

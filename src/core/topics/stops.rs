@@ -14,6 +14,7 @@ const STOPS: &[fn(&ClusterSituation) -> Option<Told>] = &[
     spec_refused,
     two_seeds,
     bootstrap::former_members,
+    members_without_owner,
     bootstrap::stranger_at_seed,
     foreign_cluster,
     foreign_member,
@@ -44,6 +45,15 @@ fn two_seeds(s: &ClusterSituation) -> Option<Told> {
         "two EtcdMembers were created as the first member. The operator deletes {rival}, then continues with the other"
     );
     Some((Reason::AnotherMemberFirst, words))
+}
+
+/// Decisions would miss these members, and so would the record of which ones differ from the spec.
+fn members_without_owner(s: &ClusterSituation) -> Option<Told> {
+    let name = &s.former.iter().find(|m| !m.owned)?.name;
+    let words = format!(
+        "EtcdMember {name} has no owner reference. The operator adds it, then continues. If that lasts, see the operator's log"
+    );
+    Some((Reason::MemberWithoutOwner, words))
 }
 
 fn foreign_cluster(s: &ClusterSituation) -> Option<Told> {

@@ -23,7 +23,7 @@ use super::{
     unseen::Wants,
 };
 use crate::{
-    certificates, credentials,
+    adoption, certificates, credentials,
     failure::ApiFailure,
     objects::{self, PodSettings},
     owned::certificate,
@@ -120,12 +120,10 @@ impl Kubernetes {
         cluster: Option<Arc<EtcdCluster>>,
         members: Vec<Arc<EtcdMember>>,
     ) -> Shown {
-        // They matter until the cluster has formed.
+        // Once the cluster has formed, only those matter that are its own and lack the reference.
         let unformed = |c: &Arc<EtcdCluster>| c.status.as_ref().is_none_or(|s| s.cluster_id.is_none());
-        let former = match cluster.as_ref().filter(|c| unformed(c)) {
-            Some(_) => self.0.stores.former_members(&key.namespace, &key.name, &key.uid),
-            None => Vec::new(),
-        };
+        let mut former = self.0.stores.former_members(&key.namespace, &key.name, &key.uid);
+        former.retain(|m| cluster.as_ref().is_some_and(|c| unformed(c) || adoption::is_due(m, c)));
         let names = certificates::named(cluster.as_deref(), members.iter().map(|member| &**member));
         self.0.secrets.named_by(key, names.clone());
         let secrets = names.into_iter().map(|name| (name.clone(), self.0.secrets.get(&key.namespace, &name)));

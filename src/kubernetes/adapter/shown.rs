@@ -21,7 +21,7 @@ pub(super) struct Shown {
     /// The objects that it owns beside its members.
     pub(super) own: BTreeMap<Owned, Own>,
     pub(super) members: Vec<ShownMember>,
-    /// Members of a former EtcdCluster of the same name, while this one has not formed.
+    /// Members of a former EtcdCluster of the same name, while this one has not formed. Then its own without an owner.
     pub(super) former: Vec<Arc<EtcdMember>>,
     /// The Secrets that it names.
     pub(super) secrets: BTreeMap<String, Named>,

@@ -294,6 +294,31 @@ fn migrated() -> World {
     World::new(objects)
 }
 
+#[test]
+fn only_a_migrated_cluster_may_have_members_that_do_not_check_each_other() {
+    let mut cluster = EtcdCluster::clone(&migrated().get("EtcdCluster", "db").unwrap());
+    assert_eq!(crate::view::cluster(&cluster).refused, []);
+    cluster.status = None;
+    assert!(crate::view::cluster(&cluster).refused[0].why.contains("only for migrated clusters"));
+}
+
+#[test]
+fn an_adopted_member_keeps_any_form_of_its_own_name_in_its_peer_url_and_takes_no_other() {
+    let mut member = EtcdMember::clone(&migrated().get("EtcdMember", "db-0").unwrap());
+    let mut url = |host: &str| {
+        member.annotations_mut().insert(labels::PEER_HOST.to_owned(), host.to_owned());
+        objects::peer_url(&member)
+    };
+    for own in ["db-0.db-headless", "db-0.db-headless.tenant", "db-0.db-headless.tenant.svc.cluster.local"] {
+        assert_eq!(url(own), format!("https://{own}:2380"));
+    }
+    for other in
+        ["", "db-0", "db-1.db-headless", "db-0.db-headless.other.svc", "db-0.db-headless.tenant.svc.a,b"]
+    {
+        assert_eq!(url(other), "https://db-0.db-headless.tenant.svc:2380");
+    }
+}
+
 // A tool that applies an older copy of the object removes it as well.
 #[test]
 fn an_adopted_member_starts_on_its_data_after_somebody_has_removed_the_annotation_that_told_where_it_is() {

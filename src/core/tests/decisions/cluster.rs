@@ -136,7 +136,15 @@ fn no_cluster_forms_beside_the_members_of_a_former_one_of_its_name() {
     }
     let mut formed = cluster(3, voters(3));
     formed.former = vec![former(1, false)];
-    assert_eq!(decide(&formed), ClusterDecision::Settled, "a formed cluster is stopped by none");
+    assert_eq!(hands_off(&formed), Reason::MemberWithoutOwner);
+    let none_seen = ClusterSituation { members: vec![], ..formed.clone() };
+    assert_eq!(report(&none_seen).available.verdict, Verdict::Unknown, "its members are not lost");
+    formed.former = vec![former(1, true)];
+    assert_eq!(
+        decide(&formed),
+        ClusterDecision::Settled,
+        "a formed cluster is stopped by none of another owner"
+    );
 }
 
 #[test]
