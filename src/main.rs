@@ -8,7 +8,10 @@ mod operator {
     pub(crate) mod telemetry;
 }
 
-use std::process::ExitCode;
+use std::{
+    os::unix::process::CommandExt as _,
+    process::{Command, ExitCode},
+};
 
 use clap::Parser;
 use operator::{
@@ -21,7 +24,15 @@ use operator::{
 /// node's cores would cost a stack and a heap each. Two, so that a long decode does not hold up the Lease.
 const WORKERS: usize = 2;
 
+/// In the Go operator's image, `/manager` is the agent too.
+const OF_AGENT: [&str; 3] = ["snapshot-agent", "install-tools", "restore-agent"];
+
 fn main() -> ExitCode {
+    if let Some(verb) = std::env::args_os().nth(1).filter(|word| OF_AGENT.iter().any(|verb| word == verb)) {
+        let agent = std::env::current_exe().unwrap_or_default().with_file_name("etcd-operator-agent");
+        let error = Command::new(&agent).arg(verb).exec();
+        return fail(&format!("cannot start {}: {error}", agent.display()));
+    }
     // Before anything may use TLS; a second provider in the process would make rustls panic.
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         return fail("a TLS provider is installed already");

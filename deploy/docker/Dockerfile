@@ -13,6 +13,7 @@ RUN target=$(rustc -vV | sed -n 's/^host: //p') \
  && RUSTFLAGS="-C target-feature=+crt-static" \
     cargo build --locked --release --target "$target" -p etcd-operator-backup \
  && mkdir /image \
+ && ln -s etcd-operator /image/manager \
  && cp "target/$target/release/etcd-operator" "target/$target/release/etcd-operator-agent" /image
 
 FROM scratch

@@ -29,6 +29,10 @@ pub(crate) fn install() -> Result<String, Failure> {
     let folder = optional("TOOLS_DEST_DIR").unwrap_or_else(|| "/tools".to_owned());
     let target = Path::new(&folder).join("agent");
     let copied = std::env::current_exe().and_then(|own| fs::copy(own, &target));
+    // Pods of the Go operator call it by this name.
+    let alias = target.with_file_name("manager");
+    let copied =
+        copied.and_then(|_| if alias.exists() { Ok(()) } else { std::os::unix::fs::symlink("agent", alias) });
     copied.map_err(|error| Failure::Passing(format!("cannot write {}: {error}", target.display())))?;
     Ok(format!("installed {}", target.display()))
 }

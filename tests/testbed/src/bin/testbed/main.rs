@@ -111,6 +111,9 @@ struct Mkimage {
     /// KEY=VALUE; repeat for more
     #[arg(long)]
     label: Vec<String>,
+    /// PATH=TARGET of a symbolic link; repeat for more
+    #[arg(long)]
+    link: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -172,6 +175,11 @@ fn mkimage(arguments: &Mkimage) -> Result<()> {
         let (key, value) =
             label.split_once('=').ok_or_else(|| Error::new(format!("{label:?} is not KEY=VALUE")))?;
         image = image.label(key, value);
+    }
+    for link in &arguments.link {
+        let (path, target) =
+            link.split_once('=').ok_or_else(|| Error::new(format!("{link:?} is not PATH=TARGET")))?;
+        image = image.link(path, target);
     }
     for file in &arguments.files {
         let (source, destination, mode) = images::parse_file(file)?;
