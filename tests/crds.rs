@@ -307,3 +307,28 @@ fn quantities_numbers_and_lists_have_the_shape_that_controller_gen_gives_them() 
         assert!(status["conditions"].is_object(), "{kind}");
     }
 }
+
+#[test]
+fn the_way_back_names_every_field_of_a_cluster_that_the_go_operator_does_not_know() {
+    /// Types of Kubernetes.
+    const WHOLE: [&str; 2] = ["affinity", "resources"];
+    const KNOWN: &str = "replicas version storage size medium storageClassName progressDeadlineSeconds tls client peer name kind \
+        serverSecretRef operatorClientSecretRef certManager serverIssuerRef operatorClientIssuerRef secretRef issuerRef auth enabled \
+        rootCredentialsSecretRef bootstrap restore source s3 pvc endpoint bucket key region forcePathStyle credentialsSecretRef claimName \
+        subPath topologySpreadConstraints imagePullSecrets additionalMetadata labels annotations options quotaBackendBytes \
+        autoCompactionMode autoCompactionRetention snapshotCount";
+    fn unnamed(schema: &Value, page: &str, all: &mut Vec<String>) {
+        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
+            if KNOWN.split(' ').any(|known| known == field) {
+                unnamed(schema, page, all);
+            } else if !WHOLE.contains(&field.as_str()) && !page.contains(&format!("`{field}`")) {
+                all.push(field.clone());
+            }
+        }
+    }
+    let crd = json!(crds().unwrap().into_iter().find(|crd| crd.spec.names.kind == "EtcdCluster"));
+    let spec = crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec").unwrap();
+    let mut all = Vec::new();
+    unnamed(spec, include_str!("../docs/go-operator.md").split_once("## Going back").unwrap().1, &mut all);
+    assert_eq!(all, [""; 0], "add them to docs/go-operator.md");
+}

@@ -27,7 +27,7 @@ where
     scene.api::<K>().create(&PostParams::default(), &object).await.unwrap();
 }
 
-async fn complete(scene: &Scene, name: &str) -> EtcdSnapshotStatus {
+pub(crate) async fn complete(scene: &Scene, name: &str) -> EtcdSnapshotStatus {
     let done = |snapshot: Option<&EtcdSnapshot>| {
         let status = snapshot.and_then(|s| s.status.clone()).unwrap_or_default();
         assert_ne!(status.phase, Some(SnapshotPhase::Failed), "{status:?}");

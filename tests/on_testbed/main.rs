@@ -44,5 +44,6 @@ mod takeover;
 mod tls;
 mod trouble;
 mod truth;
+mod unfinished;
 mod upgrades;
 mod volumes;

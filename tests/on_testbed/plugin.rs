@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser as _;
+use etcd_operator_api::labels::CLUSTER;
 use etcd_operator_kubectl::{Arguments, Failure, Screen, run};
 use etcd_operator_testbed::eventually;
 use kube::ResourceExt as _;
@@ -12,6 +13,7 @@ use kube::ResourceExt as _;
 use crate::auth;
 use crate::support::converged::converged;
 use crate::support::roll::Roll;
+use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, VERSION, spec, tls};
 
 /// The commands in the page's blocks of shell code, without comments and redirections.
@@ -22,7 +24,7 @@ fn commands() -> Vec<String> {
 }
 
 /// One command line in the scene's namespace: its exit code and what it prints.
-async fn plugin(scene: &Scene, words: &[String]) -> (Result<u8, Failure>, String) {
+pub(crate) async fn plugin(scene: &Scene, words: &[String]) -> (Result<u8, Failure>, String) {
     let place = ["kubectl-etcd", "--namespace", scene.namespace.name(), "--kubeconfig"].map(OsString::from);
     let kubeconfig = scene.testbed.kubeconfig().into_os_string();
     let arguments = place.into_iter().chain([kubeconfig]).chain(words.iter().map(Into::into));
@@ -53,6 +55,33 @@ fn tools(scene: &Scene) -> (PathBuf, PathBuf) {
 async fn every_command_of_the_plugins_page_works() {
     let scene = Scene::new("plugin").await;
     scene.cluster("db", 3).await;
+    let session = every_command(scene).await;
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        let page = format!(
+            "# A session with kubectl etcd\n\nThe commands of [the plugin's page](plugin.md), recorded on a real cluster by \
+             `UPDATE_DOCS=1 make on-testbed TEST=plugins_page`.\n\n```text\n{}\n```\n",
+            session.trim_end()
+        );
+        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/plugin-session.md"), page).unwrap();
+    }
+}
+
+/// The same behind TLS.
+pub(crate) async fn every_command_with_tls(mutual: bool, password: bool) {
+    tls::on();
+    let scene = Scene::new("plugin").await;
+    auth::wish(&scene, "s3cret-passw0rd").await;
+    let mut cluster =
+        tls::spoken_by(&spec::cluster_with("db", 3, |spec| spec.auth = password.then(auth::with_root)));
+    let client = cluster.spec.tls.as_mut().unwrap().client.as_mut().unwrap();
+    client.operator_client_secret_ref.take_if(|_| !mutual);
+    scene.create(&cluster).await;
+    assert!(!every_command(scene).await.contains("s3cret"));
+}
+
+/// Runs them against the cluster `db`. Returns what a terminal would show.
+async fn every_command(scene: Scene) -> String {
+    let mut session = String::new();
     converged(&scene, "db", 3, LIMIT).await;
     let member = scene.members().await[1].name_any();
     let (file, etcdctl) = tools(&scene);
@@ -70,6 +99,11 @@ async fn every_command_of_the_plugins_page_works() {
         }
         let (result, text) = done.await.unwrap_or_else(|_| panic!("{command} does not end"));
         println!("$ kubectl etcd {command}\n{text}");
+        // Other programs print past the plugin.
+        if !["run", "shell", "completion"].contains(&words[0].as_str()) {
+            let error = result.as_ref().err().map(|error| format!("error: {error}\n")).unwrap_or_default();
+            session += &format!("$ kubectl etcd {}\n{text}{error}\n", command.replace("db-x7k2p", &member));
+        }
         if command.starts_with("recover") {
             assert!(result.unwrap_err().to_string().contains("has a quorum"));
             continue;
@@ -91,8 +125,10 @@ async fn every_command_of_the_plugins_page_works() {
             converged(&scene, "db", 3, LIMIT).await;
         }
     }
+    let session = session.replace(file.to_str().unwrap(), "backup.db");
     std::fs::remove_file(file).unwrap();
     scene.finish().await;
+    session
 }
 
 // Nothing tells it where certificates and password are. None of the certificates is good for `localhost`.
@@ -118,5 +154,28 @@ async fn the_plugin_finds_certificates_and_password_by_itself() {
         assert!(!text.contains("s3cret"), "{command}: {text}");
     }
     std::fs::remove_file(file).unwrap();
+    scene.finish().await;
+}
+
+/// Without an operator, nothing repairs a fault before the doctor has seen it.
+pub(crate) async fn doctor_after_edits() {
+    let mut scene = Scene::new("doctor").await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    scene.stop().await;
+    let kubectl = format!("kubectl -n {}", scene.namespace.name());
+    sh(
+        &scene,
+        &format!("{kubectl} label pods,pvc,services --all {CLUSTER}-; {kubectl} delete service db-client"),
+    )
+    .await;
+    let (code, text) = plugin(&scene, &["doctor".to_owned()]).await;
+    assert!(
+        text.contains("has lost the label") && text.contains("Service db-client does not exist"),
+        "{text}"
+    );
+    assert!(!text.contains("is gone") && !text.contains("Service db does"), "{text}");
+    assert_eq!(code.unwrap(), 3);
+    scene.start(&[]).await;
     scene.finish().await;
 }

@@ -1,4 +1,4 @@
-//! Clusters that are left alone for minutes: what is parked or settled writes nothing.
+//! Clusters that are left alone for minutes: what is parked or settled writes nothing. And the long variants of other tests.
 
 use std::time::Duration;
 
@@ -7,8 +7,10 @@ use etcd_operator_testbed::object;
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use crate::migrate::{Source, whole_life};
 use crate::support::converged::{converged, words};
 use crate::support::{LIMIT, Scene, VERSION, spec};
+use crate::{plugin, unfinished};
 
 /// Long enough for several of the operator's own looks, which come every 30 s.
 const WATCHED: Duration = Duration::from_secs(300);
@@ -65,4 +67,49 @@ async fn a_settled_cluster_is_looked_at_and_not_written() {
     assert_eq!(writes(&scene) - before, 0, "{:?}", scene.requests().counts());
     assert_eq!(versions(scene.members().await), members);
     scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_migrated_cluster_of_the_old_api_scales_and_upgrades() {
+    whole_life(Source::OldApi, false).await;
+}
+
+#[tokio::test]
+async fn a_migrated_cluster_of_the_old_api_with_tls_and_auth_scales_and_upgrades() {
+    whole_life(Source::OldApi, true).await;
+}
+
+#[tokio::test]
+async fn a_migrated_statefulset_scales_and_upgrades() {
+    whole_life(Source::StatefulSet, false).await;
+}
+
+#[tokio::test]
+async fn a_migrated_bitnami_release_with_tls_and_auth_scales_and_upgrades() {
+    whole_life(Source::Bitnami, true).await;
+}
+
+#[tokio::test]
+async fn what_the_go_operator_left_half_done_is_finished_and_nothing_else_changes() {
+    unfinished::is_finished().await;
+}
+
+#[tokio::test]
+async fn every_command_of_the_plugin_works_with_tls() {
+    plugin::every_command_with_tls(false, false).await;
+}
+
+#[tokio::test]
+async fn every_command_of_the_plugin_works_with_mutual_tls() {
+    plugin::every_command_with_tls(true, false).await;
+}
+
+#[tokio::test]
+async fn every_command_of_the_plugin_works_with_a_password() {
+    plugin::every_command_with_tls(true, true).await;
+}
+
+#[tokio::test]
+async fn the_doctor_does_not_take_what_has_lost_its_label_for_gone() {
+    plugin::doctor_after_edits().await;
 }

@@ -1,12 +1,12 @@
 //! Clusters that the Go operator made, after the switch to this one: nothing restarts, and their life goes on.
 
 #[path = "../fixtures/go-operator/load.rs"]
-mod go_operator;
+pub(crate) mod go_operator;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels};
 use etcd_operator_testbed::{eventually, object};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -17,12 +17,13 @@ use crate::support::converged::{says, words};
 use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, SETTLE, Scene, etcd};
+use crate::unfinished::{changes, objects, promised};
 
 /// Four times the pause between two looks at a settled cluster.
 const QUIET: Duration = Duration::from_secs(120);
 
 /// Does what the Go operator did, one object after the other, and leaves its records behind.
-async fn play(scene: &Scene, objects: &[Value]) {
+pub(crate) async fn play(scene: &Scene, objects: &[Value]) {
     let namespace = scene.namespace.name();
     let text = serde_json::to_string(objects).unwrap().replace("tenant", namespace);
     let objects: Vec<Value> = serde_json::from_str(&text).unwrap();
@@ -60,7 +61,8 @@ async fn play(scene: &Scene, objects: &[Value]) {
     record(scene, &objects).await;
 }
 
-/// Starts a Pod as a member of its cluster: the first one forms it, the others join as learners.
+/// Starts a Pod as a member of its cluster: the first one forms it, the others join as learners. One without the label of a
+/// voter stays a learner.
 async fn run(scene: &Scene, cluster: &str, pod: &Value) {
     let name = pod["metadata"]["name"].as_str().unwrap();
     let url = format!("http://{name}.{cluster}.{}.svc:2380", scene.namespace.name());
@@ -74,6 +76,13 @@ async fn run(scene: &Scene, cluster: &str, pod: &Value) {
         .unwrap();
     }
     scene.testbed.apply(&pod.to_string()).await.unwrap();
+    if pod["metadata"]["labels"][labels::ROLE].is_null() {
+        let answers = async || {
+            etcd::status(etcd::endpoints(scene, cluster, false).await.get(name).ok_or("no address")?).await
+        };
+        eventually("the learner answers", LIMIT, answers).await.unwrap();
+        return;
+    }
     if joins {
         eventually("the learner promoted", LIMIT, async || {
             let list = etcd::list(scene, cluster).await?;
@@ -144,13 +153,16 @@ async fn record(scene: &Scene, objects: &[Value]) {
         let default = PatchParams::default();
         match object["kind"].as_str().unwrap() {
             "EtcdCluster" => {
-                status["clusterID"] = json!(list.cluster_id);
+                if status["clusterID"].is_string() {
+                    status["clusterID"] = json!(list.cluster_id);
+                }
                 let patch = Patch::Merge(json!({ "status": status }));
                 scene.api::<EtcdCluster>().patch_status(name, &default, &patch).await.unwrap();
             }
             "EtcdMember" => {
-                let listed = list.members.iter().find(|m| m.name == name).unwrap();
-                status["memberID"] = json!(listed.id);
+                if status["memberID"].is_string() {
+                    status["memberID"] = json!(list.members.iter().find(|m| m.name == name).unwrap().id);
+                }
                 if status["podUID"].is_string() {
                     status["podUID"] = json!(scene.api::<Pod>().get(name).await.unwrap().uid());
                 }
@@ -193,6 +205,7 @@ async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_r
         play(&scene, &objects).await;
     }
     let (before, members) = (pods(&scene).await, identities(&scene).await);
+    let had = objects(&scene).await;
     let writer = Writer::start(&scene, "running").await;
 
     scene.start(&[]).await;
@@ -201,6 +214,8 @@ async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_r
     says(&scene, "paused", [conditions::AVAILABLE, "False", "Paused", ""]).await;
     tokio::time::sleep(QUIET).await;
     assert_eq!(pods(&scene).await, before, "a Pod was restarted, ended or made");
+    let changed = changes(&scene, &had).await;
+    assert!(changed.is_subset(&promised()), "{changed:?}");
 
     scene.scale("running", 5).await;
     scene.scale("paused", 1).await;

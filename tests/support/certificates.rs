@@ -29,9 +29,16 @@ impl Ca {
 
     /// A certificate for these names and addresses, good for servers and clients.
     pub fn sign(&self, names: &[&str]) -> Pair {
+        self.sign_for("anyone", names)
+    }
+
+    /// The same with a common name, which etcd takes for the user.
+    pub fn sign_for(&self, user: &str, names: &[&str]) -> Pair {
         let key = KeyPair::generate().unwrap();
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &self.0).unwrap().pem();
+        let mut params = CertificateParams::new(names).unwrap();
+        params.distinguished_name.push(DnType::CommonName, user);
+        let certificate = params.signed_by(&key, &self.0).unwrap().pem();
         Pair { certificate, key: key.serialize_pem() }
     }
 }

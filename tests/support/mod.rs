@@ -19,6 +19,7 @@ pub mod learners;
 pub mod link;
 pub mod reached;
 pub mod roll;
+pub mod shell;
 pub mod spec;
 pub mod tls;
 pub mod tools;

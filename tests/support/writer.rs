@@ -14,6 +14,7 @@ use super::{SETTLE, Scene, etcd, tls};
 /// A write that etcd acknowledged.
 #[derive(Debug, Clone)]
 struct Acknowledged {
+    number: u64,
     key: String,
     revision: i64,
 }
@@ -68,6 +69,12 @@ impl Writer {
     /// How many writes were acknowledged so far.
     pub fn count(&self) -> usize {
         self.book.lock().unwrap().acknowledged.len()
+    }
+
+    /// The most writes that failed between two acknowledged ones.
+    pub fn failures_in_a_row(&self) -> u64 {
+        let book = self.book.lock().unwrap();
+        book.acknowledged.windows(2).map(|pair| pair[1].number - pair[0].number - 1).max().unwrap_or_default()
     }
 
     /// Stops, and checks that every acknowledged write is there at the revision that etcd gave it, that revisions rose
@@ -147,7 +154,7 @@ async fn write(endpoint: String, book: Arc<Mutex<Book>>, stop: Arc<tokio::sync::
                     book.longest_gap = book.longest_gap.max(last.elapsed());
                 }
                 last = Instant::now();
-                book.acknowledged.push(Acknowledged { key, revision });
+                book.acknowledged.push(Acknowledged { number, key, revision });
             }
             Err(error) => book.last_error = Some(error),
         }

@@ -9,7 +9,12 @@ use serde_json::json;
 use tokio::process::Command;
 
 use super::shipped::{HOME, remove_home, scene_with_image};
-use crate::support::{LIMIT, Scene, converged::converged, tools::tool};
+use crate::support::{
+    LIMIT, Scene,
+    converged::converged,
+    shell::{commands, sh},
+    tools::tool,
+};
 
 /// Runs helm against the testbed, in the operator's namespace.
 async fn helm(scene: &Scene, args: &[&str]) {
@@ -26,7 +31,7 @@ async fn helm(scene: &Scene, args: &[&str]) {
     assert!(output.status.success(), "helm {args:?}: {}{}", text(&output.stdout), text(&output.stderr));
 }
 
-/// A chart with a Deployment of the same name and selector, as the Go operator's has. It runs nothing.
+/// A chart with the Go operator's Deployment, in which only the image is this operator's.
 fn former_chart() -> String {
     let chart = Path::new(env!("CARGO_TARGET_TMPDIR")).join("former-chart");
     fs::create_dir_all(chart.join("templates")).unwrap();
@@ -35,11 +40,16 @@ fn former_chart() -> String {
         json!({"app.kubernetes.io/name": "etcd-operator", "app.kubernetes.io/instance": "etcd-operator"});
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "etcd-operator"},
-        "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {
-            "metadata": {"labels": labels}, "spec": {"containers": [{"name": "manager", "image": "none"}]},
+        "spec": {"replicas": 1, "selector": {"matchLabels": labels}, "template": {
+            "metadata": {"labels": labels}, "spec": {"serviceAccountName": "etcd-operator", "containers": [{
+                "name": "manager", "image": "etcd-operator:dev", "command": ["/manager"],
+                "args": ["--health-probe-bind-address=:8081", "--metrics-bind-address=:8080", "--leader-elect"],
+            }]},
         }},
     });
     fs::write(chart.join("templates/deployment.yaml"), deployment.to_string()).unwrap();
+    let account = "apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: etcd-operator}";
+    fs::write(chart.join("templates/account.yaml"), account).unwrap();
     chart.display().to_string()
 }
 
@@ -49,14 +59,16 @@ async fn the_chart_takes_over_upgrades_and_goes_and_the_clusters_stay() {
     let image = ["--set=image.repository=etcd-operator", "--set=image.tag=dev"];
     let chart = ["etcd-operator", "deploy/helm/etcd-operator"];
     helm(&scene, &["install", chart[0], &former_chart(), "--create-namespace"]).await;
-    // The testbed has the CustomResourceDefinitions already.
-    let take = ["--take-ownership", "--force-conflicts"];
-    helm(&scene, &["upgrade", chart[0], chart[1], image[0], image[1], take[0], take[1]]).await;
+    let page = commands(include_str!("../../../docs/go-operator.md"));
+    let (to_this_chart, for_the_image_alone) = page.split_first().unwrap();
+    sh(&scene, &for_the_image_alone.join("\n")).await;
     scene.cluster("db", 1).await;
     converged(&scene, "db", 1, LIMIT).await;
     let pods =
         async || scene.pods().await.iter().map(|p| (p.name_any(), p.uid())).collect::<BTreeMap<_, _>>();
     let before = pods().await;
+    // The former chart here has neither the CustomResourceDefinitions nor the roles.
+    sh(&scene, &format!("{to_this_chart} --take-ownership --force-conflicts --wait")).await;
 
     let more = ["--set=replicaCount=2", "--set=manager.extraArgs={--metrics-per-cluster=false}"];
     helm(&scene, &["upgrade", chart[0], chart[1], image[0], image[1], more[0], more[1]]).await;
