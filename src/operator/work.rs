@@ -12,6 +12,7 @@ use etcd_operator_actors::{Clock, Context, Metrics, News, Replacements, Running,
 use etcd_operator_api::names;
 use etcd_operator_kubernetes::{
     Kubernetes,
+    adoption::{Adoption, Adoptions},
     calls::Calls,
     defrags::{Defrag, Defrags},
     events::Events,
@@ -26,7 +27,7 @@ use etcd_operator_kubernetes::{
     secrets::Secrets,
     shards::Shards,
     snapshots::{Snapshot, Snapshots},
-    stores::{Stores, Touched},
+    stores::{Kind, Stores, Touched},
     upgrades::{Upgrade, Upgrades},
 };
 use futures::future::try_join_all;
@@ -75,6 +76,7 @@ pub(super) struct Listeners {
     schedules: Schedules,
     defrags: Defrags,
     policies: Policies,
+    adoptions: Adoptions,
     upgrades: Upgrades,
 }
 
@@ -182,6 +184,7 @@ impl Work {
             schedules: Schedules::new(Schedule(tools.clone()), scope.clone()),
             defrags: Defrags::new(Defrag(tools.clone()), scope.clone()),
             policies: Policies::new(Policy(tools.clone()), scope.clone()),
+            adoptions: Adoptions::new(Adoption(tools.clone()), scope.clone()),
             upgrades: Upgrades::new(Upgrade(tools), scope),
         };
         // Locked first, so that what changes after this look comes through the feed.
@@ -209,6 +212,10 @@ impl Work {
         listeners.defrags.touched(touched);
         listeners.policies.touched(touched);
         listeners.upgrades.touched(touched);
+        // Most news is of members that have an owner, and costs no task.
+        if touched.kind != Kind::Member || touched.owner_uid.is_none() {
+            listeners.adoptions.touched(touched);
+        }
         if let Some(cluster) = &touched.cluster
             && self.shards.of(&touched.namespace, cluster) == shard
         {
