@@ -167,7 +167,7 @@ fn doing(case: &Case<'_>) -> String {
             format!("member {} is being restarted {why}", m.member.name)
         }
         None if matches!(case.next, ClusterDecision::Act(ClusterAction::PadLog { .. })) => {
-            "the operator pads etcd's raft log, so that members restart from a recent raft snapshot. If this takes minutes, see the operator's log".into()
+            "the operator pads etcd's raft log, so that members can replay it safely when they restart. If this takes minutes, see the operator's log".into()
         }
         None if auth::is_pending(case.s) => "authentication is being turned on".into(),
         None => strength(case.s),

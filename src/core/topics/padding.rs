@@ -27,7 +27,8 @@ pub const SNAPSHOT_COUNT: u64 = 10_000;
 /// The largest default that etcd ever had. A spec must not make the operator write without end.
 const MOST: u64 = 100_000;
 
-/// How many entries are still to be written. A new operator process starts over, which costs only time.
+/// How many entries are still to be written. A new operator process starts over while a member runs the older minor. It does not
+/// notice that the count was lowered before it began.
 #[derive(Debug, Clone, Default)]
 pub struct Padding {
     /// The upgrade that was last seen, and its members. A new or removed member is another change in the log.
@@ -43,7 +44,8 @@ impl Padding {
         let count = s.cluster.snapshot_count.unwrap_or(SNAPSHOT_COUNT);
         // A smaller count brings snapshots into the replay just as the smaller default of 3.6 does.
         if (upgrade.is_some() && upgrade != self.upgrade) || count < self.snapshot_count {
-            self.left = count.min(MOST) + 1;
+            // The members still run with the count from before the edit.
+            self.left = count.max(self.snapshot_count).min(MOST) + 1;
         }
         (self.upgrade, self.snapshot_count) = (upgrade, count);
         self.left
@@ -63,11 +65,11 @@ fn next_minor(s: &ClusterSituation) -> Option<EtcdVersion> {
     s.members.iter().any(older).then_some(to)
 }
 
-/// The next batch. It comes before a rollout and after every repair. A member that got the new version sooner, as a paused one
+/// The next batch. It comes before a rollout and before a new member, which gets the new version, but no removal waits for it.
+/// A member that got the new version sooner, as a paused one
 /// does, is cured by it too, unless it has restarted again.
 pub(crate) fn pad(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_well = |m: &MemberFacts| s.is_voter(m) && m.look.serves() && lost(s, m).is_none();
-    let due =
-        s.padding > 0 && s.serving() > 0 && s.staying().all(is_well) && !s.is_leaving() && !s.grows_first();
+    let due = s.padding > 0 && s.serving() > 0 && s.staying().all(is_well) && !s.is_leaving();
     due.then(|| act(ClusterAction::PadLog { left: s.padding }))
 }

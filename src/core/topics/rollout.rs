@@ -157,8 +157,10 @@ fn waits_for_another(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> 
         let done = |pod: &PodView| other.member.permit.as_ref().is_some_and(|p| pod.fulfils(p));
         other.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none() && done(pod))
     };
-    let restarting =
-        |other: &MemberFacts| s.is_restarting(other) && !up(other) && lost_volume(other).is_none();
+    let held = |other: &MemberFacts| s.grows_first() && other.look.serves();
+    let restarting = |other: &MemberFacts| {
+        s.is_restarting(other) && !up(other) && !held(other) && lost_volume(other).is_none()
+    };
     let another = s.members.iter().any(|other| other.member.name != m.member.name && restarting(other));
     let restarted =
         m.member.permit.as_ref().is_some_and(|p| m.pod.present().is_none_or(|pod| pod.fulfils(p)));
@@ -175,7 +177,9 @@ fn waits_for_another(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> 
         return unproved && may_come_back && s.members.iter().any(fails);
     }
     // Data in memory outlives a container, but not the replacement of its member.
-    another || is_a_risk(s, m, &target.blueprint) || (unproved && m.member.memory && s.is_voter(m))
+    let loses_data = unproved && m.member.memory && s.is_voter(m);
+    let unpadded = s.padding > 0 && m.member.blueprint.version < target.blueprint.version;
+    another || loses_data || unpadded || is_a_risk(s, m, &target.blueprint)
 }
 
 /// Whether its Pod fails as any other Pod of the same spec most likely would.

@@ -1,4 +1,4 @@
-//! The log is padded before members get another minor of etcd, and no repair waits for that.
+//! The log is padded before members get another minor of etcd.
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
@@ -51,12 +51,13 @@ fn the_log_is_padded_once_before_another_minor_and_again_after_a_member_was_repl
 }
 
 #[test]
-fn repairs_come_first_and_the_padding_is_made_up_for() {
+fn a_lost_member_goes_at_once_and_no_pod_gets_the_next_minor_before_the_padding() {
     let padding = &mut Padding::default();
     let lost = MemberFacts { pvc: Presence::Absent, ..voter(2) };
     assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1), lost], "3.7.3")), (0, "DeleteMember"));
-    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1)], "3.7.3")), (0, "CreateMember"));
-    assert_eq!(padded(padding, cluster(3, three())), (10_500, "nothing"));
+    let evicted = MemberFacts { pod: Presence::Absent, look: unknown(), ..voter(2) };
+    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1), evicted], "3.7.3")), (0, "nothing"));
+    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1)], "3.7.3")), (10_500, "CreateMember"));
 }
 
 #[test]
@@ -67,6 +68,7 @@ fn the_padding_follows_the_snapshot_count_up_to_a_limit_and_is_due_when_that_fal
         s
     };
     assert_eq!(padded(padding, with(u64::MAX, upgraded(three(), "3.7.3"))).0, 100_500);
-    assert_eq!(padded(padding, with(700, cluster(3, three()))).0, 1_000);
+    assert_eq!(padded(padding, with(700, cluster(3, three()))).0, 100_500);
+    assert_eq!(padded(padding, with(700, upgraded(three(), "3.7.3"))).0, 1_000);
     assert_eq!(padded(padding, with(5_000, cluster(3, three()))).0, 0);
 }
