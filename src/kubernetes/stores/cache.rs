@@ -124,6 +124,11 @@ impl<K: Watched> Cache<K> {
         self.read().objects.get(&(namespace.to_owned(), name.to_owned())).cloned()
     }
 
+    /// Whether an object has this UID. It costs what is stored.
+    pub(crate) fn has_uid(&self, uid: &str) -> bool {
+        self.read().objects.values().any(|object| object.meta().uid.as_deref() == Some(uid))
+    }
+
     /// In no order.
     pub(crate) fn all(&self) -> Vec<Arc<K>> {
         self.read().objects.values().cloned().collect()
@@ -136,7 +141,7 @@ impl<K: Watched> Cache<K> {
         keys.filter_map(|key| inner.objects.get(key)).cloned().collect()
     }
 
-    /// Sorted by name. The one lookup that costs what is stored.
+    /// Sorted by name. It costs what is stored.
     pub(crate) fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         let inner = self.read();
         let mut found: Vec<_> = inner.objects.iter().filter(|((of, _), _)| of == namespace).collect();

@@ -237,7 +237,10 @@ impl Stores {
     pub fn owners(&self, namespace: &str, cluster: &str) -> BTreeSet<Uid> {
         let own = self.get::<EtcdCluster>(namespace, cluster).and_then(|c| c.metadata.uid.clone());
         let members = EtcdMember::cache(&self.shared.caches).of_cluster(namespace, cluster);
-        let outlived = members.iter().map(|m| cache::owner_of(&**m));
+        let mut outlived: BTreeSet<String> = members.iter().map(|m| cache::owner_of(&**m)).collect();
+        // A member may name another cluster than its owner. Under that name the owner would look deleted, and be of another shard.
+        let clusters = EtcdCluster::cache(&self.shared.caches);
+        outlived.retain(|uid| own.as_ref() != Some(uid) && !clusters.has_uid(uid));
         own.into_iter().chain(outlived).map(Uid).collect()
     }
 

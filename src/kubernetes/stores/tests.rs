@@ -104,6 +104,17 @@ async fn members_are_found_by_the_uid_of_their_cluster_through_every_change() {
     assert_eq!(names(&bench.stores.members_of(&"two".into())), ["a"]);
 }
 
+#[tokio::test]
+async fn a_member_that_names_another_cluster_does_not_give_its_owner_a_second_name() {
+    let bench = Bench::new(1);
+    let clusters = vec![Apply(cluster("ns", "c")), Apply(cluster("elsewhere", "d"))];
+    bench.feed::<EtcdCluster>(0, None, clusters).await;
+    bench.members(vec![Apply(member("a", "typo", "uid-of-c")), Apply(member("b", "d", "uid-of-d"))]).await;
+    assert_eq!(bench.stores.owners("ns", "c"), BTreeSet::from(["uid-of-c".into()]));
+    assert!(bench.stores.owners("ns", "typo").is_empty());
+    assert!(bench.stores.owners("ns", "d").is_empty());
+}
+
 // `kubectl delete --cascade=orphan` leaves members whom no EtcdCluster would let go.
 #[tokio::test]
 async fn members_that_nobody_owns_are_found_together_and_by_nobody_else() {
