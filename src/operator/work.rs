@@ -29,7 +29,7 @@ use etcd_operator_kubernetes::{
     stores::{Stores, Touched},
     upgrades::{Upgrade, Upgrades},
 };
-use futures::future::try_join_all;
+use futures::{TryStreamExt as _, stream::FuturesUnordered};
 use kube::{Client, core::Selector};
 
 use super::{etcd::ProcessEtcd, run::RunError};
@@ -83,7 +83,7 @@ impl Work {
     pub(super) async fn until(&self, asked: impl Future<Output = ()> + Clone) -> Result<(), Halt> {
         let shards = (0..self.shards.count()).map(|index| self.on_shard(index, asked.clone()));
         tokio::select! {
-            ended = try_join_all(shards) => ended.map(drop),
+            ended = all_or_first_halt(shards) => ended,
             never = self.feed() => match never {},
         }
     }
@@ -219,5 +219,29 @@ impl Work {
     // A panic while it is held ends the process.
     fn listeners(&self) -> MutexGuard<'_, BTreeMap<u32, Listeners>> {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Not `try_join_all`: with more than 30 futures it holds an error back until all earlier ones have ended.
+async fn all_or_first_halt<F: Future<Output = Result<(), Halt>>>(
+    shards: impl Iterator<Item = F>,
+) -> Result<(), Halt> {
+    shards.collect::<FuturesUnordered<F>>().try_collect::<()>().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_of_32_shards_halts_the_work_while_the_others_still_run() {
+        let shards = (0..32).map(|index| async move {
+            if index < 31 {
+                std::future::pending::<()>().await;
+            }
+            Err(Halt::Stuck)
+        });
+        let ended = tokio::time::timeout(STOP, all_or_first_halt(shards)).await;
+        assert!(matches!(ended, Ok(Err(Halt::Stuck))));
     }
 }
