@@ -45,7 +45,7 @@ pub(crate) struct World {
     seed: u64,
     shared: Arc<Shared>,
     operator: Option<(ActorRef<OperatorMsg>, JoinHandle<()>)>,
-    owned: Arc<dyn Fn(&Uid) -> bool + Send + Sync>,
+    owned: Arc<dyn Fn(&ClusterKey) -> bool + Send + Sync>,
     registry: Registry,
     /// See [`Context::lost_node_after`]; for the operator that is started next.
     pub(crate) lost_node_after: Option<Duration>,
@@ -74,7 +74,7 @@ impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let shared = Shared::new(seed, Clock::seeded(secs(1_700_000_000), seed));
         tokio::spawn(shared.clone().watch());
-        let (owned, registry) = (Arc::new(|_: &Uid| true), Registry::default());
+        let (owned, registry) = (Arc::new(|_: &ClusterKey| true), Registry::default());
         let lost_node_after = None;
         World { seed, shared, operator: None, owned, registry, lost_node_after, metrics_per_cluster: true }
     }
@@ -109,7 +109,7 @@ impl World {
 
     /// Only clusters for which this holds belong to the operator that is started next.
     pub(crate) fn own(&mut self, owned: impl Fn(&Uid) -> bool + Send + Sync + 'static) {
-        self.owned = Arc::new(owned);
+        self.owned = Arc::new(move |key: &ClusterKey| owned(&key.uid));
     }
 
     pub(crate) async fn start_operator(&mut self) {
@@ -134,13 +134,8 @@ impl World {
             names,
         });
         let (intake, slot) = (Intake::default(), WakerSlot::default());
-        let owned = self.owned.clone();
-        let args = OperatorArgs {
-            context,
-            intake: intake.clone(),
-            slot: slot.clone(),
-            owns: Arc::new(move |key| owned(&key.uid)),
-        };
+        let args =
+            OperatorArgs { context, intake: intake.clone(), slot: slot.clone(), owns: self.owned.clone() };
         self.operator = Some(Actor::spawn(None, Operator, args).await.unwrap());
         self.shared.attach(intake, slot.get().unwrap());
         self.touch_all();
