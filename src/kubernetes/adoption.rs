@@ -16,11 +16,13 @@ use crate::{
 };
 
 /// Whether the member is this cluster's and lacks only the reference. A new EtcdCluster of the same name has another token.
+/// Two migrated ones have the same, but a member of the first is older than the second.
 pub(crate) fn is_due(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
     let formed = cluster.status.as_ref().filter(|status| status.cluster_id.is_some());
     controller_uid(&member.metadata).is_none()
         && member.metadata.deletion_timestamp.is_none()
         && cluster.metadata.deletion_timestamp.is_none()
+        && member.metadata.creation_timestamp >= cluster.metadata.creation_timestamp
         && formed.is_some_and(|status| status.cluster_token.as_ref() == Some(&member.spec.cluster_token))
 }
 
@@ -82,14 +84,14 @@ mod tests {
         let (api, version) = (FakeApi::default(), etcd_operator_api::API_VERSION);
         let path = |object: &str| format!("/apis/{version}/namespaces/ns/{object}");
         let mut cluster = json!({"apiVersion": version, "kind": "EtcdCluster",
-            "metadata": {"namespace": "ns", "name": "db", "uid": "c"},
+            "metadata": {"namespace": "ns", "name": "db", "uid": "c", "creationTimestamp": "2026-08-01T08:00:00Z"},
             "spec": {"version": "3.6.16", "storage": {"size": "1Gi"}},
             "status": {"clusterID": "00000000000000c1", "clusterToken": "db-ns"}});
         api.put(&path("etcdclusters/db"), cluster.clone());
         api.put(
             &path("etcdmembers/db-0"),
             json!({"apiVersion": version, "kind": "EtcdMember",
-            "metadata": {"namespace": "ns", "name": "db-0", "uid": "m"},
+            "metadata": {"namespace": "ns", "name": "db-0", "uid": "m", "creationTimestamp": "2026-08-01T08:00:00Z"},
             "spec": {"clusterName": "db", "version": "3.6.16", "storage": {"size": "1Gi"},
                 "initialCluster": "x", "clusterToken": "db-ns"}}),
         );
@@ -123,6 +125,7 @@ mod tests {
             json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: "true"}}}),
             json!({"status": {"clusterToken": "ns-db-c"}}),
             json!({"status": {"clusterID": null}}),
+            json!({"metadata": {"creationTimestamp": "2026-08-02T08:00:00Z"}}),
         ] {
             assert_eq!(after(change.clone()).await["ownerReferences"], Value::Null, "{change}");
         }

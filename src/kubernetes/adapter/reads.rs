@@ -54,7 +54,8 @@ impl KubeReads for Kubernetes {
                 former: Vec::new(),
             });
         }
-        let shown = self.shown(key, self.stored_cluster(key), self.0.stores.members_of(&key.uid));
+        let former = self.0.stores.former_members(&key.namespace, &key.name, &key.uid);
+        let shown = self.shown(key, self.stored_cluster(key), former, self.0.stores.members_of(&key.uid));
         self.0.views.of(&key.uid, shown, |shown| view_of(shown, &self.0.settings))
     }
 
@@ -76,12 +77,13 @@ impl KubeReads for Kubernetes {
                 let ours = |c: &EtcdCluster| c.metadata.uid.as_deref() == Some(key.uid.as_str());
                 cluster = live.filter(ours).map(Arc::new);
             }
+            let former = stores.former_members(&key.namespace, &key.name, &key.uid);
             let mut members = stores.members_of(&key.uid);
             if matches!(basis, Basis::Members | Basis::Loss(_) | Basis::Cluster) {
                 let live = reader.list_members(&key.namespace, &key.name, &key.uid, &members).await?;
                 members = live.into_iter().map(Arc::new).collect();
             }
-            let mut shown = this.shown(&key, cluster, members);
+            let mut shown = this.shown(&key, cluster, former, members);
             if let Basis::Data(name) | Basis::Loss(name) = &basis
                 && let Some(of) = shown.members.iter_mut().find(|m| m.object.name_any() == name.as_str())
             {
@@ -114,15 +116,16 @@ impl Kubernetes {
         }))
     }
 
+    /// `former` must be read before `members`. Else a member that gets its owner in between is in neither.
     fn shown(
         &self,
         key: &ClusterKey,
         cluster: Option<Arc<EtcdCluster>>,
+        mut former: Vec<Arc<EtcdMember>>,
         members: Vec<Arc<EtcdMember>>,
     ) -> Shown {
         // Once the cluster has formed, only those matter that are its own and lack the reference.
         let unformed = |c: &Arc<EtcdCluster>| c.status.as_ref().is_none_or(|s| s.cluster_id.is_none());
-        let mut former = self.0.stores.former_members(&key.namespace, &key.name, &key.uid);
         former.retain(|m| cluster.as_ref().is_some_and(|c| unformed(c) || adoption::is_due(m, c)));
         let names = certificates::named(cluster.as_deref(), members.iter().map(|member| &**member));
         self.0.secrets.named_by(key, names.clone());
