@@ -176,7 +176,10 @@ pub(crate) fn member(
 
 /// What the new operator must know of a member: which Pod and volume are its own.
 pub(crate) fn member_status(found: &Found, name: &str, listed: &ListedMember) -> EtcdMemberStatus {
+    // The operator reads the directory off a Pod only in the form that the old operator gives it, and annotations can get lost.
+    let data_dir = found.pod(name).filter(|_| found.legacy.standalone).and_then(|pod| subpath(pod).ok()?);
     EtcdMemberStatus {
+        data_dir,
         member_id: Some(listed.id.to_string()),
         pod_name: Some(name.to_owned()),
         pod_uid: found.pod(name).and_then(|pod| pod.uid()),

@@ -33,15 +33,18 @@ const CARRIED: [&str; 6] = [
     "topologySpreadConstraints",
 ];
 
-/// Flags that must not end unnoticed: without them a member misses its data, or lets in clients that it keeps out now.
-const VITAL: [&str; 8] = [
+/// Flags that must not end unnoticed: without them a member misses its data or its peers, or lets in clients that it keeps out now.
+const VITAL: [&str; 11] = [
     "auto-tls",
     "client-cert-allowed-hostname",
     "client-crl-file",
+    "experimental-peer-skip-client-san-verification",
     "force-new-cluster",
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
+    "peer-client-cert-file",
     "peer-crl-file",
+    "peer-skip-client-san-verification",
     "wal-dir",
 ];
 

@@ -180,6 +180,13 @@ fn subdomain(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.subdomain.as_deref()
 }
 
+/// Whether members have their names under this Service. The EtcdMembers tell even when no Pod is left.
+fn names_members(found: &Found, service: &Service) -> bool {
+    let noted = found.adopted().filter_map(|m| m.annotations().get(labels::HEADLESS_SERVICE_NAME));
+    let mut all = members(found).filter_map(subdomain).chain(noted.map(String::as_str));
+    all.any(|name| service.metadata.name.as_deref() == Some(name))
+}
+
 /// The labels of the members that stay, and those that change or go.
 fn split(found: &Found) -> (Labels, Labels) {
     let Some(pod) = members(found).next() else { return Default::default() };
@@ -225,7 +232,9 @@ pub(crate) fn lead(found: &Found, cluster: &EtcdCluster) -> Option<Step> {
         return None;
     }
     let stays = |s: &&Service| {
-        serves(found, s) && in_the_way(found) != Some(*s) && controller_uid(&s.metadata).is_none()
+        (serves(found, s) || names_members(found, s))
+            && in_the_way(found) != Some(*s)
+            && controller_uid(&s.metadata).is_none()
     };
     let services =
         found.services.iter().filter(stays).filter_map(|service| lead_service(found, cluster, service));
@@ -243,7 +252,7 @@ pub(crate) fn lead(found: &Found, cluster: &EtcdCluster) -> Option<Step> {
 fn lead_service(found: &Found, cluster: &EtcdCluster, live: &Service) -> Option<Action> {
     let (name, mut wanted) = (live.name_any(), numbered(found, live));
     let spec = wanted.spec.as_mut()?;
-    if members(found).any(|pod| subdomain(pod) == Some(name.as_str())) {
+    if names_members(found, live) {
         // A member that starts must find itself and its peers.
         spec.publish_not_ready_addresses = Some(true);
         spec.selector = Some(labels::cluster_selector(found.name()));

@@ -206,13 +206,14 @@ pub(crate) fn refusals_of_etcd(found: &Found, live: &Live, wishes: &Wishes) -> V
         )),
         _ => {}
     }
-    let secret = &security.tls.server_secret;
-    if let Some(Some(server)) = found.secrets.get(secret) {
+    for secret in [&security.tls.server_secret, &security.tls.peer_secret] {
+        let Some(Some(certificate)) = found.secrets.get(secret) else { continue };
         let mut hosts = live.list.members.iter().flat_map(|m| &m.peer_urls).map(|url| url.host());
-        no.extend(hosts.find(|host| !server.is_for(host)).map(|host| {
-            format!("Secret {secret}: tls.crt is not valid for {host}, which the operator verifies. Add the host of each peer URL")
+        no.extend(hosts.find(|host| !certificate.is_for(host)).map(|host| {
+            format!("Secret {secret}: tls.crt is not valid for {host}, which the operator and the members verify. Add the host of each peer URL")
         }));
     }
+    no.dedup();
     no
 }
 

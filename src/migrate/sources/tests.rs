@@ -17,6 +17,7 @@ use crate::{
     fake_api::{FakeApi, Fault},
     found::{Found, Live},
     scene::{items, live, of, server},
+    secrets::Credentials,
 };
 
 /// The manifests of a source, and what follows a member's name in its peer URL.
@@ -135,6 +136,37 @@ async fn wherever_it_is_ended_no_service_loses_a_member_and_the_next_run_comes_t
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_that_lose_their_pods_beyond_the_point_of_no_return_keep_their_names_and_their_data() {
+    for (source, service, directory) in [(BITNAMI, "db-headless", Some("data")), (PLAIN, "db", None)] {
+        let api = server(&source.objects());
+        api.faults(|seen| if seen.path.contains("/services/") { Fault::Refuse(403) } else { Fault::None });
+        source.migrate(&api, false).await.unwrap_err();
+        api.faults(|_| Fault::None);
+        api.with(|objects| objects.retain(|_, object| object["kind"] != "Pod"));
+        source.migrate(&api, false).await.unwrap();
+        let mut all = state(&api);
+        assert_eq!(
+            of(&mut all, "Service", service)["spec"]["selector"],
+            json!(labels::cluster_selector("db"))
+        );
+        assert_eq!(of(&mut all, "EtcdMember", "db-0")["status"]["dataDir"].as_str(), directory);
+    }
+}
+
+#[test]
+fn a_peer_certificate_that_restarted_members_could_not_use_is_refused() {
+    for (name, refusals) in [("*.db-headless.tenant.svc", 0), ("db-0.db-headless.tenant.svc", 1)] {
+        let mut found = Found::default();
+        found.legacy.spec.security.get_or_insert_default().tls.peer_secret = "peer".to_owned();
+        let names = vec![name.to_owned()];
+        let peer = Credentials { names, trusts: Ok(Default::default()), trusts_itself: true, wrong: vec![] };
+        found.secrets.insert("peer".to_owned(), Some(peer));
+        let no = super::statefulset::refusals_of_etcd(&found, &live(), &Wishes::default());
+        assert_eq!(no.len(), refusals, "{no:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rollback_leaves_every_object_as_it_was() {
     for source in [BITNAMI, PLAIN] {
         for write in 1.. {
@@ -171,7 +203,7 @@ async fn settings_in_variables_are_carried_over_and_members_stay_apart() {
 #[tokio::test(start_paused = true)]
 async fn what_would_harm_the_cluster_later_is_refused_before_any_write() {
     type Edit = fn(&mut Vec<Value>);
-    let cases: [(&str, Edit); 19] = [
+    let cases: [(&str, Edit); 21] = [
         ("removeMemberOnContainerTermination=false", |all| {
             container(all)["lifecycle"] = json!({"preStop": {}})
         }),
@@ -182,6 +214,8 @@ async fn what_would_harm_the_cluster_later_is_refused_before_any_write() {
             env(all, "ETCD_AUTH_TOKEN", "jwt");
         }),
         ("--wal-dir", |all| env(all, "ETCD_WAL_DIR", "/bitnami/etcd/wal")),
+        ("--peer-client-cert-file", |all| env(all, "ETCD_PEER_CLIENT_CERT_FILE", "/client.crt")),
+        ("skip-client-san", |all| env(all, "ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION", "true")),
         ("--client-crl-file", |all| env(all, "ETCD_CLIENT_CRL_FILE", "/revoked")),
         ("--snapshot-count", |all| env(all, "ETCD_SNAPSHOT_COUNT", "$(ELSEWHERE)")),
         ("configuration file", |all| env(all, "ETCD_CFG_MAX_WALS", "9")),
