@@ -71,8 +71,9 @@ pub(super) async fn make(scene: &Scene, source: Source, secure: bool) {
     }
 }
 
+/// As JSON: our YAML would have `yes` without quotes, which Helm takes for a boolean.
 fn documents(objects: &[Value]) -> String {
-    objects.iter().map(|object| serde_yaml_ng::to_string(object).unwrap()).collect::<Vec<_>>().join("---\n")
+    objects.iter().map(Value::to_string).collect::<Vec<_>>().join("\n---\n")
 }
 
 async fn as_the_old_operator(scene: &Scene, objects: Vec<Value>) {
