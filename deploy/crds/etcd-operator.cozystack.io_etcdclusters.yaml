@@ -655,7 +655,7 @@ spec:
                   watchProgressNotifyInterval:
                     description: |-
                       `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
-                      server serves consistent lists from its cache the sooner. Absent means etcd's 10m.
+                      server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
                     pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$
                     type: string
                 type: object
@@ -663,7 +663,7 @@ spec:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
                   rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
               priorityClassName:
-                description: 'PriorityClass of the members'' Pods: who makes room for whom when nodes are full.'
+                description: PriorityClass of the members' Pods. It decides which Pods are preempted when nodes are full.
                 maxLength: 253
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -671,7 +671,7 @@ spec:
               progressDeadlineSeconds:
                 default: 600
                 description: |-
-                  Seconds after which a change that does not come to its end is reported as stuck. The operator does
+                  Seconds after which an unfinished change is reported as stuck. The operator does
                   not stop trying.
                 format: int32
                 minimum: 1.0
@@ -755,7 +755,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storageClassName cannot be added to or removed from what exists: a volume cannot change its class. Create a new cluster with the class you want'
+                - message: 'storageClassName cannot be added to or removed from an existing object: a volume cannot change its class. Create a new cluster with the class you want'
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName)
                 - message: 'storageClassName cannot be changed: a volume cannot change its class. Create a new cluster with the class you want'
                   rule: '!has(self.storageClassName) || !has(oldSelf.storageClassName) || self.storageClassName == oldSelf.storageClassName'
@@ -842,9 +842,9 @@ spec:
                     x-kubernetes-validations:
                     - message: tls.client needs exactly one of serverSecretRef, certManager and selfSigned
                       rule: '[has(self.serverSecretRef), has(self.certManager), has(self.selfSigned)].filter(set, set).size() == 1'
-                    - message: 'tls.client.operatorClientSecretRef does not go together with certManager: set certManager.operatorClientIssuerRef instead'
+                    - message: 'tls.client.operatorClientSecretRef cannot be combined with certManager: set certManager.operatorClientIssuerRef instead'
                       rule: '!has(self.certManager) || !has(self.operatorClientSecretRef)'
-                    - message: tls.client.operatorClientSecretRef does not go together with selfSigned, which is mutual by itself
+                    - message: tls.client.operatorClientSecretRef cannot be combined with selfSigned, which is mutual by itself
                       rule: '!has(self.selfSigned) || !has(self.operatorClientSecretRef)'
                   peer:
                     description: TLS on the peer port, always mutual.
@@ -910,7 +910,7 @@ spec:
                   type: object
                 type: array
               topologySpreadConstraints:
-                description: How the members' Pods are spread over nodes and zones. See affinity for what happens without.
+                description: How the members' Pods are spread over nodes and zones. See affinity for the default.
                 items:
                   properties:
                     labelSelector:
@@ -1042,7 +1042,7 @@ spec:
             - version
             type: object
             x-kubernetes-validations:
-            - message: 'replicas 0 does not go together with storage.medium Memory: pausing would throw the data away. Delete the cluster instead'
+            - message: 'replicas 0 cannot be combined with storage.medium Memory: pausing would throw the data away. Delete the cluster instead'
               rule: '!(has(self.replicas) && self.replicas == 0 && has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
             - message: 'storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs'
               rule: '!(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity(''0'')))'
@@ -1062,7 +1062,7 @@ spec:
               rule: has(self.bootstrap) == has(oldSelf.bootstrap)
             - message: 'bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins'
               rule: '!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap'
-            - message: 'bootstrap.restore does not go together with storage.medium Memory: each restart of the first Pod would restore again. Use a volume'
+            - message: 'bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume'
               rule: '!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
           status:
             description: What the operator knows about the cluster.
@@ -1078,11 +1078,11 @@ spec:
                 description: When the certificates that the members have expire.
                 properties:
                   clientExpires:
-                    description: That of the client port.
+                    description: Expiry of the client port's certificate.
                     format: date-time
                     type: string
                   peerExpires:
-                    description: That of the peer port.
+                    description: Expiry of the peer port's certificate.
                     format: date-time
                     type: string
                 type: object
@@ -1093,7 +1093,7 @@ spec:
                 description: '`--initial-cluster-token` of every member.'
                 type: string
               conditions:
-                description: Available, Progressing and Degraded; SpecWarnings while the spec asks for what may do harm.
+                description: Available, Progressing and Degraded; SpecWarnings while the spec has a risky setting.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1105,7 +1105,7 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this was said about.
+                      description: Generation of the spec that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer
@@ -1137,7 +1137,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               dbSizeBytes:
-                description: Bytes of the leader's database file, as of the last change of this status or of a quarter of the size.
+                description: Size of the leader's database file in bytes. Updated with other status changes, or when it changes by a quarter.
                 format: int64
                 type: integer
               drift:
@@ -1655,12 +1655,12 @@ spec:
                       watchProgressNotifyInterval:
                         description: |-
                           `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
-                          server serves consistent lists from its cache the sooner. Absent means etcd's 10m.
+                          server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
                         pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$
                         type: string
                     type: object
                   priorityClassName:
-                    description: 'PriorityClass of the members'' Pods: who makes room for whom when nodes are full.'
+                    description: PriorityClass of the members' Pods. It decides which Pods are preempted when nodes are full.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -1741,7 +1741,7 @@ spec:
                         type: object
                         x-kubernetes-map-type: atomic
                       peerAutoTLS:
-                        description: '`--peer-auto-tls`: encrypted between members, but nobody is identified. Only on adopted clusters.'
+                        description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
                         type: boolean
                       peerSecretRef:
                         description: Secret of the peer certificate. Absent means a plain peer port, unless peerAutoTLS is set.
@@ -1836,10 +1836,10 @@ spec:
                 format: int32
                 type: integer
               recovery:
-                description: The recovery from lost quorum that was taken up last.
+                description: The last accepted recovery from lost quorum.
                 properties:
                   begun:
-                    description: When it was taken up.
+                    description: When the request was accepted.
                     format: date-time
                     type: string
                   ended:
@@ -1847,21 +1847,21 @@ spec:
                     format: date-time
                     type: string
                   index:
-                    description: Last index that the survivor knew committed when the request was taken up.
+                    description: Last index that the survivor knew committed when the request was accepted.
                     format: int64
                     type: integer
                   leftBehind:
-                    description: EtcdMembers that an earlier recovery had gone on without and that were still there. None of them ever runs again.
+                    description: EtcdMembers left over from an earlier recovery. None of them ever runs again.
                     items:
                       type: string
                     type: array
                   others:
-                    description: The EtcdMembers that were fenced. They go, with their volumes, when as many voters serve as are wanted.
+                    description: The EtcdMembers that were fenced. They are deleted with their volumes once all wanted voters serve.
                     items:
                       type: string
                     type: array
                   phase:
-                    description: How far it is.
+                    description: Current phase.
                     enum:
                     - Fencing
                     - Rewriting
@@ -1876,7 +1876,7 @@ spec:
                     description: The EtcdMember whose data the cluster goes on with.
                     type: string
                   term:
-                    description: Raft term of the survivor when the request was taken up.
+                    description: Raft term of the survivor when the request was accepted.
                     format: int64
                     type: integer
                 required:

@@ -101,13 +101,13 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: rule.all does not go together with freeSpaceAbove, quotaUsageAbove or minReclaim
+                - message: rule.all cannot be combined with freeSpaceAbove, quotaUsageAbove or minReclaim
                   rule: '!(has(self.all) && self.all) || (!has(self.freeSpaceAbove) && !has(self.quotaUsageAbove) && !has(self.minReclaim))'
                 - message: rule.freeSpaceAbove must be greater than 0
                   rule: '!has(self.freeSpaceAbove) || quantity(string(self.freeSpaceAbove)).isGreaterThan(quantity(''0''))'
                 - message: rule.minReclaim must be greater than 0
                   rule: '!has(self.minReclaim) || quantity(string(self.minReclaim)).isGreaterThan(quantity(''0''))'
-                - message: rule.minReclaim means something only together with quotaUsageAbove
+                - message: rule.minReclaim needs quotaUsageAbove
                   rule: '!has(self.minReclaim) || has(self.quotaUsageAbove)'
                 - message: rule.minReclaim must not be larger than freeSpaceAbove
                   rule: '!(has(self.minReclaim) && has(self.freeSpaceAbove)) || quantity(string(self.minReclaim)).compareTo(quantity(string(self.freeSpaceAbove))) <= 0'
@@ -119,7 +119,7 @@ spec:
                 pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[^\s@]+(\s+[^\s@]+){4})$
                 type: string
               suspend:
-                description: Begin nothing. Members whose turn has come are finished.
+                description: Start no new defragmentation. One that is running finishes.
                 type: boolean
               timeZone:
                 description: Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
@@ -144,7 +144,7 @@ spec:
             - message: clusterRef.name must name the EtcdCluster to defragment
               rule: '!has(self.clusterRef) || (has(self.clusterRef.name) && size(self.clusterRef.name) > 0)'
           status:
-            description: What became of the policy.
+            description: Status of the policy.
             properties:
               conditions:
                 description: Ready.
@@ -159,7 +159,7 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this was said about.
+                      description: Generation of the spec that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer

@@ -73,13 +73,13 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: rule.all does not go together with freeSpaceAbove, quotaUsageAbove or minReclaim
+                - message: rule.all cannot be combined with freeSpaceAbove, quotaUsageAbove or minReclaim
                   rule: '!(has(self.all) && self.all) || (!has(self.freeSpaceAbove) && !has(self.quotaUsageAbove) && !has(self.minReclaim))'
                 - message: rule.freeSpaceAbove must be greater than 0
                   rule: '!has(self.freeSpaceAbove) || quantity(string(self.freeSpaceAbove)).isGreaterThan(quantity(''0''))'
                 - message: rule.minReclaim must be greater than 0
                   rule: '!has(self.minReclaim) || quantity(string(self.minReclaim)).isGreaterThan(quantity(''0''))'
-                - message: rule.minReclaim means something only together with quotaUsageAbove
+                - message: rule.minReclaim needs quotaUsageAbove
                   rule: '!has(self.minReclaim) || has(self.quotaUsageAbove)'
                 - message: rule.minReclaim must not be larger than freeSpaceAbove
                   rule: '!(has(self.minReclaim) && has(self.freeSpaceAbove)) || quantity(string(self.minReclaim)).compareTo(quantity(string(self.freeSpaceAbove))) <= 0'
@@ -95,7 +95,7 @@ spec:
             - message: clusterRef.name must name the EtcdCluster to defragment
               rule: has(self.clusterRef.name) && size(self.clusterRef.name) > 0
           status:
-            description: What became of the pass.
+            description: Status of the defragmentation.
             properties:
               completedAt:
                 description: When it ended.
@@ -114,7 +114,7 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this was said about.
+                      description: Generation of the spec that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer

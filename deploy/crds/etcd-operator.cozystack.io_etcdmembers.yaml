@@ -571,7 +571,7 @@ spec:
                   watchProgressNotifyInterval:
                     description: |-
                       `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
-                      server serves consistent lists from its cache the sooner. Absent means etcd's 10m.
+                      server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
                     pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$
                     type: string
                 type: object
@@ -579,7 +579,7 @@ spec:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
                   rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
               priorityClassName:
-                description: 'PriorityClass of the Pod: who makes room for whom when nodes are full.'
+                description: PriorityClass of the Pod. It decides which Pods are preempted when nodes are full.
                 maxLength: 253
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -722,7 +722,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'storageClassName cannot be added to or removed from what exists: a volume cannot change its class. Create a new cluster with the class you want'
+                - message: 'storageClassName cannot be added to or removed from an existing object: a volume cannot change its class. Create a new cluster with the class you want'
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName)
                 - message: 'storageClassName cannot be changed: a volume cannot change its class. Create a new cluster with the class you want'
                   rule: '!has(self.storageClassName) || !has(oldSelf.storageClassName) || self.storageClassName == oldSelf.storageClassName'
@@ -741,7 +741,7 @@ spec:
                     type: object
                     x-kubernetes-map-type: atomic
                   peerAutoTLS:
-                    description: '`--peer-auto-tls`: encrypted between members, but nobody is identified. Only on adopted clusters.'
+                    description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
                     type: boolean
                   peerSecretRef:
                     description: Secret of the peer certificate. Absent means a plain peer port, unless peerAutoTLS is set.
@@ -847,7 +847,7 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this was said about.
+                      description: Generation of the spec that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer

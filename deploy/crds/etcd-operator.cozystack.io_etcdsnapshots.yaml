@@ -110,7 +110,7 @@ spec:
             - destination
             type: object
           status:
-            description: What became of the snapshot.
+            description: Status of the snapshot.
             properties:
               artifact:
                 description: The stored snapshot, once there is one.
@@ -155,7 +155,7 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this was said about.
+                      description: Generation of the spec that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer

@@ -112,12 +112,12 @@ spec:
                 description: How long snapshots are kept. Absent means for ever.
                 properties:
                   keepDays:
-                    description: Keep the snapshots of so many days before the newest complete one. Time in which none was taken does not count.
+                    description: Keep the snapshots of this many days before the newest complete one. Time in which none was taken does not count.
                     format: int32
                     minimum: 1.0
                     type: integer
                   keepLast:
-                    description: Keep so many of the newest complete snapshots.
+                    description: Keep this many of the newest complete snapshots.
                     format: int32
                     minimum: 1.0
                     type: integer
@@ -130,7 +130,7 @@ spec:
                 pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[^\s@]+(\s+[^\s@]+){4})$
                 type: string
               suspend:
-                description: Take no snapshots and delete none. Times that pass meanwhile are not made up for.
+                description: Take no snapshots and delete none. Snapshots that are due meanwhile are skipped.
                 type: boolean
               timeZone:
                 description: Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
@@ -148,7 +148,7 @@ spec:
             - message: 'clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule'
               rule: self.clusterRef == oldSelf.clusterRef
           status:
-            description: What became of the schedule.
+            description: Status of the schedule.
             properties:
               conditions:
                 description: Ready.
@@ -163,7 +163,7 @@ spec:
                       maxLength: 32768
                       type: string
                     observedGeneration:
-                      description: The generation of the spec that this was said about.
+                      description: Generation of the spec that this condition describes.
                       format: int64
                       minimum: 0.0
                       type: integer

@@ -6,7 +6,8 @@ use etcd_operator_etcd::EtcdUpkeep as _;
 use crate::server::{Server, etcd, patiently, version};
 
 async fn pad(server: &Server) {
-    etcd().pad_log(&[server.target()], SNAPSHOT_COUNT + 1).await.unwrap();
+    let list = etcd().into_reader().list(&[server.target()]).await.unwrap();
+    etcd().pad_log(&[server.in_list(&list)], SNAPSHOT_COUNT + 1).await.unwrap();
 }
 
 /// Grows a cluster of 3.5 from one voter to two at the end of a long log, and starts the first one twice on 3.6. Returns how
