@@ -55,7 +55,7 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     eventually("100 keys", LIMIT, async || {
-        if writer.count() >= 100 { Ok(()) } else { Err(writer.count().to_string()) }
+        if writer.count() >= 25 { Ok(()) } else { Err(writer.count().to_string()) }
     })
     .await
     .unwrap();

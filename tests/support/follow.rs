@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::LogParams;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, ResourceExt as _};
+use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
 /// A Pod's name and UID.
@@ -55,14 +56,24 @@ impl PodLogs {
         let task = tokio::spawn(async move {
             // Dropping the set with this task ends the followers.
             let mut followers = JoinSet::new();
-            let mut known = std::collections::BTreeSet::new();
+            let mut known = BTreeMap::new();
             let mut events = std::pin::pin!(watcher::watcher(api.clone(), watcher::Config::default()));
             while let Some(event) = events.next().await {
-                if let Ok(Event::Apply(pod) | Event::InitApply(pod)) = event
+                if let Ok(Event::Apply(pod) | Event::InitApply(pod) | Event::Delete(pod)) = event
                     && let Some(uid) = pod.uid()
-                    && known.insert(uid.clone())
                 {
-                    followers.spawn(follow(api.clone(), pod.name_any(), uid, store.clone()));
+                    let news = known.entry(uid.clone()).or_insert_with(|| {
+                        let news = Arc::new(Notify::new());
+                        followers.spawn(follow(
+                            api.clone(),
+                            pod.name_any(),
+                            uid,
+                            store.clone(),
+                            news.clone(),
+                        ));
+                        news
+                    });
+                    news.notify_one();
                 }
             }
         });
@@ -93,7 +104,7 @@ impl Drop for PodLogs {
 }
 
 /// Reads one Pod's log to its end, container after container, until the Pod is gone.
-async fn follow(api: Api<Pod>, name: String, uid: String, lines: Lines) {
+async fn follow(api: Api<Pod>, name: String, uid: String, lines: Lines, news: Arc<Notify>) {
     let follow = LogParams { follow: true, ..LogParams::default() };
     let previous = LogParams { previous: true, ..LogParams::default() };
     // The life that is being read, and the last one that has been read to its end.
@@ -128,7 +139,12 @@ async fn follow(api: Api<Pod>, name: String, uid: String, lines: Lines) {
                 finished = Some(count);
             }
         }
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        if ran && finished < count {
+            // A broken stream changes nothing in the Pod.
+            let _ = tokio::time::timeout(Duration::from_millis(500), news.notified()).await;
+        } else {
+            news.notified().await;
+        }
     }
 }
 

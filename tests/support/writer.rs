@@ -35,7 +35,7 @@ pub struct Writer {
 }
 
 /// Pause between two writes: enough of them, and the testbed is left to the others.
-const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(200);
 /// A write that takes longer has an unknown outcome.
 const LIMIT: Duration = Duration::from_secs(3);
 

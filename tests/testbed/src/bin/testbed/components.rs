@@ -63,7 +63,7 @@ impl Components {
         let mut child = command
             .args(args)
             // Two cores are shared by many programs: less garbage collection for more memory.
-            .env("GOGC", "200")
+            .env("GOGC", "400")
             .env_remove("ETCD_OPERATOR_TESTBED_DIR")
             .current_dir(self.state.run())
             .stdin(Stdio::null())

@@ -139,6 +139,8 @@ impl Supervisor {
             format!("--hostname-override=node{n}"),
             format!("--node-ip=10.99.0.{n}"),
             format!("--node-labels=topology.kubernetes.io/region=r1,topology.kubernetes.io/zone=z{n}"),
+            // No test reads what containers use.
+            "--housekeeping-interval=60s".into(),
             "--v=2".into(),
         ];
         self.components.start(&format!("kubelet{n}"), Some(&Self::daemons(n)), "kubelet", &list)

@@ -27,7 +27,8 @@ impl Supervisor {
             self.cgroups.kill(&Self::daemons(1)).await?;
             self.components.ended("containerd1").await;
             let root = self.state.node(1).join("containerd");
-            let part = self.plan.binaries.join(format!("{}.{}", images::STORE, std::process::id()));
+            // Not by process ID: each testbed has a PID namespace of its own.
+            let part = self.plan.binaries.join(format!("{}.{}", images::STORE, self.state.cgroup()));
             copy_store(&root, &part, false).await?;
             // Another testbed may have been faster.
             if fs::rename(&part, &store).is_err() {
