@@ -60,6 +60,13 @@ impl Cgroups {
             }
             let top = hierarchy.join(&self.name);
             make(&top, hierarchy)?;
+            // By default all Pods together get as much of a busy processor as one other program. Each file exists in one
+            // version and hierarchy only.
+            for (file, default) in [("cpu.shares", 1024), ("cpu.weight", 100)] {
+                if top.join(file).exists() {
+                    fs::write(top.join(file), (3 * default).to_string()).context(format_args!("writing {file}"))?;
+                }
+            }
             if self.v2 {
                 delegate(&top)?;
             }

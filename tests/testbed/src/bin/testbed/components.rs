@@ -58,7 +58,13 @@ impl Components {
                 command.args(["join", &self.state.cgroup(), group]).arg(&program);
                 command
             }
-            None => Command::new(&program),
+            // Before the kubelets: operators lose their Lease if the API server takes seconds to answer. Without the right to
+            // raise a priority, nice warns and runs the program all the same.
+            None => {
+                let mut command = Command::new("nice");
+                command.args(["-n", "-10"]).arg(&program);
+                command
+            }
         };
         let mut child = command
             .args(args)

@@ -34,6 +34,8 @@ pub(crate) fn outer(state: &StateDir, nodes: u32, host_network: &str) -> Result<
         return Err(Error::new("still in the machine's own network namespace; nothing was touched"));
     }
     rustix::process::setsid().context("starting a session")?;
+    // Where the kernel shares the processor among sessions, the components get three shares, as the Pods do.
+    let _ = fs::write("/proc/self/autogroup", "-5");
     let _alive = state.hold_alive()?;
     Cgroups::new(state.cgroup())?.join("system")?;
     shared_mounts(state)?;
