@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 /// What etcd goes through, one minor after the other: the versions that the testbed has.
 pub(crate) const LADDER: [&str; 3] = ["3.5.35", "3.6.16", "3.7.3"];
 
-/// Where the three clusters begin. Each goes up once: etcd 3.7 cannot read what 3.5 has written into the log, and that
-/// is there until 3.6 has made a snapshot, after more writes than a cluster may have had when its next turn comes.
+/// Where the three clusters begin. Each goes up once.
 const FIRST_RUNGS: [usize; 3] = [1, 0, 0];
 /// How many members each has at first.
 const FIRST_SIZES: [i32; 3] = [3, 1, 3];

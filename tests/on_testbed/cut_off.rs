@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdOptions, conditions};
+use etcd_operator_api::conditions;
 use etcd_operator_testbed::{CutOff, eventually};
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::support::converged::{converged, says};
 use crate::support::link::Link;
 use crate::support::roll::Roll;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, etcd, spec, trace};
+use crate::support::{LIMIT, Scene, VERSION, etcd, spec, trace};
 
 /// Long enough for everything that the operator could conclude from silence.
 const SILENCE: Duration = Duration::from_secs(90);
@@ -27,10 +27,8 @@ async fn pods(scene: &Scene) -> BTreeMap<String, Option<String>> {
 async fn an_operator_that_alone_reaches_no_member_ends_no_pod_and_rolls_one_by_one_once_it_does() {
     let scene = Scene::new("alone").await;
     let clusters = ["red", "green", "blue"];
-    // Three logs are padded for the upgrade, and this test is not about that.
-    let options = EtcdOptions { snapshot_count: Some(400), ..EtcdOptions::default() };
     for name in clusters {
-        scene.create(&spec::cluster_with(name, 3, |spec| spec.options = Some(options.clone()))).await;
+        scene.create(&spec::to_upgrade(name, 3, VERSION)).await;
     }
     let mut watched = Vec::new();
     for name in clusters {

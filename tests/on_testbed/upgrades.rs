@@ -16,7 +16,7 @@ use crate::support::history::History;
 use crate::support::identity::identities;
 use crate::support::roll::Roll;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, etcd, spec, trace};
+use crate::support::{LIMIT, Scene, VERSION, etcd, spec, trace};
 
 /// Longer than the pause between two looks at a cluster for which there is nothing to do.
 const QUIET: Duration = Duration::from_secs(35);
@@ -58,9 +58,7 @@ async fn refused(scene: &Scene, version: &str, words: &str) {
 #[tokio::test]
 async fn a_cluster_goes_from_3_5_to_3_7_by_3_6_and_neither_skips_a_minor_nor_goes_back() {
     let scene = Scene::new("up").await;
-    // etcd 3.7 cannot read what 3.5 has written into the log. It starts only because the operator pads that.
-    let cluster = spec::cluster_with("db", 3, |spec| spec.version = "3.5.35".to_owned());
-    scene.create(&cluster).await;
+    scene.create(&spec::to_upgrade("db", 3, "3.5.35")).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let members = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
@@ -92,7 +90,7 @@ async fn a_cluster_goes_from_3_5_to_3_7_by_3_6_and_neither_skips_a_minor_nor_goe
 #[tokio::test]
 async fn an_upgrade_that_outlives_its_operator_is_ended_by_the_next_one() {
     let mut scene = Scene::new("away").await;
-    scene.cluster("db", 3).await;
+    scene.create(&spec::to_upgrade("db", 3, VERSION)).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let members = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
@@ -153,7 +151,7 @@ async fn no_member_gets_a_new_version_before_the_snapshot_is_stored_whatever_kee
     assert!(image.is_file(), "{} is missing: run make image", image.display());
     scene.testbed.load_image(&image).await.unwrap();
     scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
-    scene.cluster("db", 1).await;
+    scene.create(&spec::to_upgrade("db", 1, VERSION)).await;
     converged(&scene, "db", 1, LIMIT).await;
     let before = running(&scene).await;
 

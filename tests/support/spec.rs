@@ -59,3 +59,11 @@ pub fn only_nodes_with(label: &str, value: &str) -> Affinity {
         ..Default::default()
     }
 }
+
+/// A cluster of this version whose log needs little padding before an upgrade. In a debug build the default takes minutes.
+pub fn to_upgrade(name: &str, replicas: i32, version: &str) -> EtcdCluster {
+    cluster_with(name, replicas, |spec| {
+        spec.version = version.to_owned();
+        spec.options.get_or_insert_default().snapshot_count = Some(500);
+    })
+}

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Entries that one action writes. Few enough that a slow disk commits them within the deadline of an effect.
-pub const BATCH: u64 = 500;
+pub const BATCH: u64 = 200;
 
 /// The default of `--snapshot-count` since etcd 3.6.
 pub const SNAPSHOT_COUNT: u64 = 10_000;

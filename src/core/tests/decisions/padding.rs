@@ -42,11 +42,11 @@ fn padded(padding: &mut Padding, mut s: ClusterSituation) -> (u64, &'static str)
 fn the_log_is_padded_once_before_another_minor_and_again_after_a_member_was_replaced() {
     let padding = &mut Padding::default();
     assert_eq!(padded(padding, upgraded(three(), "3.6.99")), (0, "RollMember"));
-    assert_eq!(padded(padding, upgraded(three(), "3.7.3")), (10_500, "RollMember"));
+    assert_eq!(padded(padding, upgraded(three(), "3.7.3")), (10_200, "RollMember"));
     assert_eq!(padded(padding, upgraded(three(), "3.7.3")), (0, "RollMember"));
     assert_eq!(
         padded(padding, upgraded(vec![voter(0), voter(1), voter(3)], "3.7.3")),
-        (10_500, "RollMember")
+        (10_200, "RollMember")
     );
 }
 
@@ -57,7 +57,7 @@ fn a_lost_member_goes_at_once_and_no_pod_gets_the_next_minor_before_the_padding(
     assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1), lost], "3.7.3")), (0, "DeleteMember"));
     let evicted = MemberFacts { pod: Presence::Absent, look: unknown(), ..voter(2) };
     assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1), evicted], "3.7.3")), (0, "nothing"));
-    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1)], "3.7.3")), (10_500, "CreateMember"));
+    assert_eq!(padded(padding, upgraded(vec![voter(0), voter(1)], "3.7.3")), (10_200, "CreateMember"));
 }
 
 #[test]
@@ -67,8 +67,8 @@ fn the_padding_follows_the_snapshot_count_up_to_a_limit_and_is_due_when_that_fal
         s.cluster.snapshot_count = Some(count);
         s
     };
-    assert_eq!(padded(padding, with(u64::MAX, upgraded(three(), "3.7.3"))).0, 100_500);
-    assert_eq!(padded(padding, with(700, cluster(3, three()))).0, 100_500);
-    assert_eq!(padded(padding, with(700, upgraded(three(), "3.7.3"))).0, 1_000);
+    assert_eq!(padded(padding, with(u64::MAX, upgraded(three(), "3.7.3"))).0, 100_200);
+    assert_eq!(padded(padding, with(700, cluster(3, three()))).0, 100_200);
+    assert_eq!(padded(padding, with(700, upgraded(three(), "3.7.3"))).0, 800);
     assert_eq!(padded(padding, with(5_000, cluster(3, three()))).0, 0);
 }
