@@ -220,6 +220,14 @@ impl EtcdClusterSpec {
 }
 
 impl EtcdCluster {
+    /// Whether its annotation tells the operator to change nothing. Not the same as `replicas: 0`.
+    #[must_use]
+    pub fn is_reconcile_paused(&self) -> bool {
+        let value =
+            self.metadata.annotations.as_ref().and_then(|all| all.get(crate::labels::RECONCILE_PAUSED));
+        value.is_some_and(|value| value == "true")
+    }
+
     /// The status, or an empty one when none was written yet.
     #[must_use]
     pub fn status_or_default(&self) -> EtcdClusterStatus {

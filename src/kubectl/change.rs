@@ -28,11 +28,6 @@ use crate::{
     upkeep::{Subject, needs_pod},
 };
 
-/// Whether the operator was told to leave the cluster alone.
-pub(crate) fn is_paused(cluster: &EtcdCluster) -> bool {
-    cluster.annotations().get(labels::RECONCILE_PAUSED).is_some_and(|value| value == "true")
-}
-
 async fn annotate(
     kubernetes: &Kubernetes,
     cluster: &EtcdCluster,
@@ -100,7 +95,7 @@ fn may_be_restarted(cluster: &EtcdCluster) -> Result<(), String> {
     if cluster.spec.replicas == 0 {
         return Err(format!("{name} has no member that runs: replicas is 0"));
     }
-    if is_paused(cluster) {
+    if cluster.is_reconcile_paused() {
         return Err(format!(
             "the operator was told to leave {name} alone, so it would restart nothing. Let it work again first: kubectl etcd \
              resume {name}"

@@ -45,10 +45,7 @@ impl Steps for Adoption {
             return Ok(After::End);
         }
         let (namespace, name) = (member.namespace().unwrap_or_default(), &member.spec.cluster_name);
-        let adopts = |cluster: &EtcdCluster| {
-            is_due(member, cluster)
-                && cluster.annotations().get(labels::RECONCILE_PAUSED).is_none_or(|v| v != "true")
-        };
+        let adopts = |cluster: &EtcdCluster| is_due(member, cluster) && !cluster.is_reconcile_paused();
         if !self.0.stores.get::<EtcdCluster>(&namespace, name).is_some_and(|cluster| adopts(&cluster)) {
             return Ok(After::Wait);
         }

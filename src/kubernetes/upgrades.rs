@@ -3,7 +3,7 @@
 //! The supervisor notes in the status since when a change waits, and the name of the EtcdSnapshot follows from that. It is
 //! created apart from the supervisor, so a failure to do so keeps nothing else of the cluster waiting.
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshot, ObservedClusterSpec, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshot, ObservedClusterSpec, names};
 use etcd_operator_core::{
     reason::Reason,
     view::{SaveFirst, SnapshotState},
@@ -63,7 +63,7 @@ impl Steps for Upgrade {
     async fn step(&self, cluster: &EtcdCluster) -> Result<After, ApiFailure> {
         let asked = snapshot_name(cluster).zip(cluster.spec.snapshot_before());
         let Some((name, before)) = asked else { return Ok(After::End) };
-        let paused = cluster.annotations().get(labels::RECONCILE_PAUSED).is_some_and(|value| value == "true");
+        let paused = cluster.is_reconcile_paused();
         let namespace = cluster.namespace().unwrap_or_default();
         if paused || self.0.stores.get::<EtcdSnapshot>(&namespace, &name).is_some() {
             return Ok(After::Wait);

@@ -55,7 +55,7 @@ async fn one_snapshot_is_created_that_goes_with_the_cluster_and_an_operator_that
         image: None,
     };
     let steps = Upgrade(tools);
-    let paused = json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: "true"}}});
+    let paused = json!({"metadata": {"annotations": {etcd_operator_api::labels::RECONCILE_PAUSED: "true"}}});
     assert_eq!(steps.step(&cluster(paused)).await.unwrap(), After::Wait);
     for nothing_waits in
         [json!({"status": {"upgradeWaitsSince": null}}), json!({"spec": {"updateStrategy": null}})]

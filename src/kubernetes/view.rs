@@ -50,7 +50,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         field: "status.clusterID".to_owned(),
         why: format!("{id:?} is not a cluster ID. Put back the one that etcdctl reports, or clear the field if the cluster never formed"),
     });
-    let paused = object.annotations().get(labels::RECONCILE_PAUSED).is_some_and(|v| v == "true");
+    let paused = object.is_reconcile_paused();
     ClusterView {
         name: object.name_any(),
         uid: uid(object),

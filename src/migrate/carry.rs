@@ -85,7 +85,7 @@ impl Identity {
         for (name, before) in &self.objects {
             match after.objects.get(name) {
                 None => wrong.push(format!("{name} is gone")),
-                Some(now) if now.0 != before.0 => wrong.push(format!("{name} is another one than before")),
+                Some(now) if now.0 != before.0 => wrong.push(format!("{name} was replaced")),
                 Some(now) if now.1 != before.1 => wrong.push(format!("{name} has restarted")),
                 Some(_) => {}
             }

@@ -119,7 +119,9 @@ fn moved_ports(found: &Found) -> Vec<String> {
 fn set_at_rest(found: &Found, set: &StatefulSet, no: &mut Vec<String>) {
     let name = found.name();
     if set.metadata.deletion_timestamp.is_some() {
-        no.push(format!("StatefulSet {name} is being deleted. Wait until it is there again"));
+        no.push(format!(
+            "StatefulSet {name} is being deleted. Migrate once it exists again and its Pods are ready"
+        ));
     }
     let legacy = found.legacy.metadata.uid.clone().unwrap_or_default();
     if found.legacy_exists && !owns(&set.metadata, &legacy) {

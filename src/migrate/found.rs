@@ -109,10 +109,7 @@ impl Found {
 
     /// Whether the new operator leaves the EtcdCluster alone, so that the migration has not ended.
     pub(crate) fn is_under_way(&self) -> bool {
-        let paused = |cluster: &EtcdCluster| {
-            cluster.annotations().get(labels::RECONCILE_PAUSED).is_some_and(|value| value == "true")
-        };
-        self.successor().is_some_and(paused)
+        self.successor().is_some_and(EtcdCluster::is_reconcile_paused)
     }
 
     /// The EtcdMembers that a migration has made.

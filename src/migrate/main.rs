@@ -25,7 +25,7 @@ fn main() -> ExitCode {
             // What is half done is gone on with by the next run. A backup that is on its way leaves no file.
             Ok(()) = tokio::signal::ctrl_c() => {
                 Err(etcd_operator_kubectl::Failure::Refused(
-                    "interrupted. Members run on, but nobody cares for a cluster that is half migrated, and if root was getting a password, its etcd may let everybody in. Run it again to go on, or with --rollback to take it back".to_owned(),
+                    "interrupted. The members keep running, but no operator repairs them. If root was getting a password, authentication may be off. Run this again, or add --rollback".to_owned(),
                 ))
             }
         }

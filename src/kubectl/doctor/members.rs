@@ -156,9 +156,7 @@ fn lost_volume(member: &str, seen: &Seen, around: &Around) -> Option<String> {
         return had_one.then(why);
     };
     if recorded.pvc_uid.is_some() && recorded.pvc_uid != volume.uid() {
-        return Some(format!(
-            "PersistentVolumeClaim data-{member} is another one than it had, so its data is gone"
-        ));
+        return Some(format!("PersistentVolumeClaim data-{member} was replaced, so its data is gone"));
     }
     let phase = volume.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or("Pending");
     (phase == "Lost")

@@ -5,7 +5,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{Around, Finding, Lookout, Severity, worst};
 use crate::{
-    change::is_paused,
     events::age,
     picture::{Health, Picture},
     seen::Seen,
@@ -31,7 +30,7 @@ pub(super) fn findings(seen: &Seen, picture: &Picture, around: &Around, found: &
             "See kubectl get pods -A -l app.kubernetes.io/name=etcd-operator, and its log. etcd goes on serving meanwhile",
         ));
     }
-    let paused = is_paused(&seen.cluster);
+    let paused = seen.cluster.is_reconcile_paused();
     if paused {
         findings.push(Finding::new(
             Severity::Warning,
