@@ -58,7 +58,8 @@ async fn tool(scene: &Scene, line: &str, breaks: bool) -> Result<String, String>
         backups.display()
     );
     let mut out = Terminal { text: String::new(), breaks };
-    let result = run(Arguments::try_parse_from(line.split_whitespace()).unwrap(), &mut out).await;
+    // On the heap: a debug build copies the future into the frame of each caller, which overflows the stack.
+    let result = Box::pin(run(Arguments::try_parse_from(line.split_whitespace()).unwrap(), &mut out)).await;
     println!("$ {line}\n{}{result:?}", out.text);
     assert!(!out.text.contains(sources::PASSWORD));
     if out.text.contains("is migrated") {
@@ -141,7 +142,7 @@ async fn migrated(source: Source, secure: bool) -> (Scene, Writer, u64) {
     if let Some(line) = &restart {
         let words: Vec<String> =
             line.replace("-n shop", "").split_whitespace().skip(2).map(str::to_owned).collect();
-        plugin(&scene, &words).await.0.unwrap();
+        Box::pin(plugin(&scene, &words)).await.0.unwrap();
     } else {
         scene.api::<Pod>().delete("db-1", &DeleteParams::default()).await.unwrap();
     }
@@ -158,7 +159,7 @@ async fn migrated(source: Source, secure: bool) -> (Scene, Writer, u64) {
 
 /// A migration, then five members, three again, and the next version.
 pub(crate) async fn whole_life(source: Source, secure: bool) {
-    let (scene, writer, failures) = migrated(source, secure).await;
+    let (scene, writer, failures) = Box::pin(migrated(source, secure)).await;
     assert!(failures <= 1, "a write needed {failures} retries");
     let id = etcd::list(&scene, "db").await.unwrap().cluster_id;
     for replicas in [5, 3] {
@@ -177,7 +178,7 @@ pub(crate) async fn whole_life(source: Source, secure: bool) {
 
 #[tokio::test]
 async fn a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on() {
-    let (scene, writer, _) = migrated(Source::OldApi, false).await;
+    let (scene, writer, _) = Box::pin(migrated(Source::OldApi, false)).await;
     // The garbage collector first makes sure that nothing is deleted with it.
     eventually("the old EtcdCluster gone", LIMIT, async || match old_clusters(&scene).get_opt("db").await {
         Ok(None) => Ok(()),
@@ -197,7 +198,7 @@ async fn a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on() {
 
 #[tokio::test]
 async fn a_release_of_the_bitnami_chart_is_migrated_under_load_and_restarts_on_its_data() {
-    let (scene, writer, _) = migrated(Source::Bitnami, false).await;
+    let (scene, writer, _) = Box::pin(migrated(Source::Bitnami, false)).await;
     writer.finish(&scene).await;
     scene.finish().await;
 }

@@ -64,7 +64,8 @@ impl Cgroups {
             // version and hierarchy only.
             for (file, default) in [("cpu.shares", 1024), ("cpu.weight", 100)] {
                 if top.join(file).exists() {
-                    fs::write(top.join(file), (3 * default).to_string()).context(format_args!("writing {file}"))?;
+                    fs::write(top.join(file), (3 * default).to_string())
+                        .context(format_args!("writing {file}"))?;
                 }
             }
             if self.v2 {
