@@ -51,7 +51,10 @@ pub struct Chunk {
 }
 
 /// A snapshot on its way.
-pub struct Snapshot(etcd_client::SnapshotStreaming);
+pub struct Snapshot {
+    first: Option<etcd_client::SnapshotResponse>,
+    rest: etcd_client::SnapshotStreaming,
+}
 
 impl Snapshot {
     /// The next part; none at the end.
@@ -59,7 +62,10 @@ impl Snapshot {
     /// # Errors
     /// As the stream broke. What came before is then no snapshot.
     pub async fn next(&mut self) -> Result<Option<Chunk>, EtcdFailure> {
-        let message = self.0.message().await.map_err(|e| classify(&e))?;
+        let message = match self.first.take() {
+            None => self.rest.message().await.map_err(|e| classify(&e))?,
+            first => first,
+        };
         Ok(message.map(|m| Chunk { bytes: m.blob().to_vec(), remaining: m.remaining_bytes() }))
     }
 }
@@ -196,8 +202,12 @@ impl Etcd {
     /// # Errors
     /// As the call failed.
     pub async fn snapshot(&self, target: &Endpoint) -> Result<Snapshot, EtcdFailure> {
-        let call = |wire: Wire| async move { wire.client().await?.snapshot().await };
-        self.look_after(target, NO_LIMIT, call).await.map(Snapshot)
+        let call = |wire: Wire| async move {
+            let mut rest = wire.client().await?.snapshot().await?;
+            // Over TLS a refusal comes in place of the first part, and it may only ask for a login.
+            Ok(Snapshot { first: rest.message().await?, rest })
+        };
+        self.look_after(target, NO_LIMIT, call).await
     }
 
     /// Rewrites this member's database file without its free pages. The member answers nothing meanwhile.

@@ -55,12 +55,13 @@ fn tools(scene: &Scene) -> (PathBuf, PathBuf) {
 async fn every_command_of_the_plugins_page_works() {
     let scene = Scene::new("plugin").await;
     scene.cluster("db", 3).await;
+    let testbed_only = format!(" --kubeconfig {}", scene.testbed.kubeconfig().display());
     let session = every_command(scene).await;
     if std::env::var_os("UPDATE_DOCS").is_some() {
         let page = format!(
             "# A session with kubectl etcd\n\nThe commands of [the plugin's page](plugin.md), recorded on a real cluster by \
              `UPDATE_DOCS=1 make on-testbed TEST=plugins_page`.\n\n```text\n{}\n```\n",
-            session.trim_end()
+            session.replace(&testbed_only, "").trim_end()
         );
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/plugin-session.md"), page).unwrap();
     }
