@@ -82,6 +82,8 @@ async fn start(subject: &Subject, program: &[OsString]) -> Result<u8, Failure> {
     command.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
     // After its usual 5 s `etcdctl defrag` goes on to the next member while the first is still busy, until none serves.
     command.env("ETCDCTL_COMMAND_TIMEOUT", "10m");
+    // Its usual 2 s are too short for a port-forward, a handshake and a login.
+    command.env("ETCDCTL_DIAL_TIMEOUT", "20s");
     command.envs(subject.reach.variables.iter().cloned());
     // Ctrl-C is for the program. This process ends after it, to remove the sockets.
     let mut child = command.spawn().map_err(|e| no_program(name, &e))?;
