@@ -103,6 +103,14 @@ impl SupervisorState {
                     }),
                 }));
             }
+            Act::Recount => {
+                let (upkeep, members) = (self.context.etcd.upkeep(&self.key), endpoints(seen));
+                let task = async move { upkeep.recount(&members).await };
+                self.tasks.run(myself, task, |()| SupervisorMsg::Wake, SupervisorMsg::Panicked);
+                self.upkeep.memory.recounted(now);
+                // No answer is waited for, so an EtcdDefrag can have its turn.
+                self.upkeep.asks = now;
+            }
             Act::EndAlarm => {
                 let (upkeep, voters) = (self.context.etcd.upkeep(&self.key), endpoints(seen));
                 let task = async move { upkeep.end_no_space(&voters).await };

@@ -184,6 +184,8 @@ pub enum Act {
         /// The EtcdDefrag that it is for. None if it is for the alarm.
         of: Option<Uid>,
     },
+    /// Have the members count their free pages again.
+    Recount,
     /// End the alarm NOSPACE.
     EndAlarm,
 }
@@ -249,6 +251,11 @@ impl Memory {
         None
     }
 
+    /// The members have counted their free pages. The next look at them shows the result.
+    pub fn recounted(&mut self, now: Time) {
+        self.rests = now + OLDEST_LOOK;
+    }
+
     /// The alarm was ended.
     pub fn alarm_ended(&mut self, now: Time) {
         self.rests = now + REST;
@@ -291,6 +298,7 @@ fn relieve(s: &ClusterSituation, memory: &Memory) -> Option<Act> {
         return None;
     }
     match space::relief(s)? {
+        Relief::Recount => Some(Act::Recount),
         Relief::EndAlarm => Some(Act::EndAlarm),
         Relief::Defragment(_) if s.snapshot.is_some() => None,
         Relief::Defragment(m) if memory.setback.is_some_and(|setback| setback.holds(m, s.now)) => None,

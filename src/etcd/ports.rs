@@ -121,6 +121,9 @@ pub trait EtcdUpkeep: Send + Sync {
     /// # Errors
     /// The last failure, when none did.
     fn end_no_space<'a>(&'a self, voters: &'a [Endpoint]) -> BoxFuture<'a, Result<(), EtcdFailure>>;
+
+    /// Makes each member count the free pages of its database again. Changes no data, and drops no history.
+    fn recount<'a>(&'a self, members: &'a [Endpoint]) -> BoxFuture<'a, ()>;
 }
 
 /// The operator's login, and the password of etcd's user root. Implemented by [`crate::Session`], and by a test's own few lines.

@@ -131,6 +131,18 @@ impl EtcdUpkeep for Etcd {
         })
     }
 
+    fn recount<'a>(&'a self, members: &'a [Endpoint]) -> BoxFuture<'a, ()> {
+        let recount = move |target: &'a Endpoint| async move {
+            // No revision is as old as -1. etcd refuses to compact to it, but commits before it says so.
+            let call = |wire: Wire| async move {
+                wire.client().await?.compact(-1, Some(CompactionOptions::new().with_physical())).await
+            };
+            let answer = self.look_after(target, self.deadlines().read, call).await.map(drop);
+            tracing::debug!(member = %target.member, ?answer, "asked a member to count its free pages");
+        };
+        Box::pin(async move { drop(join_all(members.iter().map(recount)).await) })
+    }
+
     fn end_no_space<'a>(&'a self, voters: &'a [Endpoint]) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
             let limit = self.deadlines().read;

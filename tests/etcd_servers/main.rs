@@ -25,4 +25,6 @@ mod refusals;
 #[cfg(test)]
 mod server;
 #[cfg(test)]
+mod space;
+#[cfg(test)]
 mod tls;

@@ -36,10 +36,14 @@ async fn empty(scene: &Scene) {
     // It prints no JSON.
     let said = etcd::etcdctl(scene, voter, &["compaction", "--physical", &revision]).await.unwrap_err();
     assert!(said.contains("compacted revision"), "{said}");
-    // The others compact a moment later.
+}
+
+/// Waits until every member knows that its database is empty.
+async fn counted(scene: &Scene) {
+    let voters = etcd::endpoints(scene, "db", true).await;
     eventually("no history is left", LIMIT, async || {
-        // A member counts its free pages when something is written, also if that is refused.
-        let _ = etcd::ask(scene, "db", &["put", "a", "1"]).await;
+        // A member counts its free pages when something is written.
+        etcd::ask(scene, "db", &["put", "a", "1"]).await?;
         for voter in voters.values() {
             let said = etcd::etcdctl(scene, voter, &["endpoint", "status"]).await?;
             let in_use = said[0]["Status"]["dbSizeInUse"].as_i64();
@@ -90,6 +94,7 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
 
     assert_eq!(fill(&scene, 20).await, 20);
     empty(&scene).await;
+    counted(&scene).await;
     let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
     let status = complete(&scene, "by-hand").await;
     assert_eq!((status.defragmented, status.members.len()), (3, 3), "{status:?}");

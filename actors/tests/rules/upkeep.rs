@@ -109,6 +109,8 @@ async fn free_space_is_given_back_and_the_alarm_ended_once_in_ten_minutes() {
     world.run_for(secs(120)).await;
     assert_eq!((defragmented(&world).len(), ended(&world)), (0, 0));
     assert_eq!(world.degraded("c"), "NoSpaceAlarm");
+    let recounts = world.done().iter().filter(|done| done.verb == "Recount").count();
+    assert!((2..=5).contains(&recounts), "{recounts} in two minutes");
     // Keys were deleted and their history compacted.
     fill(&world, 10_000, 4_000);
     world.until("the alarm is over", secs(120), |w| !w.at(|s| s.etcd.no_space)).await;

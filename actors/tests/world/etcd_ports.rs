@@ -501,6 +501,13 @@ impl EtcdUpkeep for Writes {
         Box::pin(async { Ok(()) })
     }
 
+    fn recount<'a>(&'a self, _: &'a [Endpoint]) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let now = self.shared.now();
+            self.shared.lock().log(now, "", "Recount", "");
+        })
+    }
+
     fn end_no_space<'a>(&'a self, _: &'a [Endpoint]) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
             let (now, state) = (self.shared.now(), &mut *self.shared.lock());

@@ -18,6 +18,9 @@ const ALARM: &str = "NOSPACE";
 pub enum Relief<'a> {
     /// To defragment this member.
     Defragment(&'a MemberFacts),
+    /// To have the members count their free pages again. They count when they commit, and under the alarm nothing commits after
+    /// a compaction, so a database that was emptied still looks full.
+    Recount,
     /// To end the alarm: every database has room again.
     EndAlarm,
 }
@@ -33,7 +36,7 @@ fn databases(s: &ClusterSituation) -> Option<Vec<(&MemberFacts, &MemberStatus)>>
     listed.map(|m| Some((m, m.look.status().filter(|status| status.has_alarm(ALARM))?))).collect()
 }
 
-/// What helps next against the alarm. None if there is none, if only a person can make room, or if not all is known yet.
+/// What helps next against the alarm. None if there is none, or if not all is known yet.
 pub fn relief(s: &ClusterSituation) -> Option<Relief<'_>> {
     // A new quota counts once every member has it.
     let rolls = s.restarting().is_some() || (s.cluster.rolls && !rollout::is_over(s));
@@ -42,7 +45,7 @@ pub fn relief(s: &ClusterSituation) -> Option<Relief<'_>> {
     }
     let databases = databases(s)?;
     if databases.iter().any(|(m, status)| status.db_size_in_use > room(m)) {
-        return None;
+        return Some(Relief::Recount);
     }
     let leader = s.leader();
     let full = databases.iter().filter(|(m, status)| status.db_size > room(m));

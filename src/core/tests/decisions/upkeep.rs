@@ -32,7 +32,7 @@ fn three() -> ClusterSituation {
 fn asked(view: &UpkeepView, s: &ClusterSituation, memory: &Memory) -> Option<String> {
     match next(view, s, memory).act? {
         Act::Defragment { member, .. } => Some(member.0),
-        Act::EndAlarm => panic!("there is no alarm"),
+        Act::Recount | Act::EndAlarm => panic!("there is no alarm"),
     }
 }
 
@@ -151,7 +151,7 @@ fn relief(s: &ClusterSituation, memory: &Memory) -> Option<Act> {
 fn a_full_database_is_defragmented_if_that_makes_room_and_then_the_alarm_ends() {
     let full_of = |in_use| cluster(3, vec![full(0, 2_048, 900), full(1, 2_048, in_use), full(2, 1_000, 900)]);
     let none = Memory::default();
-    assert_eq!(relief(&full_of(1_900), &none), None, "only a person can make room");
+    assert_eq!(relief(&full_of(1_900), &none), Some(Act::Recount), "a person may have made room");
     let Some(Act::Defragment { member, change, of: None }) = relief(&full_of(900), &none) else { panic!() };
     assert_eq!(member.as_str(), "m1", "the leader comes last");
     let Change::Defragment { worth, .. } = &change else { panic!() };
