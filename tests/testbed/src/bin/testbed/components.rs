@@ -70,6 +70,8 @@ impl Components {
             .args(args)
             // Two cores are shared by many programs: less garbage collection for more memory.
             .env("GOGC", "400")
+            // Threads that wake each other cost more than they bring, except where all requests meet.
+            .envs((name != "kube-apiserver").then_some(("GOMAXPROCS", "1")))
             .env_remove("ETCD_OPERATOR_TESTBED_DIR")
             .current_dir(self.state.run())
             .stdin(Stdio::null())

@@ -150,7 +150,12 @@ fn run(action: Action) -> Result<ExitCode> {
             return enclose::outer(&StateDir::from_env()?, nodes, &host_network);
         }
         Action::Init => return enclose::init(),
-        Action::Supervise => wait(supervise::run())?,
+        Action::Supervise => {
+            // Inherited by all that runs in the testbed. Go's runtime sleeps for microseconds at a time: with timers that
+            // may ring 3 ms late, a member needs a quarter less of the processor. It works without that too.
+            let _ = std::fs::write("/proc/self/timerslack_ns", "3000000");
+            wait(supervise::run())?;
+        }
         Action::Join { cgroup, group, command } => {
             cgroups::Cgroups::new(cgroup)?.join(&group)?;
             let (program, args) = command.split_first().ok_or_else(|| Error::new("no command to run"))?;
