@@ -30,5 +30,6 @@ evictionHard: {memory.available: 100Mi, nodefs.available: 1%, imagefs.available:
 enforceNodeAllocatable: [pods]
 nodeStatusUpdateFrequency: 5s
 # A container that ends again and again is what some tests wait for; by default the pause grows to five minutes.
+featureGates: {KubeletCrashLoopBackOffMax: true}
 crashLoopBackOff: {maxContainerRestartPeriod: 10s}
 serializeImagePulls: false
