@@ -136,3 +136,55 @@ fn every_panel_says_what_it_shows_and_has_a_place_of_its_own() {
         assert_eq!(ids.len(), panels.len(), "{file}: two panels have one id");
     }
 }
+
+/// Where a value differs from its schema. The head of the schema's file explains the notation.
+fn misfits(path: &str, value: &Value, schema: &Value) -> Vec<String> {
+    let is = |word: &str| match word {
+        "<string>" => value.is_string(),
+        "<number>" => value.is_number(),
+        "<bool>" => value.is_boolean(),
+        "<null>" => value.is_null(),
+        _ => value.as_str() == Some(word),
+    };
+    let mut found = Vec::new();
+    match (value, schema) {
+        (Value::Object(fields), Value::Object(known)) => {
+            let missing =
+                known.keys().filter(|name| !name.ends_with(['?', '*']) && !fields.contains_key(*name));
+            found.extend(missing.map(|name| format!("{path}.{name} is missing")));
+            for (name, field) in fields {
+                let optional = format!("{name}?");
+                match known.get(name).or(known.get(&optional)).or(known.get("*")) {
+                    Some(form) => found.extend(misfits(&format!("{path}.{name}"), field, form)),
+                    None => found.push(format!("{path}.{name} is unknown")),
+                }
+            }
+        }
+        (Value::Array(items), Value::Array(forms)) => {
+            for (n, item) in items.iter().enumerate() {
+                let path = format!("{path}[{n}]");
+                let nearest = forms.iter().map(|form| misfits(&path, item, form)).min_by_key(Vec::len);
+                found.extend(nearest.unwrap_or_else(|| vec![format!("{path} is unknown")]));
+            }
+        }
+        _ if schema.as_str().is_some_and(|words| words.split('|').any(is)) => {}
+        _ => found.push(format!("{path} is {value}, not {schema}")),
+    }
+    found
+}
+
+#[test]
+fn every_dashboard_fits_the_schema_and_a_damaged_one_does_not() {
+    let schema: Value = serde_yaml_ng::from_str(&read("tests/dashboard-schema.yaml")).unwrap();
+    for (file, mut board) in dashboards() {
+        let wrong = misfits(&file, &board, &schema);
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+
+        board.as_object_mut().unwrap().remove("annotations");
+        board["editable"] = "yes".into();
+        board["panels"][0]["titel"] = "x".into();
+        board["panels"][0]["type"] = "stats".into();
+        let wrong = misfits(&file, &board, &schema);
+        assert_eq!(wrong.len(), 4, "{wrong:?}");
+    }
+}

@@ -18,9 +18,10 @@ fn prometheus(scene: &Scene, address: &str, operator: &str) -> Child {
     let keep =
         |what: &str, value: &str| json!({"source_labels": meta(what), "regex": value, "action": "keep"});
     let label = |what: &str, name: &str| json!({"source_labels": meta(what), "target_label": name});
-    let config = json!({"global": {"scrape_interval": "500ms"}, "scrape_configs": [
+    // A scrape may not take longer than its interval. Members have many series, and the operator's states are short.
+    let config = json!({"global": {"scrape_interval": "1s"}, "scrape_configs": [
         {"job_name": "operator", "honor_labels": true, "static_configs": [{"targets": [operator]}]},
-        {"job_name": "members",
+        {"job_name": "members", "scrape_interval": "5s",
             "kubernetes_sd_configs": [{"role": "pod", "kubeconfig_file": scene.testbed.kubeconfig(),
                 "namespaces": {"names": [scene.namespace.name()]}}],
             "relabel_configs": [
@@ -42,17 +43,19 @@ fn prometheus(scene: &Scene, address: &str, operator: &str) -> Child {
         .unwrap()
 }
 
-/// Whether a panel's query had a result at any moment of the test.
-async fn has_data(scene: &Scene, address: &str, query: &str) -> bool {
+/// Fails unless the query had a result at some moment of the test.
+async fn has_data(scene: &Scene, address: &str, query: &str) -> Result<(), String> {
     let query = query.replace("$namespace", scene.namespace.name()).replace("$etcd_cluster", "db");
-    let query = format!("last_over_time(({})[20m:500ms])", query.replace("$__rate_interval", "1m"));
+    let query = format!("last_over_time(({})[20m:1s])", query.replace("$__rate_interval", "1m"));
     let output = Command::new(tool("promtool").unwrap())
         .args(["query", "instant", "--format=json", &format!("http://{address}"), &query])
         .output()
         .await
         .unwrap();
-    assert!(output.status.success(), "{query}: {}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice::<Value>(&output.stdout).unwrap().get(0).is_some()
+    if !output.status.success() {
+        return Err(format!("{query}: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    serde_json::from_slice::<Value>(&output.stdout).unwrap().get(0).map(|_| ()).ok_or(query)
 }
 
 #[tokio::test]
@@ -66,6 +69,9 @@ async fn every_panel_has_data_after_a_cluster_has_grown_healed_and_rolled() {
     let operator = OperatorProcess::start(&scene.testbed, env!("CARGO_BIN_EXE_etcd-operator"), &args, &env);
     scene.operator = Some(operator.unwrap());
     let _prometheus = prometheus(&scene, &server, &metrics);
+    // Some series exist only while the cluster changes.
+    let scraped = async || has_data(&scene, &server, "etcd_operator_build_info").await;
+    eventually("Prometheus scrapes the operator", LIMIT, scraped).await.unwrap();
 
     let signed = serde_json::from_value(json!({"peer": {"selfSigned": {}}})).unwrap();
     scene.create(&spec::cluster_with("db", 3, |spec| spec.tls = Some(signed))).await;
@@ -86,8 +92,7 @@ async fn every_panel_has_data_after_a_cluster_has_grown_healed_and_rolled() {
     panels.retain(|(place, query)| place.contains(".json") && !query.starts_with("label_values"));
     assert!(panels.len() > 40, "{panels:?}");
     for (place, query) in panels {
-        let shows =
-            async || has_data(&scene, &server, &query).await.then_some(()).ok_or_else(|| query.clone());
+        let shows = async || has_data(&scene, &server, &query).await;
         eventually(&format!("{place} has data"), SETTLE, shows).await.unwrap();
     }
     scene.finish().await;
