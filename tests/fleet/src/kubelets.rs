@@ -37,6 +37,8 @@ const START: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_secs(10);
 /// Time between two looks at an etcd that does not serve yet, and at one that does: the probes' periods.
 const PROBES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// Pause before a failed write is repeated.
+const RETRY: Duration = Duration::from_secs(1);
 /// Calls to the API server at once.
 const CALLS: usize = 32;
 
@@ -152,10 +154,13 @@ impl Kubelets {
         let at_once =
             DeleteParams { grace_period_seconds: Some(0), preconditions, ..DeleteParams::default() };
         let Ok(_turn) = self.0.calls.acquire().await else { return };
-        match self.api::<Pod>(&pod).delete(&pod.name_any(), &at_once).await {
-            Ok(_) => {}
-            Err(kube::Error::Api(e)) if [404, 409].contains(&e.code) => {}
-            Err(error) => say(&format!("deleting Pod {}: {error}", pod.name_any())),
+        loop {
+            match self.api::<Pod>(&pod).delete(&pod.name_any(), &at_once).await {
+                Ok(_) => return,
+                Err(kube::Error::Api(e)) if [404, 409].contains(&e.code) => return,
+                Err(error) => say(&format!("deleting Pod {}: {error}", pod.name_any())),
+            }
+            tokio::time::sleep(RETRY).await;
         }
     }
 
@@ -172,7 +177,9 @@ impl Kubelets {
         for restarts in 0.. {
             let start = start(&pod, &ip.to_string()).filter(|_| !self.0.blind);
             let Some(start) = start else {
-                self.tell(&pod, ip, restarts, Ok(true)).await;
+                while !self.tell(&pod, ip, restarts, Ok(true)).await {
+                    tokio::time::sleep(RETRY).await;
+                }
                 return;
             };
             let words = self.etcd(&pod, ip, restarts, &start).await;

@@ -76,6 +76,13 @@ enum Step {
 fn main() -> ExitCode {
     // The first to come sets the provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    // The testbed's control plane has this priority. With less, the operator and the members starve while it is busy. Threads and
+    // children inherit it, so it comes before the runtime.
+    let renice =
+        std::process::Command::new("renice").args(["-10", "-p", &std::process::id().to_string()]).output();
+    if !renice.is_ok_and(|output| output.status.success()) {
+        say("renice failed. The operator may get less CPU than the control plane");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let done = runtime.context("starting a runtime").and_then(|runtime| runtime.block_on(run(Args::parse())));
     match done {

@@ -45,8 +45,8 @@ pub(crate) async fn start(client: &Client) -> Result<()> {
         }});
         let told = nodes.patch_status(&name, &PatchParams::default(), &Patch::Merge(status)).await;
         told.context("reporting a node")?;
+        tokio::spawn(beat(leases.clone(), name));
     }
-    tokio::spawn(beat(leases));
     eventually("nodes without taints", Duration::from_secs(60), async || {
         let all = nodes.list(&ListParams::default()).await.map_err(|e| e.to_string())?;
         let open = |n: &&Node| n.spec.as_ref().is_none_or(|s| s.taints.as_ref().is_none_or(Vec::is_empty));
@@ -61,14 +61,13 @@ fn precise() -> String {
     format!("{:.6}", Timestamp::now())
 }
 
-async fn beat(leases: Api<Lease>) {
+/// Each node has its own task. On a busy API server, thirty calls in a row take longer than a node may be silent.
+async fn beat(leases: Api<Lease>, name: String) {
     loop {
         tokio::time::sleep(HEARTBEAT).await;
         let patch = Patch::Merge(json!({"spec": {"renewTime": precise()}}));
-        for n in 1..=NODES {
-            if let Err(error) = leases.patch(&format!("{PREFIX}{n}"), &PatchParams::default(), &patch).await {
-                say(&format!("a node's heartbeat: {error}"));
-            }
+        if let Err(error) = leases.patch(&name, &PatchParams::default(), &patch).await {
+            say(&format!("the heartbeat of {name}: {error}"));
         }
     }
 }

@@ -21,6 +21,24 @@ const WATCHED: usize = 10;
 const AFTER_RESTART: Duration = Duration::from_secs(30);
 /// Every cluster asks for 100m at first.
 const MORE_CPU: &str = "110m";
+/// `deploy/policies/priority.yaml` for the testbed's user. Without it, renewals of the Lease queue behind the cold start.
+const LEASE_FIRST: &str = "
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: FlowSchema
+metadata: {name: etcd-operator-lease}
+spec:
+  priorityLevelConfiguration: {name: leader-election}
+  matchingPrecedence: 250
+  rules:
+    - subjects: [{kind: User, user: {name: operator-under-test}}]
+      resourceRules:
+        - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update], namespaces: [default]}
+";
+
+/// The longest that a scenario may take. It only ends a run that hangs.
+fn limit(clusters: usize) -> Duration {
+    Duration::from_secs(180 + 6 * clusters as u64)
+}
 
 /// How an operator is started.
 #[derive(Debug, Clone)]
@@ -35,7 +53,6 @@ struct Bench {
     fleet: Fleet,
     operator: OperatorProcess,
     process: Process,
-    /// No scenario takes as long on any machine.
     limit: Duration,
 }
 
@@ -48,6 +65,7 @@ pub(crate) async fn measure(
     command: &Command,
 ) -> Result<(Run, Script)> {
     let before = load();
+    testbed.apply(LEASE_FIRST).await?;
     let kubelets = Kubelets::start(user("supervisor").await?, false).await?;
     let fleet = Fleet::new(&testbed, clusters, apart).await?;
     fleet.create().await?;
@@ -55,7 +73,7 @@ pub(crate) async fn measure(
     let (since, mark) = (Instant::now(), testbed.audit_log().mark()?);
     let operator = command.start(&testbed)?;
     let process = Process::of(operator.id())?;
-    let limit = Duration::from_secs(180 + 2 * clusters as u64);
+    let limit = limit(clusters);
     let bench = Bench { testbed, kubelets, fleet, operator, process, limit };
     let mut run = Run { clusters, apart, load: before, ..Run::default() };
     run.operator = command.binary.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -104,6 +122,12 @@ impl Bench {
             }
             if told.elapsed() > Duration::from_secs(20) {
                 told = Instant::now();
+                // A process that has ended has no memory.
+                if self.process.memory("VmRSS").is_err() {
+                    let log = self.operator.log()?;
+                    let last = log.lines().next_back().unwrap_or_default();
+                    return Err(Error::new(format!("{what}: the operator has ended: {last}")));
+                }
                 say(&format!("  {what}: {complete} clusters are complete after {:.0?}", since.elapsed()));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -249,7 +273,7 @@ pub(crate) async fn replay(testbed: Testbed, script: Script, calls: usize) -> Re
     let (took, refused) = script.play(&client, clusters, calls).await;
     say(&format!("{} writes for each cluster: {took:.1?}, {refused} refused", script.len()));
     while kubelets.ready(None) < script.clusters * SIZE {
-        if since.elapsed() > Duration::from_secs(1_800) {
+        if since.elapsed() > limit(script.clusters) {
             return Err(Error::new("the Pods of the replay do not become Ready")).context("replaying");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -50,6 +50,8 @@ impl Supervisor {
             "--default-not-ready-toleration-seconds=30",
             "--default-unreachable-toleration-seconds=30",
             "--shutdown-delay-duration=0s",
+            // In MB. Readers keep offsets into the log, so it must not be rotated. A fleet writes more than the default of 100.
+            "--audit-log-maxsize=100000",
             "--v=1",
         ]);
         list.extend([
