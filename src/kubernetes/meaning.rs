@@ -32,7 +32,7 @@ pub fn target(spec: &ObservedClusterSpec) -> Target {
     fields.remove("tls");
     Target {
         replicas: usize::try_from(spec.replicas).unwrap_or_default(),
-        template: Value::Object(fields.clone()).to_string(),
+        template: serde_json::to_string(&fields).unwrap_or_default(),
         blueprint: parts(spec, fields),
     }
 }

@@ -47,11 +47,14 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     let tls = report.record.target.as_ref().and_then(|target| meaning::member_tls(&target.blueprint.tls));
     // Paused or refused, the target stays what it was; only a target that is this very spec is taken up.
     // Or that has the former version, while a snapshot comes first.
-    let taken_up = [|object: &EtcdCluster| ObservedClusterSpec::from(&object.spec), upgrades::meanwhile]
-        .into_iter()
-        .map(|spec| ObservedClusterSpec { tls: tls.clone(), ..spec(object) })
-        .find(|spec| report.record.target.as_ref() == Some(&meaning::target(spec)));
-    if let Some(spec) = taken_up {
+    let specs = [ObservedClusterSpec::from(&object.spec), upgrades::meanwhile(object)]
+        .map(|spec| ObservedClusterSpec { tls: tls.clone(), ..spec });
+    // Nearly always so, and much cheaper to see than what a spec means.
+    let is_recorded =
+        status.cluster_token.is_some() && specs.iter().all(|spec| status.observed.as_ref() == Some(spec));
+    let is_target =
+        |spec: &ObservedClusterSpec| report.record.target.as_ref() == Some(&meaning::target(spec));
+    if !is_recorded && let Some(spec) = specs.into_iter().find(is_target) {
         status.observed = Some(spec);
         if status.cluster_token.is_none() {
             let namespace = object.namespace().unwrap_or_default();
@@ -142,7 +145,7 @@ fn unless_only_the_generation(
     before: Option<&EtcdMemberStatus>,
     mut after: EtcdMemberStatus,
 ) -> EtcdMemberStatus {
-    let Some(before) = before else { return after };
+    let Some(before) = before.filter(|before| **before != after) else { return after };
     let blank = |status: &EtcdMemberStatus| {
         let mut status = status.clone();
         for condition in &mut status.conditions {

@@ -1,7 +1,8 @@
 //! Translates stored objects into the views that decisions are taken on. Pure.
 
 use etcd_operator_api::{
-    DriftMode, EtcdCluster, EtcdMember, ObservedClusterSpec, StorageMedium, bytes, conditions, labels, names,
+    DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, ObservedClusterSpec, StorageMedium, bytes,
+    conditions, labels, names,
 };
 use etcd_operator_core::{
     certificates::TlsView,
@@ -14,7 +15,7 @@ use etcd_operator_core::{
     view::{ClusterView, JoinInstruction, MemberView, PodTrouble, PodView, PvcView, Restore},
 };
 use k8s_openapi::{
-    api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod},
+    api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1},
 };
 use kube::ResourceExt;
@@ -135,7 +136,8 @@ fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
 
 /// A member.
 pub fn member(object: &EtcdMember) -> MemberView {
-    let status = object.status.clone().unwrap_or_default();
+    let none = EtcdMemberStatus::default();
+    let status = object.status.as_ref().unwrap_or(&none);
     MemberView {
         name: object.name_any().into(),
         uid: uid(object),
@@ -169,24 +171,24 @@ pub fn member(object: &EtcdMember) -> MemberView {
 /// The Pod of the EtcdMember `owner`.
 pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let owner_uid = owner.uid().unwrap_or_default();
-    let status = object.status.clone().unwrap_or_default();
+    let none = PodStatus::default();
+    let status = object.status.as_ref().unwrap_or(&none);
     let container = status
         .container_statuses
         .as_deref()
         .unwrap_or_default()
         .iter()
-        .find(|c| [names::CONTAINER, names::RESTORE_CONTAINER].contains(&c.name.as_str()))
-        .cloned();
+        .find(|c| [names::CONTAINER, names::RESTORE_CONTAINER].contains(&c.name.as_str()));
     let phase = status.phase.as_deref();
     let policy = object.spec.as_ref().and_then(|s| s.restart_policy.as_deref());
     let restore = match phase {
         _ if policy != Some("OnFailure") => None,
         Some("Succeeded") => Some(Restore::Done),
         Some("Failed") => None,
-        _ if container.as_ref().is_some_and(is_running) => Some(Restore::Running),
+        _ if container.is_some_and(is_running) => Some(Restore::Running),
         _ => Some(Restore::Waiting),
     };
-    let ended = trouble(object, container.as_ref());
+    let ended = trouble(object, container);
     PodView {
         uid: uid(object),
         ours: is_controlled_by(&object.metadata, &owner_uid),
@@ -196,14 +198,14 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
         zone: object.labels().get(labels::ZONE).cloned(),
-        started: container.as_ref().and_then(|c| c.started).unwrap_or(false),
+        started: container.and_then(|c| c.started).unwrap_or(false),
         ready: is_ready(object) && restore.is_none(),
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_right: is_selected(&object.metadata, owner),
         instruction: instruction(object),
         made_from: noted(object.annotations(), labels::MEMBER_GENERATION),
-        restarts: container.as_ref().map_or(0, |c| u32::try_from(c.restart_count).unwrap_or_default()),
-        runs_again: ended.is_some() && container.as_ref().is_some_and(is_running),
+        restarts: container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or_default()),
+        runs_again: ended.is_some() && container.is_some_and(is_running),
         // A container that waits for another to end has no trouble of its own to tell.
         trouble: ended.or_else(|| trouble(object, status.init_container_statuses.as_ref()?.first())),
         data_dir: objects::data_dir(object),

@@ -266,7 +266,10 @@ impl Kubernetes {
 }
 
 /// The merge patch between two statuses. None when they are equal, so that nothing is written.
-pub(super) fn change<T: serde::Serialize>(before: Option<&T>, after: &T) -> Option<Value> {
+pub(super) fn change<T: serde::Serialize + PartialEq>(before: Option<&T>, after: &T) -> Option<Value> {
+    if before == Some(after) {
+        return None;
+    }
     // Statuses are plain data; one that cannot be written as JSON does not exist.
     patch::diff_of(before, after).ok().flatten()
 }

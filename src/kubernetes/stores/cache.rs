@@ -21,9 +21,9 @@ pub(crate) type Key = (String, String);
 struct Inner<K> {
     objects: HashMap<Key, Arc<K>>,
     /// By [`owner_of`]. Sorted, so that lookups come out in one order.
-    by_owner: HashMap<String, BTreeSet<Key>>,
+    by_owner: HashMap<String, Vec<Key>>,
     /// By namespace and cluster name.
-    by_cluster: HashMap<Key, BTreeSet<Key>>,
+    by_cluster: HashMap<Key, Vec<Key>>,
     /// What does not decode, with the reason.
     unreadable: BTreeMap<Key, String>,
     /// The UIDs of objects that are gone, and since when. The answer to a write may come after the news that its object is
@@ -264,10 +264,10 @@ impl<K: Watched> Inner<K> {
             return Err(Same);
         }
         let old = self.remove(&key);
-        self.by_owner.entry(owner_of(&*object)).or_default().insert(key.clone());
+        put_in(&mut self.by_owner, owner_of(&*object), &key);
         if let Some(cluster) = object.cluster_name() {
             let cluster = (key.0.clone(), cluster.to_owned());
-            self.by_cluster.entry(cluster).or_default().insert(key.clone());
+            put_in(&mut self.by_cluster, cluster, &key);
         }
         self.objects.insert(key, object);
         Ok(old)
@@ -283,10 +283,20 @@ impl<K: Watched> Inner<K> {
     }
 }
 
+/// Keeps the entry sorted. Most have one key, for which a tree would take ten times the memory.
+fn put_in<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Key>>, at: I, key: &Key) {
+    let keys = index.entry(at).or_insert_with(|| Vec::with_capacity(1));
+    if let Err(place) = keys.binary_search(key) {
+        keys.insert(place, key.clone());
+    }
+}
+
 /// Empty entries go, so that a fleet that comes and goes leaves nothing behind.
-fn take_out<I: std::hash::Hash + Eq>(index: &mut HashMap<I, BTreeSet<Key>>, at: &I, key: &Key) {
+fn take_out<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Key>>, at: &I, key: &Key) {
     if let Some(keys) = index.get_mut(at) {
-        keys.remove(key);
+        if let Ok(place) = keys.binary_search(key) {
+            keys.remove(place);
+        }
         if keys.is_empty() {
             index.remove(at);
         }

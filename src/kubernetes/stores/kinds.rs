@@ -244,7 +244,17 @@ impl Watched for Pod {
             })
             .collect::<Vec<_>>()
         };
-        let states = |all: Vec<ContainerStatus>| all.into_iter().filter(|c| is_kept(&c.name)).collect();
+        let states = |all: Vec<ContainerStatus>| {
+            let kept = all.into_iter().filter(|c| is_kept(&c.name));
+            kept.map(|c| ContainerStatus {
+                allocated_resources: None,
+                resources: None,
+                volume_mounts: None,
+                user: None,
+                ..c
+            })
+            .collect::<Vec<_>>()
+        };
         self.spec = self.spec.take().map(|spec| PodSpec {
             node_name: spec.node_name,
             // By which the Pod of a recovery is known.

@@ -154,7 +154,8 @@ impl<K: Stored> Watch<K> {
 fn kept<K: Stored>(mut object: K) -> Arc<K> {
     kinds::meta(object.meta_mut());
     object.prune();
-    Arc::new(object)
+    // A copy has no spare capacity. The lists of the original do, and one place for a volume or a container takes kilobytes.
+    Arc::new(object.clone())
 }
 
 impl Shared {
