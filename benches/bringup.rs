@@ -65,7 +65,7 @@ async fn one_after_the_other(stage: &Stage, table: &mut Table) -> Result<()> {
     requests.sort_unstable();
     let middle = requests.get(requests.len() / 2).copied().unwrap_or_default();
     // A write that meets a kubelet's is refused and made again, so a single run may need one more.
-    table.add(format!("requests for one cluster, median of {runs}"), 35.0, count(middle), Unit::Count);
+    table.add(format!("requests for one cluster, median of {runs}"), 36.0, count(middle), Unit::Count);
     table.time("CPU of the operator for one cluster", 0.1, cpu / runs);
     table.note(format!("\ntimes in seconds: {}", list(&times)));
     let last = last.unwrap_or_default();

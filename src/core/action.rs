@@ -398,8 +398,6 @@ impl MemberAction {
         match self {
             // No data can be lost with its volume. No member becomes a voter before the guard has seen it started.
             MemberAction::CreatePod { pvc_uid: Some(_), .. } if never_started => Basis::Shown,
-            // Nor before the cluster ID is recorded: no client is led to the first member until then.
-            MemberAction::CreatePod { pvc_uid: Some(_), .. } if unformed => Basis::Shown,
             MemberAction::CreatePod { pvc_uid: Some(_), .. } => Basis::Data(s.facts.member.name.clone()),
             // Data in memory: whether it ever had a Pod is on record, and whether the cluster has formed.
             MemberAction::CreatePod { pvc_uid: None, .. } => Basis::Cluster,
