@@ -131,6 +131,17 @@ const EVERYWHERE: Rights = &[
         ],
     ),
     (
+        "",
+        "serviceaccounts",
+        &[
+            ("get", "absence is decided live"),
+            LIST,
+            WATCH,
+            ("create", "one for each cluster"),
+            ("patch", "its labels"),
+        ],
+    ),
+    (
         "policy",
         "poddisruptionbudgets",
         &[
