@@ -131,17 +131,6 @@ const EVERYWHERE: Rights = &[
         ],
     ),
     (
-        "",
-        "serviceaccounts",
-        &[
-            ("get", "absence is decided live"),
-            LIST,
-            WATCH,
-            ("create", "one for each cluster"),
-            ("patch", "its labels"),
-        ],
-    ),
-    (
         "policy",
         "poddisruptionbudgets",
         &[

@@ -175,12 +175,6 @@ pub fn client_service(cluster: &str) -> String {
     format!("{cluster}-client")
 }
 
-/// Name of the ServiceAccount.
-#[must_use]
-pub fn service_account(cluster: &str) -> String {
-    cluster.to_owned()
-}
-
 /// Name of the PodDisruptionBudget.
 #[must_use]
 pub fn disruption_budget(cluster: &str) -> String {

@@ -364,8 +364,6 @@ pub struct PvcView {
 pub enum Owned {
     /// A Service of the cluster.
     Service(ServiceKind),
-    /// The ServiceAccount of the cluster.
-    Account,
     /// The PodDisruptionBudget of the cluster.
     Budget,
     /// The Certificate that asks cert-manager for a certificate.
@@ -379,7 +377,7 @@ pub enum Owned {
 impl Owned {
     /// Those of a cluster beside its budget, in the order in which they are made. Simulations have them all, too.
     pub const OF_CLUSTER: &'static [Owned] =
-        &[Owned::Service(ServiceKind::Headless), Owned::Service(ServiceKind::Client), Owned::Account];
+        &[Owned::Service(ServiceKind::Headless), Owned::Service(ServiceKind::Client)];
 
     /// Those of a cluster whose certificates come from cert-manager. Members that run live on without them.
     pub const CERTIFICATES: &'static [Owned] = &[
@@ -393,7 +391,6 @@ impl Owned {
         match self {
             Owned::Service(ServiceKind::Headless) => format!("Service {name}"),
             Owned::Service(ServiceKind::Client) => format!("Service {name}-client"),
-            Owned::Account => format!("ServiceAccount {name}"),
             Owned::Budget => format!("PodDisruptionBudget {name}"),
             Owned::Certificate(CertificateKind::Server) => format!("Certificate {name}-server"),
             Owned::Certificate(CertificateKind::OperatorClient) => {

@@ -47,9 +47,6 @@ fn recipe(object: Owned) -> Option<&'static dyn AnyRecipe> {
         Owned::Service(ServiceKind::Client) => {
             &Recipe { name: names::client_service, build: |c, _| client_service(c, extra(c)).map(Some) }
         }
-        Owned::Account => {
-            &Recipe { name: names::service_account, build: |c, _| owned::account::account(c).map(Some) }
-        }
         Owned::Budget => &Recipe { name: names::disruption_budget, build: |c, _| any_budget(c).map(Some) },
         Owned::Certificate(CertificateKind::Server) => &Recipe {
             name: names::server_certificate,

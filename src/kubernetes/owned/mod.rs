@@ -1,7 +1,6 @@
 //! The kinds of objects that an EtcdCluster owns beside its members, one file for each: what such an object looks like, what
 //! of it is ours, and the one patch that puts it right. Pure.
 
-pub mod account;
 pub mod budget;
 pub mod certificate;
 pub mod metadata;

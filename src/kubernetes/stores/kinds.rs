@@ -12,7 +12,7 @@ use k8s_openapi::{
     NamespaceResourceScope,
     api::core::v1::{
         Container, ContainerStatus, PersistentVolumeClaim, PersistentVolumeClaimSpec,
-        PersistentVolumeClaimStatus, Pod, PodSpec, PodStatus, Service, ServiceAccount, Volume,
+        PersistentVolumeClaimStatus, Pod, PodSpec, PodStatus, Service, Volume,
     },
     api::policy::v1::PodDisruptionBudget,
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
@@ -114,7 +114,6 @@ kinds! {
     pods: Pod as Pod,
     pvcs: PersistentVolumeClaim as Pvc,
     services: Service as Service,
-    accounts: ServiceAccount as Account,
     budgets: PodDisruptionBudget as Budget,
     snapshots: EtcdSnapshot as Snapshot,
     defrags: EtcdDefrag as Defrag,
@@ -185,8 +184,6 @@ impl Watched for EtcdDefragPolicy {
         None
     }
 }
-
-impl Watched for ServiceAccount {}
 
 impl Watched for Service {
     fn prune(&mut self) {
