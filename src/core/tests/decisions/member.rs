@@ -550,6 +550,12 @@ fn a_volume_is_read_again_before_its_pod_is_made_unless_etcd_says_that_no_proces
         let s = made(vec![listed]);
         assert_eq!(act(&s).rests_on(&s), basis);
     }
+    let create = act(&situation(podless(2)));
+    assert_eq!(
+        create.rests_on(&unformed(podless(2))),
+        Basis::Data("m2".into()),
+        "before the cluster has formed"
+    );
 }
 
 #[test]

@@ -90,7 +90,7 @@ fn step(w: &mut World, profile: &Profile) {
     w.pass(ms);
     let by_chance = w.chance.below(100);
     // A planted fault that shows only in a rare moment gets more of such moments.
-    let what = match (w.mutant, by_chance) {
+    let what = match (w.tempts, by_chance) {
         // Stores that are behind, and what a former life has sent.
         (Some(Mutant::ReadSkipped), 48..58) if w.chance.percent(60) => 92,
         // The membership moves while somebody is on the way into it.
@@ -239,7 +239,7 @@ pub(crate) fn round(w: &mut World) -> bool {
         }
         for m in op.actors() {
             // Who was granted a restart does not use it at once.
-            if w.mutant == Some(Mutant::GrantLost) && w.chance.percent(50) {
+            if w.tempts == Some(Mutant::GrantLost) && w.chance.percent(50) {
                 continue;
             }
             moved |= op.look_at(w, m);
@@ -251,7 +251,7 @@ pub(crate) fn round(w: &mut World) -> bool {
             moved |= op.guard_step(w);
         }
         // Somebody asks for a restart while another one may still end its Pod.
-        if let (Some(Mutant::GrantLost), Some(guard)) = (w.mutant, &mut op.guard)
+        if let (Some(Mutant::GrantLost), Some(guard)) = (w.tempts, &mut op.guard)
             && w.is_rolling()
             && w.chance.percent(30)
         {

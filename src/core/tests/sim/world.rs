@@ -117,6 +117,8 @@ pub(crate) struct World {
     pub(crate) landing_late: bool,
     pub(crate) operator: Option<Operator>,
     pub(crate) mutant: Option<Mutant>,
+    /// The planted fault whose rare moments come more often. The shipped code meets them too, in some schedules.
+    pub(crate) tempts: Option<Mutant>,
     pub(crate) coverage: Coverage,
     pub(crate) ledger: Ledger,
     /// Somebody else keeps rewriting labels and annotations that the spec asks for.
@@ -158,6 +160,12 @@ impl World {
             landing_late: false,
             operator: None,
             mutant,
+            tempts: mutant.or(match seed % 50 {
+                47 => Some(Mutant::ReadSkipped),
+                48 => Some(Mutant::FrozenJoinList),
+                49 => Some(Mutant::GrantLost),
+                _ => None,
+            }),
             coverage: Coverage::default(),
             ledger: Ledger::default(),
             fair: false,
