@@ -107,7 +107,7 @@ impl SupervisorState {
                 let (upkeep, members) = (self.context.etcd.upkeep(&self.key), endpoints(seen));
                 let task = async move { upkeep.recount(&members).await };
                 self.tasks.run(myself, task, |()| SupervisorMsg::Wake, SupervisorMsg::Panicked);
-                self.upkeep.memory.recounted(now);
+                self.upkeep.memory.recount_asked(now);
                 // No answer is waited for, so an EtcdDefrag can have its turn.
                 self.upkeep.asks = now;
             }

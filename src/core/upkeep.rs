@@ -251,8 +251,8 @@ impl Memory {
         None
     }
 
-    /// The members have counted their free pages. The next look at them shows the result.
-    pub fn recounted(&mut self, now: Time) {
+    /// The members are asked to count their free pages. The next look at them shows the result.
+    pub fn recount_asked(&mut self, now: Time) {
         self.rests = now + OLDEST_LOOK;
     }
 
@@ -298,9 +298,9 @@ fn relieve(s: &ClusterSituation, memory: &Memory) -> Option<Act> {
         return None;
     }
     match space::relief(s)? {
-        Relief::Recount => Some(Act::Recount),
         Relief::EndAlarm => Some(Act::EndAlarm),
-        Relief::Defragment(_) if s.snapshot.is_some() => None,
+        Relief::Recount | Relief::Defragment(_) if s.snapshot.is_some() => None,
+        Relief::Recount => Some(Act::Recount),
         Relief::Defragment(m) if memory.setback.is_some_and(|setback| setback.holds(m, s.now)) => None,
         Relief::Defragment(m) => {
             Some(ask(m, Worth { gives: u64::MAX, size: space::room(m), large_gives: 1 }, None))
