@@ -80,10 +80,7 @@ async fn start(subject: &Subject, program: &[OsString]) -> Result<u8, Failure> {
         command.env_remove(key);
     }
     command.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
-    // After its usual 5 s `etcdctl defrag` goes on to the next member while the first is still busy, until none serves.
-    command.env("ETCDCTL_COMMAND_TIMEOUT", "10m");
-    // Its usual 2 s are too short for a port-forward, a handshake and a login.
-    command.env("ETCDCTL_DIAL_TIMEOUT", "20s");
+    command.envs(timeouts(arguments));
     command.envs(subject.reach.variables.iter().cloned());
     // Ctrl-C is for the program. This process ends after it, to remove the sockets.
     let mut child = command.spawn().map_err(|e| no_program(name, &e))?;
@@ -94,6 +91,19 @@ async fn start(subject: &Subject, program: &[OsString]) -> Result<u8, Failure> {
         }
     };
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
+}
+
+/// Longer timeouts for etcdctl, except those that its arguments set: it refuses a flag beside its variable.
+fn timeouts(arguments: &[OsString]) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let given = |flag: &str| arguments.iter().any(|word| word.to_string_lossy().contains(flag));
+    [
+        // After its usual 5 s `etcdctl defrag` goes on to the next member while the first is still busy, until none serves.
+        (!given("--command-timeout")).then_some(("ETCDCTL_COMMAND_TIMEOUT", "10m")),
+        // Its usual 2 s are too short for a port-forward, a handshake and a login.
+        (!given("--dial-timeout")).then_some(("ETCDCTL_DIAL_TIMEOUT", "20s")),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn endpoint(socket: &Path) -> String {
