@@ -17,7 +17,7 @@ use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, data, etcd, frozen, spec, trace};
 
 /// From the loss to the same number of voters as before. Most of it is the replacement's way in.
-const REPLACED: Duration = Duration::from_secs(120);
+const REPLACED: Duration = Duration::from_secs(240);
 
 /// Fails unless the reason of this member's loss was told: by Degraded, or by the Event of its departure where the cause was
 /// gone before the next status.

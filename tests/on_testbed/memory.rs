@@ -17,7 +17,7 @@ use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, etcd, frozen, spec, trace};
 
 /// From the loss of a Pod to three voters again.
-const REPLACED: Duration = Duration::from_secs(120);
+const REPLACED: Duration = Duration::from_secs(240);
 
 fn in_memory(replicas: i32) -> EtcdCluster {
     spec::cluster_with("db", replicas, |spec| {

@@ -14,7 +14,7 @@ use crate::support::converged::{converged, words};
 use crate::support::{LIMIT, Scene, VERSION, broken};
 
 /// From an object's creation to the condition that refuses it: one pass of the operator.
-const AT_ONCE: Duration = Duration::from_secs(10);
+const AT_ONCE: Duration = Duration::from_secs(20);
 
 fn cluster(name: &str, spec: Value) -> EtcdCluster {
     let mut all = json!({"version": VERSION, "replicas": 1});

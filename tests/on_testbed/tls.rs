@@ -21,7 +21,7 @@ async fn value(scene: &Scene, secret: &str, key: &str) -> Option<String> {
 /// Waits until all members present the certificate that the user's Secret has, and trust this authority alone.
 async fn members_have(scene: &Scene, ca: &Ca) {
     // A new authority takes three rollouts.
-    eventually("the new certificates on every member", LIMIT * 3, async || {
+    eventually("the new certificates on every member", LIMIT * 2, async || {
         let wanted = value(scene, "db-peer", "tls.crt").await;
         for member in scene.members().await {
             let copy = member.spec.tls.clone().and_then(|tls| tls.peer_secret_ref).map(|secret| secret.name);

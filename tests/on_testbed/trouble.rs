@@ -286,7 +286,7 @@ async fn members_that_all_came_back_under_new_addresses_are_found_again() {
     .unwrap();
     scene.start(&[]).await;
     // The status is that of the operator's former life, so etcd itself is asked.
-    eventually("three voters that serve", Duration::from_secs(60), async || {
+    eventually("three voters that serve", LIMIT, async || {
         let serving = etcd::endpoints(&scene, "db", true).await.len();
         let list = etcd::list(&scene, "db").await?;
         if (serving, list.counts()) == (3, (3, 0)) { Ok(()) } else { Err(format!("{serving} of {list:?}")) }

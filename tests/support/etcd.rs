@@ -73,7 +73,9 @@ pub async fn endpoints(scene: &Scene, cluster: &str, voters: bool) -> BTreeMap<S
 /// Runs etcdctl with JSON output.
 pub async fn etcdctl(scene: &Scene, endpoint: &str, args: &[&str]) -> Result<Value, String> {
     let tls = tls::etcdctl();
-    let all = ["--command-timeout=4s", "--write-out=json"].into_iter().chain(tls.iter().map(String::as_str));
+    let all = ["--dial-timeout=4s", "--command-timeout=4s", "--write-out=json"]
+        .into_iter()
+        .chain(tls.iter().map(String::as_str));
     let all: Vec<&str> = all.chain(args.iter().copied()).collect();
     let text = scene.testbed.etcdctl(VERSION, &[endpoint], &all).await.map_err(|e| e.to_string())?;
     serde_json::from_str(&text).map_err(|e| format!("etcdctl {args:?} printed {text:?}: {e}"))

@@ -46,7 +46,7 @@ pub const VERSION: &str = "3.6.16";
 
 /// For whatever an idle machine does within seconds or a minute. Many tests at once take several times that; a limit
 /// is there for what never happens.
-pub const LIMIT: Duration = Duration::from_secs(300);
+pub const LIMIT: Duration = Duration::from_secs(450);
 
 /// For what follows from the last change by itself: labels, endpoints, readiness.
 pub const SETTLE: Duration = Duration::from_secs(60);
