@@ -19,7 +19,7 @@ demo: ## A real Kubernetes grows a three-member etcd before your eyes. CLUSTER=c
 demo-draw: ## Draw docs/demo.svg from what the last make demo showed
 	@.ci/demo draw
 
-demo-down: ## Remove every trace of the demo
+demo-down: ## Remove the demo
 	@.ci/demo down
 
 test: ## All that CI runs
