@@ -2,7 +2,6 @@
 //! members that all go down at once.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels, names};
 use etcd_operator_testbed::image::Image;
