@@ -240,6 +240,8 @@ pub(crate) fn round(w: &mut World) -> bool {
         for m in op.actors() {
             // Who was granted a restart does not use it at once.
             if w.tempts == Some(Mutant::GrantLost) && w.chance.percent(50) {
+                // An actor that is kept from its turn does not stand still.
+                moved = true;
                 continue;
             }
             moved |= op.look_at(w, m);
@@ -292,6 +294,8 @@ fn fair(w: &mut World) -> Option<u64> {
     let must = !w.ledger.by_hand && !doomed && (w.recoverable() || w.salvageable().is_some());
     let mut idle = 0;
     for n in 0..ROUNDS {
+        // In the end everybody gets every turn.
+        w.tempts = w.tempts.filter(|_| n < 100);
         let mut moved = round(w);
         if n % 6 == 5 {
             moved |= w.person() || w.person_recovers();
