@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
 use serde::Deserialize;
@@ -68,8 +68,12 @@ impl AuditLog {
     /// # Errors
     /// When the log cannot be read or has a line that is no event.
     pub fn since(&self, mark: Mark) -> Result<Requests> {
-        let mut file = File::open(&self.path).context("opening the audit log")?;
-        file.seek(SeekFrom::Start(mark.0)).context("reading the audit log")?;
+        let mut file = BufReader::new(File::open(&self.path).context("opening the audit log")?);
+        // The mark may lie in a line that was being written. That request came before it.
+        if let Some(before) = mark.0.checked_sub(1) {
+            file.seek(SeekFrom::Start(before)).context("reading the audit log")?;
+            file.skip_until(b'\n').context("reading the audit log")?;
+        }
         let mut text = String::new();
         file.read_to_string(&mut text).context("reading the audit log")?;
         parse(&text)
@@ -231,6 +235,16 @@ mod tests {
         let all = parse(&text).unwrap();
         assert_eq!((all.total(), all.writes()), (2, 1));
         assert_eq!(all.of_operator().counts(), BTreeMap::from([("patch pods/status".to_owned(), 1)]));
+    }
+
+    #[test]
+    fn a_mark_in_the_middle_of_a_line_counts_from_the_next_line() {
+        let line = event("ResponseComplete", "get", OPERATOR);
+        let path = std::env::temp_dir().join(format!("testbed-audit-{}", std::process::id()));
+        std::fs::write(&path, line.repeat(2)).unwrap();
+        let since = |at: usize| AuditLog::new(path.clone()).since(Mark(at as u64)).unwrap().total();
+        assert_eq!([0, 9, line.len(), line.len() * 2].map(since), [2, 1, 1, 0]);
+        std::fs::remove_file(path).unwrap();
     }
 
     #[test]
