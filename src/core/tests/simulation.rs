@@ -60,13 +60,13 @@ fn planted() -> Option<Mutant> {
 /// Schedules that catch those faults which few do. They are tried first, to save the time of a search. When the simulation has
 /// changed they may catch nothing any more: then the search finds others, and the output names them.
 const CATCHES: &[(Mutant, u64)] = &[
-    (Mutant::QuorumOffByOne, 2992),
-    (Mutant::RemoveWithoutQuorum, 2992),
+    (Mutant::QuorumOffByOne, 10912),
+    (Mutant::RemoveWithoutQuorum, 6862),
     (Mutant::NewForEver, 1946),
     (Mutant::AnyVolume, 4702),
     (Mutant::ReadSkipped, 10078),
     (Mutant::ClockOfTheCall, 10682),
-    (Mutant::RestartAnyTime, 6387),
+    (Mutant::RestartAnyTime, 3839),
     (Mutant::FlagForEver, 2327),
     (Mutant::FrozenJoinList, 3955),
 ];
