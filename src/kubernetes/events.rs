@@ -33,6 +33,8 @@ const QUEUE: usize = 1_000;
 const PAUSE: Duration = Duration::from_millis(50);
 /// The limit of one write.
 const WRITE: Duration = Duration::from_secs(5);
+/// How long kube's recorder counts what repeats into one Event.
+const SERIES: Duration = Duration::from_secs(6 * 60);
 /// Longest note that the API server takes, in bytes.
 const NOTE: usize = 1_024;
 
@@ -57,13 +59,21 @@ impl Events {
     /// Starts the task that sends them. `instance` names this process: its Pod's name or its host's.
     pub fn start(client: Client, instance: String) -> Self {
         let reporter = Reporter { controller: CONTROLLER.to_owned(), instance: Some(instance) };
-        // The recorder counts what repeats into one Event, for six minutes.
-        let recorder = Recorder::new(client, reporter);
         let (queue, mut queued) = mpsc::channel::<(Event, ObjectReference)>(QUEUE);
         let dropped = Arc::new(AtomicU64::new(0));
         let failed = dropped.clone();
         let task = tokio::spawn(async move {
-            while let Some((event, object)) = queued.recv().await {
+            let mut recorder = Recorder::new(client.clone(), reporter.clone());
+            loop {
+                let next = match timeout(SERIES, queued.recv()).await {
+                    Ok(next) => next,
+                    Err(_) => {
+                        // All its copies of Events have expired. It drops them only as it sends, and never shrinks its table.
+                        recorder = Recorder::new(client.clone(), reporter.clone());
+                        queued.recv().await
+                    }
+                };
+                let Some((event, object)) = next else { break };
                 let outcome = timeout(WRITE, recorder.publish(&event, &object)).await;
                 if !matches!(outcome, Ok(Ok(()))) {
                     failed.fetch_add(1, Ordering::Relaxed);
@@ -158,6 +168,19 @@ mod tests {
         sleep(Duration::from_secs(5)).await;
         let created = api.take_log().iter().filter(|r| r.method == http::Method::POST).count();
         assert_eq!(created, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_event_is_remembered_after_a_quiet_time() {
+        let api = FakeApi::default();
+        let events = Events::start(api.client(), "pod-a".into());
+        for _ in 0..2 {
+            events.tell(&pod("p"), Reason::ScalingDown, "shrinking");
+            // The recorder goes by the wall clock, so by itself it would count the second into the first.
+            sleep(SERIES * 2).await;
+        }
+        let created = api.take_log().iter().filter(|r| r.method == http::Method::POST).count();
+        assert_eq!(created, 2);
     }
 
     #[tokio::test(start_paused = true)]
