@@ -288,7 +288,8 @@ impl Writer {
             return Err(ApiFailure::NotOwner);
         }
         let _sent = failpoints::before(effect).await;
-        let answer = turn.make(Call::Write, request).await;
+        // Boxed, so that only a write with a turn needs memory for its call. In a fleet thousands may be waiting.
+        let answer = Box::pin(turn.make(Call::Write, request)).await;
         if answer.is_ok() && failpoints::after(effect) {
             return Err(ApiFailure::Ambiguous("the reply was lost by a failpoint".into()));
         }
