@@ -104,6 +104,8 @@ impl<K: Stored> Watch<K> {
                 for key in cache.missing_from(self.scope.as_deref(), relist) {
                     self.shared.removed::<K>(&key, None);
                 }
+                // Frees the names of all objects.
+                *relist = Relist::begin();
                 self.shared.filled(self.number);
             }
             watcher::Event::Apply(object) => self.put(object, None),
