@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use etcd_operator_testbed::{Context as _, Error, Mark, OperatorProcess, Requests, Result, Testbed};
+use serde_json::{Value, json};
 
 use crate::figures::Run;
 use crate::fleet::{Fleet, Place, SIZE, make_namespace};
@@ -21,19 +22,16 @@ const WATCHED: usize = 10;
 const AFTER_RESTART: Duration = Duration::from_secs(30);
 /// Every cluster asks for 100m at first.
 const MORE_CPU: &str = "110m";
-/// `deploy/policies/priority.yaml` for the testbed's user. Without it, renewals of the Lease queue behind the cold start.
-const LEASE_FIRST: &str = "
-apiVersion: flowcontrol.apiserver.k8s.io/v1
-kind: FlowSchema
-metadata: {name: etcd-operator-lease}
-spec:
-  priorityLevelConfiguration: {name: leader-election}
-  matchingPrecedence: 250
-  rules:
-    - subjects: [{kind: User, user: {name: operator-under-test}}]
-      resourceRules:
-        - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update], namespaces: [default]}
-";
+
+/// The shipped FlowSchema, for the testbed's user. Without it, renewals of the Lease queue behind the cold start.
+fn lease_first() -> Result<String> {
+    let shipped = include_str!("../../../deploy/policies/priority.yaml");
+    let mut schema: Value = serde_yaml_ng::from_str(shipped).context("reading priority.yaml")?;
+    let rule = &mut schema["spec"]["rules"][0];
+    rule["subjects"] = json!([{"kind": "User", "user": {"name": "operator-under-test"}}]);
+    rule["resourceRules"][0]["namespaces"] = json!(["default"]);
+    Ok(schema.to_string())
+}
 
 /// The longest that a scenario may take. It only ends a run that hangs.
 fn limit(clusters: usize) -> Duration {
@@ -65,7 +63,7 @@ pub(crate) async fn measure(
     command: &Command,
 ) -> Result<(Run, Script)> {
     let before = load();
-    testbed.apply(LEASE_FIRST).await?;
+    testbed.apply(&lease_first()?).await?;
     let kubelets = Kubelets::start(user("supervisor").await?, false).await?;
     let fleet = Fleet::new(&testbed, clusters, apart).await?;
     fleet.create().await?;
