@@ -51,7 +51,6 @@ struct Bench {
     fleet: Fleet,
     operator: OperatorProcess,
     process: Process,
-    limit: Duration,
 }
 
 /// All scenarios. Also returns what the operator writes for one cluster.
@@ -71,8 +70,7 @@ pub(crate) async fn measure(
     let (since, mark) = (Instant::now(), testbed.audit_log().mark()?);
     let operator = command.start(&testbed)?;
     let process = Process::of(operator.id())?;
-    let limit = limit(clusters);
-    let bench = Bench { testbed, kubelets, fleet, operator, process, limit };
+    let bench = Bench { testbed, kubelets, fleet, operator, process };
     let mut run = Run { clusters, apart, load: before, ..Run::default() };
     run.operator = command.binary.file_name().unwrap_or_default().to_string_lossy().into_owned();
     bench.cold_start(&mut run, since, mark).await?;
@@ -111,9 +109,9 @@ impl Bench {
         let mut told = begun;
         while !so() {
             let complete = self.kubelets.complete(SIZE);
-            if begun.elapsed() > self.limit {
+            if begun.elapsed() > limit(self.fleet.clusters) {
                 let log = self.operator.log_path().display();
-                let limit = self.limit.as_secs();
+                let limit = limit(self.fleet.clusters).as_secs();
                 return Err(Error::new(format!(
                     "{what}: not within {limit} s; {complete} clusters are complete. The operator's log is {log}"
                 )));
@@ -179,17 +177,17 @@ impl Bench {
 
     /// Some clusters lack a budget when the operator comes back: the last to have one again says when it is ready.
     async fn restart(self, run: &mut Run, command: &Command) -> Result<Self> {
-        let Bench { testbed, kubelets, fleet, operator, limit, .. } = self;
+        let Bench { testbed, kubelets, fleet, operator, .. } = self;
         operator.stop().await?;
         let places: Vec<Place> = spread(&fleet, (fleet.clusters / 5).clamp(1, WATCHED));
         fleet.take_budgets(&places).await?;
         let (since, mark) = (Instant::now(), testbed.audit_log().mark()?);
         let operator = command.start(&testbed)?;
         let process = Process::of(operator.id())?;
-        run.restart = fleet.budgets_back(&places, since, limit).await?.as_secs_f64();
+        run.restart = fleet.budgets_back(&places, since, limit(fleet.clusters)).await?.as_secs_f64();
         say(&format!("restart: ready after {:.1} s", run.restart));
         tokio::time::sleep(AFTER_RESTART).await;
-        let bench = Bench { testbed, kubelets, fleet, operator, process, limit };
+        let bench = Bench { testbed, kubelets, fleet, operator, process };
         // One write for each budget, and what follows from it for that cluster, is what was asked for.
         let others = bench.requests(mark)?.filter(|r| !places.iter().any(|p| r.name.starts_with(&p.0)));
         let asked =
@@ -224,7 +222,7 @@ impl Bench {
     async fn reaction(&self, places: &[Place]) -> Result<Duration> {
         let since = Instant::now();
         self.fleet.take_budgets(places).await?;
-        self.fleet.budgets_back(places, since, self.limit).await
+        self.fleet.budgets_back(places, since, limit(self.fleet.clusters)).await
     }
 
     async fn change(&self, run: &mut Run) -> Result<()> {
