@@ -16,6 +16,8 @@ use crate::{say, user};
 
 /// The operator is at rest when it has written nothing for this long.
 const QUIET: Duration = Duration::from_secs(10);
+/// The same after the start of a large fleet. A write that found no turn pauses for up to 60 s, and the next look takes up to 36 s.
+const QUIET_AFTER_OVERLOAD: Duration = Duration::from_secs(100);
 /// Clusters whose budgets are taken away to see how soon the operator reacts.
 const WATCHED: usize = 10;
 /// Ready over the whole fleet for this long: it would have written by then what it was about to.
@@ -136,11 +138,16 @@ impl Bench {
         self.until("every cluster complete", since, || self.kubelets.complete(SIZE) == all).await
     }
 
-    async fn quiet(&self) -> Result<()> {
-        for _ in 0..30 {
+    /// Waits until the operator has written nothing but its Lease for this long. Its queue of Events is empty then.
+    async fn quiet(&self, wanted: Duration) -> Result<()> {
+        let mut written = Instant::now();
+        for _ in 0..60 {
             let mark = self.testbed.audit_log().mark()?;
             tokio::time::sleep(QUIET).await;
-            if self.requests(mark)?.writes() == 0 {
+            let own = self.testbed.audit_log().since(mark)?.of_operator();
+            if own.filter(|r| r.resource != "leases").writes() > 0 {
+                written = Instant::now();
+            } else if written.elapsed() >= wanted {
                 return Ok(());
             }
         }
@@ -151,7 +158,7 @@ impl Bench {
     async fn cold_start(&self, run: &mut Run, since: Instant, mark: Mark) -> Result<()> {
         run.cold_start = self.complete(since).await?.as_secs_f64();
         say(&format!("cold start: {:.1} s", run.cold_start));
-        self.quiet().await?;
+        self.quiet(if self.fleet.clusters > 100 { QUIET_AFTER_OVERLOAD } else { QUIET }).await?;
         let requests = self.requests(mark)?;
         (run.requests, run.writes) = (requests.total(), requests.writes());
         run.refused = requests.filter(|r| r.code >= 400).total();
@@ -215,7 +222,7 @@ impl Bench {
         run.healed = self.complete(since).await?.as_secs_f64();
         run.lost = lost.len();
         say(&format!("{} Pods lost: healed after {:.1} s", run.lost, run.healed));
-        self.quiet().await
+        self.quiet(QUIET).await
     }
 
     /// How soon the operator makes anew what is taken from these clusters.
@@ -234,7 +241,7 @@ impl Bench {
         run.rolled = self.complete(since).await?.as_secs_f64();
         run.rolling = places.len();
         say(&format!("{} clusters changed: {:.1} s", run.rolling, run.rolled));
-        self.quiet().await?;
+        self.quiet(QUIET).await?;
         run.rolled_requests = self.requests(mark)?.total();
         Ok(())
     }
@@ -246,7 +253,7 @@ impl Bench {
         let uid = self.fleet.create_one(&place).await?;
         let all = self.fleet.clusters + 1;
         self.until("one more cluster", Instant::now(), || self.kubelets.complete(SIZE) == all).await?;
-        self.quiet().await?;
+        self.quiet(QUIET).await?;
         Script::read("operator-under-test", uid, self.fleet.clusters, self.fleet.apart)
     }
 }
