@@ -22,6 +22,8 @@ const QUIET_AFTER_OVERLOAD: Duration = Duration::from_secs(100);
 const WATCHED: usize = 10;
 /// Ready over the whole fleet for this long: it would have written by then what it was about to.
 const AFTER_RESTART: Duration = Duration::from_secs(30);
+/// A replay has failed when no Pod has become Ready for this long. It does not repeat a write that was refused.
+const STALLED: Duration = Duration::from_secs(600);
 /// Every cluster asks for 100m at first.
 const MORE_CPU: &str = "110m";
 
@@ -275,9 +277,13 @@ pub(crate) async fn replay(testbed: Testbed, script: Script, calls: usize) -> Re
     let since = Instant::now();
     let (took, refused) = script.play(&client, clusters, calls).await;
     say(&format!("{} writes for each cluster: {took:.1?}, {refused} refused", script.len()));
-    while kubelets.ready(None) < script.clusters * SIZE {
-        if since.elapsed() > limit(script.clusters) {
-            return Err(Error::new("the Pods of the replay do not become Ready")).context("replaying");
+    let (mut ready, mut progress) = (0, Instant::now());
+    while ready < script.clusters * SIZE {
+        let before = std::mem::replace(&mut ready, kubelets.ready(None));
+        if ready > before {
+            progress = Instant::now();
+        } else if progress.elapsed() > STALLED {
+            return Err(Error::new(format!("only {ready} Pods have become Ready"))).context("replaying");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
