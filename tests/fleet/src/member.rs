@@ -77,6 +77,8 @@ pub(crate) async fn serve(listener: TcpListener, routes: Routes, seat: Seat) -> 
     loop {
         tokio::select! {
             Ok((stream, _)) = listener.accept() => {
+                // As etcd does. Otherwise an answer can wait for a delayed ACK.
+                let _ = stream.set_nodelay(true);
                 let server = http2::Builder::new(TokioExecutor::new());
                 connections.spawn(server.serve_connection(TokioIo::new(stream), service.clone()));
             }
