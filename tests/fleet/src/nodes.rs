@@ -15,8 +15,8 @@ use crate::say;
 /// How the names of these nodes begin.
 pub(crate) const PREFIX: &str = "hollow";
 const NODES: u32 = 30;
-/// The testbed calls a node lost that says nothing for 20 s.
-const HEARTBEAT: Duration = Duration::from_secs(6);
+/// A kubelet's default.
+const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// Makes them, keeps the real node free, and waits until Pods can be scheduled.
 pub(crate) async fn start(client: &Client) -> Result<()> {
@@ -61,7 +61,6 @@ fn precise() -> String {
     format!("{:.6}", Timestamp::now())
 }
 
-/// Each node has its own task. On a busy API server, thirty calls in a row take longer than a node may be silent.
 async fn beat(leases: Api<Lease>, name: String) {
     loop {
         tokio::time::sleep(HEARTBEAT).await;
