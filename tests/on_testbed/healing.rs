@@ -1,7 +1,7 @@
 //! Members that can never come back, each known by evidence: its data is gone or cannot be read, its volume is going, or
 //! etcd has removed it. Each is replaced within seconds, while a client writes.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, names};
 use etcd_operator_testbed::eventually;
@@ -10,14 +10,11 @@ use k8s_openapi::api::events::v1::Event;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams};
 
-use crate::support::converged::{converged, says};
+use crate::support::converged::{REPLACED, converged, says};
 use crate::support::history::History;
 use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, data, etcd, frozen, spec, trace};
-
-/// From the loss to the same number of voters as before. Most of it is the replacement's way in.
-const REPLACED: Duration = Duration::from_secs(240);
 
 /// Fails unless the reason of this member's loss was told: by Degraded, or by the Event of its departure where the cause was
 /// gone before the next status.

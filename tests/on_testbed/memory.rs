@@ -10,14 +10,11 @@ use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
-use crate::support::converged::{converged, says};
+use crate::support::converged::{REPLACED, converged, says};
 use crate::support::history::History;
 use crate::support::identity::{identities, pod};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, etcd, frozen, spec, trace};
-
-/// From the loss of a Pod to three voters again.
-const REPLACED: Duration = Duration::from_secs(240);
 
 fn in_memory(replicas: i32) -> EtcdCluster {
     spec::cluster_with("db", replicas, |spec| {

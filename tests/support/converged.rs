@@ -32,6 +32,9 @@ pub async fn converged(scene: &Scene, name: &str, n: usize, limit: Duration) -> 
     scene.get(name).await
 }
 
+/// From the loss of a member to the same number of voters as before. Most of it is the replacement's way in.
+pub const REPLACED: Duration = Duration::from_secs(240);
+
 /// Until the scheduler, the kubelet or etcd has said what is wrong and the operator has passed it on.
 pub const NOTICED: Duration = Duration::from_secs(120);
 
