@@ -53,8 +53,10 @@ pub(crate) fn renew(s: &ClusterSituation) -> Option<ClusterDecision> {
 pub(crate) fn mounts(s: &ClusterSituation) -> Option<Mounts> {
     let tls = &s.cluster.tls;
     // The copy that is to be read now. None where members keep what they have.
-    let new =
-        |port| next(s, port).and_then(|next| if let Next::Read(copy) = next { Some(copy) } else { None });
+    let new = |port| match next(s, port)? {
+        Next::Read(copy) if !waits_for_other_port(s, port) => Some(copy),
+        _ => None,
+    };
     let old = |port| before(s)?.port(port).cloned();
     let client = new(Port::Client);
     // The certificates that members read now may not do for mutual TLS: etcd presents them to itself.
@@ -70,6 +72,14 @@ pub(crate) fn mounts(s: &ClusterSituation) -> Option<Mounts> {
         all => all.iter().any(|m| m.member.blueprint.tls.peer_auto),
     };
     Some(Mounts { mutual: mutual && client.is_some(), client, peer_auto: auto && peer.is_none(), peer })
+}
+
+/// Whether members stay with their copy until the other port's has been written. One rollout then serves both ports.
+fn waits_for_other_port(s: &ClusterSituation, port: Port) -> bool {
+    let other = if port == Port::Client { Port::Peer } else { Port::Client };
+    let Some(Next::Write(copy)) = next(s, other) else { return false };
+    before(s).is_some_and(|had| had.port(port).is_some())
+        && unless_held(s, ClusterAction::PutCertificates(copy)).is_some()
 }
 
 /// Whether no member can be made, because there are no certificates for it.

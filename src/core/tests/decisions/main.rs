@@ -10,6 +10,7 @@
 )]
 
 mod auth;
+mod both_ports;
 mod cluster;
 mod corruption;
 mod departure;

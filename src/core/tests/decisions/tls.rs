@@ -28,7 +28,7 @@ fn authorities(names: &str) -> BTreeSet<Authority> {
 }
 
 /// A certificate by one authority, beside a bundle of these.
-fn by(signer: &str, trusts: &str) -> Certificates {
+pub(crate) fn by(signer: &str, trusts: &str) -> Certificates {
     Certificates {
         id: format!("by {signer}"),
         from: Time(0),
