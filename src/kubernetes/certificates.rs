@@ -84,13 +84,43 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> TlsVie
     for sources in sources(cluster) {
         let port = Some(port(cluster, &sources, mutual, &get));
         match sources.port {
-            Port::Client => view.client = port,
+            Port::Client => (view.client, view.operator) = (port, operator(cluster, &sources, &get)),
             Port::Peer => view.peer = port,
         }
     }
     let auto = cluster.annotations().get(labels::PEER_AUTO_TLS).is_some_and(|value| value == "true");
     view.peer_auto = auto && view.peer.is_none();
     view
+}
+
+/// The certificate that the user has given to the operator. None while it is not known what members trust.
+fn operator(
+    cluster: &EtcdCluster,
+    sources: &Sources,
+    get: &impl Fn(&str) -> Named,
+) -> Option<(String, Source)> {
+    let secret = &cluster.spec.tls.as_ref()?.client.as_ref()?.operator_client_secret_ref.as_ref()?.name;
+    let mut trusted = Vec::new();
+    for name in sources.copies.iter().chain([&sources.secret]) {
+        if let Ok(found) = content(name, get(name)) {
+            trusted.extend(pki::authorities(found?.get(AUTHORITIES)).unwrap_or_default());
+        }
+    }
+    let leaf = content(secret, get(secret)).transpose()?.and_then(|own| {
+        pki::leaf(own.get(CERTIFICATE), own.get(KEY), Purpose { server: false, client: true }, &[])
+            .map_err(|wrong| format!("Secret {secret}: {}", wrong.join("; ")))
+    });
+    let source = leaf.map_or_else(Source::Unusable, |leaf| {
+        let by = leaf.signed_by(&trusted);
+        Source::Usable(Certificates {
+            id: leaf.id,
+            from: seconds(leaf.valid.start),
+            until: seconds(leaf.valid.end),
+            signed_by: trusted.iter().filter(|known| by.contains(&known.id)).map(authority).collect(),
+            trusts: trusted.iter().map(authority).collect(),
+        })
+    });
+    (!trusted.is_empty()).then(|| (secret.clone(), source))
 }
 
 /// A Secret that was read and has what etcd needs.

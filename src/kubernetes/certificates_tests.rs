@@ -106,6 +106,27 @@ fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
 }
 
 #[test]
+fn the_operators_certificate_is_checked_against_the_bundle_of_the_server() {
+    let (trusted, other) = (ca(), ca());
+    let mutual = cluster(
+        json!({"client": {"serverSecretRef": {"name": "s"}, "operatorClientSecretRef": {"name": "o"}}}),
+    );
+    let accepted = |own: Named| {
+        let secrets = BTreeMap::from([("s", present(data(&trusted, &[MEMBERS], &[]), None)), ("o", own)]);
+        match view(&mutual, |name| secrets.get(name).cloned().unwrap_or(Named::Absent)).operator.unwrap().1 {
+            Source::Usable(own) => Ok(own.accepts(&own, NOW)),
+            Source::Unusable(words) => Err(words),
+            Source::Unknown => panic!("it was read"),
+        }
+    };
+    let own = |ca: &Ca, usage: Usage| present(data(ca, &[], &[usage]), None);
+    assert_eq!(accepted(own(&trusted, Usage::ClientAuth)), Ok(true));
+    assert_eq!(accepted(own(&other, Usage::ClientAuth)), Ok(false));
+    assert!(accepted(own(&trusted, Usage::ServerAuth)).unwrap_err().contains("clientAuth"));
+    assert_eq!(accepted(Named::Absent).unwrap_err(), "Secret o does not exist");
+}
+
+#[test]
 fn a_copy_has_the_certificate_of_one_secret_and_the_authorities_of_both() {
     let (old, new) = (ca(), ca());
     let secrets = BTreeMap::from([

@@ -184,6 +184,8 @@ pub struct TlsView {
     pub client: Option<PortView>,
     /// Whether clients must present a certificate.
     pub mutual: bool,
+    /// The user's Secret with the operator's certificate, by name. It trusts what any Secret of the client port trusts.
+    pub operator: Option<(String, Source)>,
     /// The peer port. None if it is plain, or if members make their own certificates.
     pub peer: Option<PortView>,
     /// Whether members make their own certificates for the peer port, as in some clusters of earlier operators.

@@ -144,6 +144,24 @@ fn expiring(s: &ClusterSituation) -> Vec<Told> {
     Port::ALL.iter().filter_map(words).collect()
 }
 
+/// What is wrong with the operator's own certificate. Members need none, so nothing waits for it.
+fn operator_refused(s: &ClusterSituation) -> Option<Told> {
+    let (secret, source) = s.cluster.tls.operator.as_ref()?;
+    let server = &s.cluster.tls.client.as_ref()?.secret;
+    let words = match source {
+        Source::Unusable(words) => words.clone(),
+        Source::Usable(own) if !own.is_valid(s.now) => {
+            format!("tls.crt in Secret {secret} has expired or is not valid yet")
+        }
+        Source::Usable(own) if !own.accepts(own, s.now) => {
+            format!("ca.crt in Secret {server} does not verify tls.crt in Secret {secret}")
+        }
+        Source::Unknown | Source::Usable(_) => return None,
+    };
+    let fate = "The operator presents the members' own certificate instead, but snapshots and kubectl etcd need this one. Correct the Secret";
+    Some((Reason::CertificatesUnusable, format!("{words}. {fate}")))
+}
+
 /// What a person should know about the certificates of a cluster that has formed.
 pub(crate) fn warnings(s: &ClusterSituation) -> Vec<Told> {
     let formed = s.cluster.recorded.cluster_id.is_some();
@@ -151,7 +169,12 @@ pub(crate) fn warnings(s: &ClusterSituation) -> Vec<Told> {
     let taken = Port::ALL.iter().filter_map(|port| signing::taken(s.cluster.tls.port(*port)?));
     let taken = taken.filter(|told| formed && trouble.as_ref() != Some(told));
     let taken: Vec<Told> = taken.collect();
-    trouble.into_iter().chain(taken).chain(expiring(s)).collect()
+    trouble
+        .into_iter()
+        .chain(taken)
+        .chain(expiring(s))
+        .chain(operator_refused(s).filter(|_| formed))
+        .collect()
 }
 
 /// What members were to read until now: by the target, or by their own word where that says nothing.

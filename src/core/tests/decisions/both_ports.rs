@@ -48,3 +48,20 @@ fn a_bundle_that_drops_the_authority_of_its_certificate_restarts_no_member_and_i
     assert_eq!(warning.reason, Reason::CertificatesUnusable);
     assert!(warning.message.contains("ca.crt in Secret s does not verify tls.crt"), "{}", warning.message);
 }
+
+#[test]
+fn a_certificate_of_the_operator_that_members_refuse_is_reported_and_holds_nothing_up() {
+    let mut s = secured(by("o", "o"));
+    s.cluster.tls.operator = Some(("own".into(), Source::Usable(by("o", "o"))));
+    assert!(report(&s).spec_warnings.is_none_or(|warning| warning.reason != Reason::CertificatesUnusable));
+    for (source, words) in [
+        (Source::Unusable("Secret own does not exist".into()), "Secret own does not exist"),
+        (Source::Usable(Certificates { until: NOW, ..by("o", "o") }), "Secret own has expired"),
+        (Source::Usable(by("n", "o")), "ca.crt in Secret s does not verify tls.crt in Secret own"),
+    ] {
+        s.cluster.tls.operator = Some(("own".into(), source));
+        assert_eq!(decide(&s), ClusterDecision::Settled);
+        let warning = report(&s).spec_warnings.unwrap();
+        assert!(warning.message.contains(words), "{}", warning.message);
+    }
+}
