@@ -62,6 +62,8 @@ pub const INITIAL_CLUSTER: &str = "etcd-operator.cozystack.io/initial-cluster";
 /// On whatever has labels or annotations from `additionalMetadata`: their keys, as JSON, so that they go when the spec no
 /// longer has them. Not on an EtcdMember, whose spec tells.
 pub const ADDITIONAL_METADATA: &str = "etcd-operator.cozystack.io/additional-metadata";
+/// On a Pod: the versions of the Secrets with its certificates. A change makes the kubelet update the files at once.
+pub const CERTIFICATE_VERSIONS: &str = "etcd-operator.cozystack.io/certificate-versions";
 /// On a Pod: `metadata.generation` of the EtcdMember that it was made from.
 pub const MEMBER_GENERATION: &str = "etcd-operator.cozystack.io/member-generation";
 /// On an EtcdMember: its `metadata.generation` as it was when that of its spec last changed which only another Pod brings

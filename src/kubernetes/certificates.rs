@@ -12,12 +12,12 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_pki::{self as pki, AUTHORITIES, CERTIFICATE, KEY, Leaf, Purpose};
-use k8s_openapi::{ByteString, api::core::v1::Secret};
+use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::ResourceExt as _;
 
 use crate::{
     credentials,
-    objects::{BuildError, Owner, is_controlled_by},
+    objects::{BuildError, Owner, controller_uid, is_controlled_by},
     secrets::{Content, Named},
     self_signed,
 };
@@ -64,6 +64,27 @@ pub(crate) fn named<'a>(
 /// The Secret with the certificate that the operator presents. None if members ask for none.
 pub(crate) fn operator_secret(cluster: &EtcdCluster) -> Option<String> {
     cluster.spec.tls.as_ref()?.operator_secret(&cluster.name_any())
+}
+
+/// The metadata of a member's Pod, with the versions of the copies that the member reads. The kubelet updates mounted Secrets
+/// when their Pod changes, and otherwise only every 60 to 90 s. A member that reads the user's own Secrets gets no annotation.
+pub(crate) fn with_versions(
+    mut pod: ObjectMeta,
+    member: &EtcdMember,
+    get: impl Fn(&str) -> Named,
+) -> ObjectMeta {
+    let version = |name: &String| {
+        let Named::Present(copy) = get(name) else { return None };
+        let ours = is_controlled_by(copy.metadata(), controller_uid(&member.metadata)?);
+        copy.metadata().resource_version.clone().filter(|_| ours)
+    };
+    let versions: Option<Vec<String>> = named(None, std::iter::once(member)).iter().map(version).collect();
+    if let Some(versions) = versions.filter(|versions| !versions.is_empty()) {
+        pod.annotations
+            .get_or_insert_default()
+            .insert(labels::CERTIFICATE_VERSIONS.to_owned(), versions.join(","));
+    }
+    pod
 }
 
 /// The copies for the client port that exist.

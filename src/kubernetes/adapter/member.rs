@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Kubernetes, built, unseen::Wants};
 use crate::{
+    certificates::with_versions,
     failure::ApiFailure,
     gate::{Created, Deleted, Target},
     objects::{self, is_controlled_by},
@@ -66,7 +67,9 @@ impl Kubernetes {
                 Ok(Outcome::Done)
             }
             MemberAction::CreatePod { instruction, .. } => {
-                let pod = objects::pod(&member, &self.0.settings, &instruction).map_err(built)?;
+                let mut pod = objects::pod(&member, &self.0.settings, &instruction).map_err(built)?;
+                let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
+                pod.metadata = with_versions(pod.metadata, &member, get);
                 self.create_pod(key, &pod).await
             }
             MemberAction::CreateRecoveryPod { instruction, pvc_uid } => {

@@ -197,7 +197,7 @@ fn view_of(shown: &Shown, settings: &PodSettings) -> SeenCluster {
         objects,
         budget,
         untidy,
-        members: shown.members.iter().map(view_of_member).collect(),
+        members: shown.members.iter().map(|member| view_of_member(member, &shown.secrets)).collect(),
         former: shown.former.iter().map(|m| former_member(m)).collect(),
     }
 }
@@ -228,7 +228,7 @@ fn former_member(object: &EtcdMember) -> FormerMember {
     FormerMember { name: object.name_any().into(), owned }
 }
 
-fn view_of_member(shown: &ShownMember) -> SeenMember {
+fn view_of_member(shown: &ShownMember, secrets: &BTreeMap<String, Named>) -> SeenMember {
     let object = &*shown.object;
     let member = view::member(object);
     let unknown = |memory| shown.data_unknown && member.memory == memory;
@@ -241,8 +241,10 @@ fn view_of_member(shown: &ShownMember) -> SeenMember {
         found => present(found.as_ref().map(|p| view::pod(p, object))),
     };
     let (wanted, uid) = (objects::metadata_of(object), member.uid.as_str());
+    let get = |name: &str| secrets.get(name).cloned().unwrap_or_default();
+    let of_pod = certificates::with_versions(wanted.clone(), object, get);
     let untidy = [
-        untidy(Owned::Pod, shown.pod.as_ref().map(|p| &p.metadata), &wanted, uid),
+        untidy(Owned::Pod, shown.pod.as_ref().map(|p| &p.metadata), &of_pod, uid),
         untidy(Owned::Pvc, shown.pvc.as_ref().map(|p| &p.metadata), &wanted, uid),
     ];
     SeenMember { pvc, pod, untidy: untidy.concat(), member }
@@ -255,6 +257,10 @@ fn present<T>(object: Option<T>) -> Presence<T> {
 #[cfg(test)]
 #[path = "unseen_tests.rs"]
 mod unseen_tests;
+
+#[cfg(test)]
+#[path = "copies_tests.rs"]
+mod copies_tests;
 
 #[cfg(test)]
 #[path = "issuing_tests.rs"]

@@ -1,4 +1,4 @@
-//! The labels and annotations that `additionalMetadata` asks for and that nothing relies on: how they are seen, and how they
+//! The labels and annotations that nothing relies on, such as those of `additionalMetadata`: how they are seen, and how they
 //! are put right. Each effect passes the one gate.
 
 use etcd_operator_api::{EtcdMember, names};
@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::Kubernetes;
 use crate::{
+    certificates::with_versions,
     failure::ApiFailure,
     gate::Target,
     objects::{self, is_controlled_by},
@@ -48,6 +49,7 @@ impl Kubernetes {
         match object {
             Owned::Pod => {
                 let pod = self.find::<Pod>(namespace, name);
+                let wanted = with_versions(wanted, member, |secret| self.0.secrets.get(namespace, secret));
                 self.tidy_one(Effect::PatchPod, &key.uid, pod.as_deref(), &wanted).await
             }
             Owned::Pvc => {
