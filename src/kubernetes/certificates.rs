@@ -61,6 +61,11 @@ pub(crate) fn named<'a>(
     of_ports.chain(mounted).chain(own).chain(passwords).chain(signed).collect()
 }
 
+/// The names of a cluster's copies.
+pub(crate) fn copy_names(cluster: &EtcdCluster) -> Vec<String> {
+    sources(cluster).into_iter().flat_map(|port| port.copies).collect()
+}
+
 /// The Secret with the certificate that the operator presents. None if members ask for none.
 pub(crate) fn operator_secret(cluster: &EtcdCluster) -> Option<String> {
     cluster.spec.tls.as_ref()?.operator_secret(&cluster.name_any())

@@ -171,12 +171,17 @@ struct Entry {
     reading: bool,
     /// Whether it may have changed since that GET was sent.
     changed: bool,
+    /// The version that the watch or a write of ours has shown last. A GET that returns it need not be repeated.
+    announced: Option<String>,
+    /// Whether it is taken for absent without a GET.
+    presumed: bool,
 }
 
 impl Entry {
     fn take(&mut self, secret: Secret) {
         self.version = secret.resource_version();
         self.now = Named::shown(secret);
+        self.presumed = false;
     }
 }
 
@@ -229,6 +234,22 @@ impl Secrets {
         }
     }
 
+    /// Saves the GET for a Secret that a cluster is about to name, and that only the operator creates. If it does exist, the API
+    /// server refuses the create, so nothing is overwritten.
+    pub(crate) fn presume_absent(&self, namespace: &str, name: String) {
+        let absent = Entry { now: Named::Absent, presumed: true, ..Entry::default() };
+        self.0.lock().secrets.entry((namespace.to_owned(), name)).or_insert(absent);
+    }
+
+    /// Reads this Secret if it was only presumed absent.
+    pub(crate) fn confirm(&self, namespace: &str, name: String) {
+        let (mut held, key) = (self.0.lock(), (namespace.to_owned(), name));
+        if let Some(entry) = held.secrets.get_mut(&key).filter(|entry| entry.presumed) {
+            (entry.now, entry.presumed) = (Named::Unknown, false);
+            self.0.changed(&mut held, &key);
+        }
+    }
+
     /// No cluster is worked on any more. Ends the watches, and the reads that are being repeated.
     pub fn forget_all(&self) {
         *self.0.lock() = Held::default();
@@ -250,6 +271,7 @@ impl Secrets {
         if let Some(entry) = held.secrets.get_mut(&key) {
             // What a GET under way shows may be older.
             entry.changed = true;
+            entry.announced = secret.resource_version();
             entry.take(secret);
         }
         self.0.tell(&held, &key);
@@ -302,7 +324,9 @@ impl Shared {
     fn know(&self, key: &Key, answer: Result<Option<Secret>, ApiFailure>) -> bool {
         let mut held = self.lock();
         let Some(entry) = held.secrets.get_mut(key) else { return true };
-        let done = answer.is_ok() && !entry.changed;
+        let version = answer.as_ref().ok().and_then(|found| found.as_ref()?.resource_version());
+        let latest = version.is_some() && version == entry.announced;
+        let done = answer.is_ok() && (latest || !entry.changed);
         match answer {
             Ok(Some(secret)) => entry.take(secret),
             Ok(None) => (entry.now, entry.version) = (Named::Absent, None),
@@ -334,7 +358,9 @@ impl Shared {
     /// Reads again what is in another version than the one that is held. `version` is None of what is gone.
     fn shown(self: &Arc<Self>, key: &Key, version: Option<String>) {
         let mut held = self.lock();
-        if held.secrets.get(key).is_some_and(|entry| entry.version != version) {
+        let Some(entry) = held.secrets.get_mut(key) else { return };
+        entry.announced = version;
+        if entry.version != entry.announced {
             self.changed(&mut held, key);
         }
     }

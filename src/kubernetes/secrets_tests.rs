@@ -103,6 +103,27 @@ async fn a_secret_stays_known_while_the_api_server_fails_and_a_missing_right_is_
     assert_eq!(password(&secrets, "one").await.as_deref(), Some("one"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_read_is_repeated_only_if_the_watch_has_shown_another_version_meanwhile() {
+    for (text, reads) in [("old", 1), ("new", 2)] {
+        let api = FakeApi::default();
+        put(&api, "one", "old");
+        let slow = Duration::from_secs(2);
+        api.faults(move |seen| if seen.path.ends_with("/one") { Fault::Slow(slow) } else { Fault::None });
+        let (secrets, _stores) = secrets(&api);
+        secrets.named_by(&cluster("c"), named(&["one"]));
+        tokio::time::sleep(slow / 2).await;
+        if text == "new" {
+            put(&api, "one", text);
+        }
+        let stored = api.get("/api/v1/namespaces/ns/secrets/one").unwrap();
+        let version = stored["metadata"]["resourceVersion"].as_str().map(str::to_owned);
+        secrets.0.shown(&("ns".into(), "one".into()), version);
+        assert_eq!(password(&secrets, "one").await.as_deref(), Some(text));
+        assert_eq!(api.take_log().iter().filter(|seen| seen.path.ends_with("/one")).count(), reads);
+    }
+}
+
 // Tenants write Secrets of 1 MiB, and all that clusters name are in memory at once.
 #[tokio::test(start_paused = true)]
 async fn only_what_is_used_is_kept_and_a_value_that_is_too_large_is_refused_in_words() {

@@ -144,7 +144,10 @@ impl Kubernetes {
                 self.0.secrets.answered(now);
                 Ok(Outcome::Done)
             }
-            Created::Exists => Ok(Outcome::Outdated),
+            Created::Exists => {
+                self.0.secrets.confirm(&key.namespace, secret.name_any());
+                Ok(Outcome::Outdated)
+            }
         }
     }
 }

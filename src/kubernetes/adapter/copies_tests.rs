@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use etcd_operator_core::{action::MemberAction, view::JoinInstruction};
+use etcd_operator_core::{
+    action::{ClusterAction, MemberAction},
+    certificates::{Copy, Source},
+    view::JoinInstruction,
+};
 use serde_json::json;
 
 use super::{
@@ -56,4 +60,25 @@ async fn a_pod_is_annotated_once_when_its_copy_changes_and_not_after_its_creatio
     assert_eq!(due(), 1);
     assert_eq!(kubernetes.act_member(&member, MemberAction::Tidy(Owned::Pod)).await, Ok(Outcome::Done));
     assert_eq!(due(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_reads_no_copy_until_a_create_is_refused_and_overwrites_none() {
+    let api = FakeApi::default();
+    let (kubernetes, key) = started(&api).await;
+    assert!(api.take_log().iter().all(|seen| !seen.path.contains("-copy-")));
+
+    // The watch of this API server shows nothing.
+    put_copy(&api, "another");
+    let foreign = api.get(&format!("{SECRETS}/{COPY}"));
+    let peer = kubernetes.cluster(&key).cluster.present().unwrap().tls.peer.clone().unwrap();
+    let Source::Usable(source) = peer.source else { panic!("Secret s is not usable") };
+    let (id, trusts) = (source.id, source.trusts);
+    let copy = Copy { port: Port::Peer, secret: COPY.into(), certificate_of: "s".into(), id, trusts };
+    let write = || kubernetes.act(&key, ClusterAction::PutCertificates(copy.clone()), "m".into());
+    assert_eq!(write().await, Ok(Outcome::Outdated));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let refused = write().await.unwrap_err().to_string();
+    assert!(refused.contains("does not belong to this cluster"), "{refused}");
+    assert_eq!(api.get(&format!("{SECRETS}/{COPY}")), foreign);
 }
