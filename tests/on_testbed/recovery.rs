@@ -14,7 +14,7 @@ use kube::api::{DeleteParams, ListParams};
 use crate::support::converged::{converged, says, says_within};
 use crate::support::history::History;
 use crate::support::identity::{identities, pod};
-use crate::support::{LIMIT, Scene, chain, data, etcd, spec, trace};
+use crate::support::{LIMIT, Scene, chain, data, etcd, spec, tls, trace};
 
 /// Longer than the pause between two looks at a cluster for which there is nothing to do.
 const QUIET: Duration = Duration::from_secs(35);
@@ -142,8 +142,9 @@ async fn comes_back(version: &str) {
     let spec = one.object.spec.unwrap();
     assert_eq!(spec.restart_policy.as_deref(), Some("Never"));
     let args = spec.containers[0].args.clone().unwrap();
-    for flag in ["--listen-peer-urls=http://127.0.0.1:2380", "--listen-client-urls=http://127.0.0.1:2379"] {
-        assert!(args.iter().any(|arg| arg == flag), "{args:?}");
+    for (kind, port) in [("peer", 2380), ("client", 2379)] {
+        let flag = format!("--listen-{kind}-urls={}://127.0.0.1:{port}", tls::scheme().as_str());
+        assert!(args.contains(&flag), "{args:?}");
     }
     let events = told(&scene, name).await;
     assert!(events.contains("Recovering") && events.contains("Recovered"), "{events:?}");

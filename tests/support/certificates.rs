@@ -1,11 +1,13 @@
 //! Certificate authorities as users have them, and what they sign. No I/O.
 
-#![allow(unreachable_pub, reason = "several test binaries have it as a module")]
+#![allow(dead_code, unreachable_pub, reason = "several test binaries have it as a module")]
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use std::time::{Duration, UNIX_EPOCH};
 
-/// An authority.
-pub struct Ca(CertifiedIssuer<'static, KeyPair>);
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+
+/// An authority, and how long its certificates live. None is for ever.
+pub struct Ca(CertifiedIssuer<'static, KeyPair>, Option<Duration>);
 
 /// A certificate and its key, PEM.
 pub struct Pair {
@@ -19,7 +21,17 @@ impl Ca {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap(), None)
+    }
+
+    /// Sets the life of the certificates that it signs from now on.
+    pub fn shorten(&mut self, life: Duration) {
+        self.1 = Some(life);
+    }
+
+    /// Its private key, PEM.
+    pub fn key(&self) -> String {
+        self.0.key().serialize_pem()
     }
 
     /// Its certificate, PEM.
@@ -38,6 +50,11 @@ impl Ca {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name.push(DnType::CommonName, user);
+        if let Some(life) = self.1 {
+            let now = Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs());
+            params.not_before = date_time_ymd(1970, 1, 1) + now;
+            params.not_after = params.not_before + life;
+        }
         let certificate = params.signed_by(&key, &self.0).unwrap().pem();
         Pair { certificate, key: key.serialize_pem() }
     }

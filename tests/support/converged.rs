@@ -108,6 +108,9 @@ pub async fn check(scene: &Scene, name: &str, n: usize) -> Result<(), String> {
     let uid = cluster.uid().unwrap_or_default();
     let token = names::cluster_token(scene.namespace.name(), name, &uid);
     expect("clusterToken", &status.cluster_token, &Some(token.clone()))?;
+    if tls::with_auth() {
+        expect("authEnabled", &status.auth_enabled, &true)?;
+    }
     expect("brokenMembers", &status.broken_members, &0)?;
     expect("selector", &status.selector, &Some(labels::as_text(&labels::voter_selector(name))))?;
 

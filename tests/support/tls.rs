@@ -1,4 +1,5 @@
 //! Mutual TLS for the clusters of a test, by one word: [`on`], or `ETCD_OPERATOR_TEST_TLS=1` for tests that do not say it.
+//! `ETCD_OPERATOR_TEST_AUTH=1` adds authentication to it.
 //! nextest gives each test a process of its own, so this holds for all clusters and clients of one test.
 
 use std::collections::BTreeMap;
@@ -16,14 +17,13 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use super::certificates::{Ca, Pair};
-use super::{SETTLE, Scene};
+use super::{LIMIT, Scene};
 
 /// The authorities of a test, and its clients' certificate.
 pub struct Tls {
     pub old: Ca,
     pub new: Ca,
-    client: Pair,
-    /// The same in files, for etcdctl.
+    /// The folder with the clients' certificate and key.
     files: PathBuf,
     /// What clients trust.
     trusts: String,
@@ -40,7 +40,14 @@ pub fn on() -> &'static Tls {
 
 /// What this test has, if it is on.
 fn tls() -> Option<&'static Tls> {
-    TLS.get_or_init(|| std::env::var_os("ETCD_OPERATOR_TEST_TLS").map(|_| Tls::new())).as_ref()
+    let asked = || with_auth() || std::env::var_os("ETCD_OPERATOR_TEST_TLS").is_some();
+    TLS.get_or_init(|| asked().then(Tls::new)).as_ref()
+}
+
+/// Whether every cluster has authentication. The operator then logs in with a password. The test's clients are root by the
+/// common name of their certificate.
+pub fn with_auth() -> bool {
+    std::env::var_os("ETCD_OPERATOR_TEST_AUTH").is_some()
 }
 
 /// What the URLs of members begin with.
@@ -51,43 +58,61 @@ pub fn scheme() -> Scheme {
 impl Tls {
     fn new() -> Self {
         let (old, new) = (Ca::new("old"), Ca::new("new"));
-        let (client, trusts) = (old.sign(&[]), old.pem() + &new.pem());
+        let user = if with_auth() { "root" } else { "anyone" };
+        let (client, trusts) = (old.sign_for(user, &[]), old.pem() + &new.pem());
         Self::with(old, new, client, trusts, "any.db.ns.svc".to_owned())
     }
 
     fn with(old: Ca, new: Ca, client: Pair, trusts: String, host: String) -> Self {
         let files = std::env::temp_dir().join(format!("etcd-operator-test-tls-{}", std::process::id()));
         std::fs::create_dir_all(&files).unwrap();
-        std::fs::write(files.join("tls.crt"), &client.certificate).unwrap();
-        std::fs::write(files.join("tls.key"), &client.key).unwrap();
-        Self { old, new, client, files, trusts, host }
+        let tls = Self { old, new, files, trusts, host };
+        tls.present(&client);
+        tls
+    }
+
+    /// Sets the certificate that clients present from their next connection on.
+    pub fn present(&self, client: &Pair) {
+        std::fs::write(self.files.join("tls.crt"), &client.certificate).unwrap();
+        std::fs::write(self.files.join("tls.key"), &client.key).unwrap();
     }
 }
 
 /// Turns it on with what the operator has signed for clients of the cluster `name`, once it has.
 pub async fn signed(scene: &Scene, name: &str) {
-    let secret = format!("{name}-operator-client-signed");
-    let found = eventually("a certificate for clients", SETTLE, async || {
-        let found = scene.api::<Secret>().get_opt(&secret).await.map_err(|e| e.to_string())?;
+    from_secret(scene, name, &format!("{name}-operator-client-signed"), "").await;
+}
+
+/// The certificate and the authorities in a Secret, once it exists.
+pub async fn read(scene: &Scene, secret: &str) -> (Pair, String) {
+    let what = format!("Secret {secret}");
+    let found = eventually(&what, LIMIT, async || {
+        let found = scene.api::<Secret>().get_opt(secret).await.map_err(|e| e.to_string())?;
         found.and_then(|found| found.data).ok_or_else(|| "there is none".to_owned())
     });
     let found = found.await.unwrap();
     let text = |key: &str| String::from_utf8(found[key].0.clone()).unwrap();
-    let client = Pair { certificate: text("tls.crt"), key: text("tls.key") };
+    (Pair { certificate: text("tls.crt"), key: text("tls.key") }, text("ca.crt"))
+}
+
+/// Turns it on with this Secret for clients of the cluster `name`. They trust the authorities in `more` too.
+pub async fn from_secret(scene: &Scene, name: &str, secret: &str, more: &str) {
+    let (client, trusts) = read(scene, secret).await;
     let host = format!("any.{name}.{}.svc", scene.namespace.name());
-    let tls = Tls::with(Ca::new("unused"), Ca::new("unused"), client, text("ca.crt"), host);
+    let tls = Tls::with(Ca::new("unused"), Ca::new("unused"), client, trusts + more, host);
     assert!(TLS.set(Some(tls)).is_ok(), "the first word decides");
 }
 
 /// A client's options, with its certificate if it needs one.
 pub fn options(options: ConnectOptions) -> ConnectOptions {
     let Some(tls) = tls() else { return options };
+    let file = |name: &str| std::fs::read(tls.files.join(name)).unwrap();
     options.with_tls(
         TlsOptions::new()
             // Any member: the certificate is a wildcard, and clients dial addresses.
             .domain_name(&tls.host)
             .ca_certificate(Certificate::from_pem(&tls.trusts))
-            .identity(Identity::from_pem(&tls.client.certificate, &tls.client.key)),
+            .identity(Identity::from_pem(file("tls.crt"), file("tls.key"))),
     )
 }
 
@@ -103,6 +128,8 @@ pub fn etcdctl() -> Vec<String> {
 const SERVER: &str = "server";
 const OPERATOR: &str = "operator";
 const PEER: &str = "peer";
+/// The Secret with the password of root, for all clusters of a test.
+const ROOT: &str = "root-password";
 
 /// The cluster with mutual TLS on both ports, if it is on.
 pub fn spoken_by(cluster: &EtcdCluster) -> EtcdCluster {
@@ -118,6 +145,10 @@ pub fn spoken_by(cluster: &EtcdCluster) -> EtcdCluster {
         let peer = PeerTls { secret_ref: secret(PEER), ..PeerTls::default() };
         cluster.spec.tls = Some(EtcdClusterTls { client: Some(client), peer: Some(peer) });
     }
+    if with_auth() && cluster.spec.auth.is_none() {
+        let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": ROOT}});
+        cluster.spec.auth = serde_json::from_value(auth).unwrap();
+    }
     cluster
 }
 
@@ -125,9 +156,13 @@ pub fn spoken_by(cluster: &EtcdCluster) -> EtcdCluster {
 pub async fn issue(scene: &Scene, name: &str, ca: &Ca) {
     let members = format!("*.{name}.{}.svc", scene.namespace.name());
     let long = format!("{members}.cluster.local");
-    for (secret, names) in
-        [(SERVER, vec![&*members, "*.db.ns.svc"]), (OPERATOR, vec![]), (PEER, vec![&*members, &*long])]
-    {
+    let service = format!("{name}-client.{}.svc", scene.namespace.name());
+    // The peers' first: the client port then shares one of their three rollouts.
+    for (secret, names) in [
+        (PEER, vec![&*members, &*long]),
+        (SERVER, vec![&*members, &*service, "*.db.ns.svc"]),
+        (OPERATOR, vec![]),
+    ] {
         let pair = ca.sign(&names);
         let data = [("tls.crt", pair.certificate), ("tls.key", pair.key), ("ca.crt", ca.pem())];
         let data: BTreeMap<_, _> =
@@ -147,5 +182,10 @@ pub async fn issue(scene: &Scene, name: &str, ca: &Ca) {
 pub async fn issue_first(scene: &Scene, cluster: &EtcdCluster) {
     if let Some(tls) = tls() {
         issue(scene, &cluster.name_any(), &tls.old).await;
+    }
+    if with_auth() {
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": ROOT},
+            "type": "kubernetes.io/basic-auth", "stringData": {"username": "root", "password": "any-passw0rd"}});
+        scene.api::<Secret>().patch(ROOT, &PatchParams::apply("test"), &Patch::Apply(secret)).await.unwrap();
     }
 }
