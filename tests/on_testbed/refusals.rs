@@ -10,6 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
+use crate::support::cert_manager::CertManager;
 use crate::support::converged::{converged, words};
 use crate::support::{LIMIT, Scene, VERSION, broken};
 
@@ -44,10 +45,11 @@ async fn says(scene: &Scene, name: &str, kind: &str, reason: &str, text: &str) {
     .unwrap();
 }
 
-// The testbed has no cert-manager.
 #[tokio::test]
 async fn a_cluster_that_needs_cert_manager_says_so_and_no_member_is_made_for_it() {
-    let scene = Scene::new("refuse").await;
+    let mut scene = Scene::without_operator("refuse").await;
+    let _absent = CertManager::absent(&scene);
+    scene.start(&[]).await;
     let issuer = json!({"name": "nobody-asks-this"});
     let client = json!({"client": {"certManager": {"serverIssuerRef": issuer}}});
     let peer = json!({"peer": {"certManager": {"issuerRef": issuer}}});

@@ -6,6 +6,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses a part of it")]
 
 pub mod broken;
+pub mod cert_manager;
 pub mod certificates;
 pub mod chain;
 pub mod converged;
@@ -19,6 +20,7 @@ pub mod learners;
 pub mod link;
 pub mod reached;
 pub mod roll;
+pub mod rotation;
 pub mod shell;
 pub mod spec;
 pub mod tls;

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use etcd_client::{Certificate, ConnectOptions, Identity, TlsOptions};
+use etcd_operator_api::EtcdCluster;
 use etcd_operator_api::names::Scheme;
-use etcd_operator_api::{ClientTls, EtcdCluster, EtcdClusterTls, PeerTls};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{LocalObjectReference, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::certificates::{Ca, Pair};
 use super::{LIMIT, Scene};
@@ -131,19 +131,18 @@ const PEER: &str = "peer";
 /// The Secret with the password of root, for all clusters of a test.
 const ROOT: &str = "root-password";
 
+/// `spec.tls` for the Secrets that [`issue`] makes.
+pub fn own_secrets(cluster: &str) -> Value {
+    let secret = |name: &str| json!({"name": format!("{cluster}-{name}")});
+    json!({"client": {"serverSecretRef": secret(SERVER), "operatorClientSecretRef": secret(OPERATOR)},
+        "peer": {"secretRef": secret(PEER)}})
+}
+
 /// The cluster with mutual TLS on both ports, if it is on.
 pub fn spoken_by(cluster: &EtcdCluster) -> EtcdCluster {
     let mut cluster = cluster.clone();
     if tls().is_some() && cluster.spec.tls.is_none() {
-        let secret =
-            |name: &str| Some(LocalObjectReference { name: format!("{}-{name}", cluster.name_any()) });
-        let client = ClientTls {
-            server_secret_ref: secret(SERVER),
-            operator_client_secret_ref: secret(OPERATOR),
-            ..ClientTls::default()
-        };
-        let peer = PeerTls { secret_ref: secret(PEER), ..PeerTls::default() };
-        cluster.spec.tls = Some(EtcdClusterTls { client: Some(client), peer: Some(peer) });
+        cluster.spec.tls = serde_json::from_value(own_secrets(&cluster.name_any())).unwrap();
     }
     if with_auth() && cluster.spec.auth.is_none() {
         let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": ROOT}});

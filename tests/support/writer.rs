@@ -49,10 +49,15 @@ impl Writer {
     pub async fn through(scene: &Scene, cluster: &str, service: &str) -> Self {
         let service = scene.api::<Service>().get(service).await.unwrap();
         let address = service.spec.and_then(|s| s.cluster_ip).expect("the client Service has an address");
+        Self::at(cluster, &[address]).await
+    }
+
+    /// The same to the first of these hosts that answers, as a client does that knows every member.
+    pub async fn at(cluster: &str, hosts: &[String]) -> Self {
         let book = Arc::new(Mutex::new(Book::default()));
         let stop = Arc::new(tokio::sync::Notify::new());
         let task = tokio::spawn(write(
-            format!("{}://{address}:2379", tls::scheme().as_str()),
+            hosts.iter().map(|host| format!("{}://{host}:2379", tls::scheme().as_str())).collect(),
             book.clone(),
             stop.clone(),
         ));
@@ -121,10 +126,22 @@ impl Writer {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a client as a user has it: one address, that of the Service")]
-async fn write(endpoint: String, book: Arc<Mutex<Book>>, stop: Arc<tokio::sync::Notify>) {
+/// Connects with the certificate that clients have now.
+#[expect(clippy::disallowed_methods, reason = "one address at a time, so that nothing is balanced")]
+async fn connect(endpoints: &[String]) -> Result<Client, String> {
     let options = ConnectOptions::new().with_timeout(LIMIT).with_connect_timeout(Duration::from_secs(1));
     let options = tls::options(options);
+    for endpoint in endpoints {
+        let mut client =
+            Client::connect([endpoint], Some(options.clone())).await.map_err(|e| e.to_string())?;
+        if endpoints.len() == 1 || matches!(tokio::time::timeout(LIMIT, client.status()).await, Ok(Ok(_))) {
+            return Ok(client);
+        }
+    }
+    Err(format!("none of {endpoints:?} answers"))
+}
+
+async fn write(endpoints: Vec<String>, book: Arc<Mutex<Book>>, stop: Arc<tokio::sync::Notify>) {
     let mut client: Option<Client> = None;
     let mut last = Instant::now();
     for number in 0_u64.. {
@@ -135,9 +152,7 @@ async fn write(endpoint: String, book: Arc<Mutex<Book>>, stop: Arc<tokio::sync::
         let result = async {
             let connected = match client.take() {
                 Some(client) => client,
-                None => {
-                    Client::connect([&endpoint], Some(options.clone())).await.map_err(|e| e.to_string())?
-                }
+                None => connect(&endpoints).await?,
             };
             let mut one = connected.clone();
             let answer = tokio::time::timeout(LIMIT, one.put(key.clone(), number.to_string(), None)).await;

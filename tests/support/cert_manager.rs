@@ -1,0 +1,69 @@
+//! The real controllers of cert-manager, for one test's namespace. Its CRDs are the whole testbed's, so tests that need them
+//! present or absent take turns. Does I/O.
+
+use std::fs::{self, File};
+use std::process::Stdio;
+
+use serde_json::json;
+use tokio::process::{Child, Command};
+
+use super::{Scene, certificates::Ca, tools::tool};
+
+/// One test's turn. cert-manager is removed when it is dropped.
+pub struct CertManager {
+    controllers: Option<Child>,
+    _turn: File,
+}
+
+const KINDS: [&str; 4] = ["certificates", "certificaterequests", "issuers", "clusterissuers"];
+
+fn remove_crds() -> bool {
+    let mut kubectl = std::process::Command::new("kubectl");
+    kubectl.args(["delete", "crd", "--ignore-not-found", "--timeout=2m"]).stdout(Stdio::null());
+    kubectl.args(KINDS.map(|kind| format!("{kind}.cert-manager.io"))).status().is_ok_and(|end| end.success())
+}
+
+impl CertManager {
+    /// Waits for the turn. cert-manager is not installed then, even if a test was killed in its turn.
+    pub fn absent(scene: &Scene) -> Self {
+        let turn = File::create(scene.testbed.folder("cert-manager").unwrap().join("turn")).unwrap();
+        turn.lock().unwrap();
+        assert!(remove_crds(), "cert-manager's CRDs cannot be deleted");
+        Self { controllers: None, _turn: turn }
+    }
+
+    /// Applies the CRDs and starts the controllers. Their log is beside those of the testbed.
+    pub async fn install(&mut self, scene: &Scene) {
+        let program = tool("cert-manager").expect("it is built: run .ci/tools --with-cert-manager");
+        for kind in KINDS {
+            let crd =
+                program.with_file_name("cert-manager-crds").join(format!("cert-manager.io_{kind}.yaml"));
+            scene.testbed.apply(&fs::read_to_string(crd).unwrap()).await.unwrap();
+        }
+        let log = File::create(scene.testbed.logs().join("cert-manager.log")).unwrap();
+        let mut command = Command::new(program);
+        command.arg(scene.namespace.name()).stdout(Stdio::null()).stderr(log).kill_on_drop(true);
+        self.controllers = Some(command.spawn().unwrap());
+    }
+}
+
+impl Drop for CertManager {
+    fn drop(&mut self) {
+        if self.controllers.take().is_some() {
+            // If this fails, the next turn tries again.
+            remove_crds();
+        }
+    }
+}
+
+/// Creates an Issuer that signs with this authority.
+pub async fn issuer(scene: &Scene, name: &str, ca: &Ca) {
+    let metadata = json!({"name": name, "namespace": scene.namespace.name()});
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata,
+        "stringData": {"tls.crt": ca.pem(), "tls.key": ca.key()}});
+    let issuer = json!({"apiVersion": "cert-manager.io/v1", "kind": "Issuer", "metadata": metadata,
+        "spec": {"ca": {"secretName": name}}});
+    for object in [secret, issuer] {
+        scene.testbed.apply(&object.to_string()).await.unwrap();
+    }
+}
