@@ -1,7 +1,8 @@
 //! What it costs to bring clusters of three members up on a real Kubernetes: time, requests to the API server,
 //! CPU and memory of the operator.
 //!
-//! Run as `make bench-bringup`. `BENCH_RUNS` sets how many clusters come up one after the other (5).
+//! Run as `make bench-bringup`. `BENCH_RUNS` sets how many clusters come up one after the other (5). `BENCH_ONLY=tls` only
+//! compares clusters with and without TLS (3 of each).
 
 mod stage;
 
@@ -31,8 +32,11 @@ async fn bench() -> Result<Table> {
     let mut table = Table::default();
     let stage = Stage::open().await?;
     let before = load();
-    one_after_the_other(&stage, &mut table).await?;
-    all_at_once(&stage, &mut table).await?;
+    if std::env::var("BENCH_ONLY").as_deref() != Ok("tls") {
+        one_after_the_other(&stage, &mut table).await?;
+        all_at_once(&stage, &mut table).await?;
+    }
+    with_and_without_tls(&stage, &mut table).await?;
     let size = std::fs::metadata(&stage.binary).context("looking at the binary")?.len();
     #[expect(clippy::cast_precision_loss, reason = "a file of some megabytes")]
     table.add("the operator's binary", 20.0, size as f64 / 1e6, Unit::Megabytes);
@@ -76,6 +80,33 @@ async fn one_after_the_other(stage: &Stage, table: &mut Table) -> Result<()> {
     for (what, n) in last.counts() {
         table.note(format!("  {n:>3} {what}"));
     }
+    Ok(())
+}
+
+/// In turns, so that a change of the machine's load affects both.
+async fn with_and_without_tls(stage: &Stage, table: &mut Table) -> Result<()> {
+    let runs = number("BENCH_RUNS", 3).max(1);
+    let (mut plain, mut secure) = (Vec::new(), Vec::new());
+    for run in 1..=runs {
+        for (kind, times) in [("plain", &mut plain), ("tls", &mut secure)] {
+            let clusters = Clusters::none(stage, kind).await?;
+            let since = if kind == "tls" {
+                clusters.apply_with_tls("db").await?
+            } else {
+                clusters.apply("db", 3).await?
+            };
+            let took = clusters.ready("db", 3, since).await?;
+            tokio::time::sleep(AFTER).await;
+            let sent = clusters.requests()?.total();
+            say(&format!("{kind}, run {run} of {runs}: {:.1} s, {sent} requests", took.as_secs_f64()));
+            times.push(took);
+            clusters.clear().await?;
+        }
+    }
+    let (without, with) = (median(&plain), median(&secure));
+    table.time(format!("three voters with mutual TLS, median of {runs}"), 1.2 * without.as_secs_f64(), with);
+    let ratio = with.div_duration_f64(without);
+    table.note(format!("\nTLS takes {ratio:.2} times as long: {} against {} s", list(&secure), list(&plain)));
     Ok(())
 }
 

@@ -5,6 +5,9 @@
 
 #![allow(dead_code, unreachable_pub, reason = "each bench uses a part of it")]
 
+#[allow(clippy::unwrap_used, reason = "the tests' own: what cannot be done ends the run")]
+#[path = "../../tests/support/certificates.rs"]
+pub mod certificates;
 pub mod client;
 #[allow(
     clippy::unwrap_used,
@@ -146,6 +149,28 @@ impl Clusters {
     pub async fn apply(&self, name: &str, replicas: i32) -> Result<Instant> {
         let mut spec = EtcdClusterSpec::new(VERSION);
         spec.replicas = replicas;
+        self.apply_spec(name, spec).await
+    }
+
+    /// Applies three members with mutual TLS on both ports, after their Secrets; returns when that was.
+    ///
+    /// # Errors
+    /// When something is refused.
+    pub async fn apply_with_tls(&self, name: &str) -> Result<Instant> {
+        let (ca, namespace) = (certificates::Ca::new("bench"), self.namespace.name());
+        let members = format!("*.{name}.{namespace}.svc");
+        for secret in ["server", "operator", "peer"] {
+            let pair = ca.sign(&[&members, &format!("{members}.cluster.local")]);
+            let secret = json!({"apiVersion": "v1", "kind": "Secret",
+                "metadata": {"name": secret, "namespace": namespace},
+                "stringData": {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": ca.pem()}});
+            self.testbed.apply(&secret.to_string()).await?;
+        }
+        let tls = json!({"peer": {"secretRef": {"name": "peer"}},
+            "client": {"serverSecretRef": {"name": "server"}, "operatorClientSecretRef": {"name": "operator"}}});
+        let mut spec = EtcdClusterSpec::new(VERSION);
+        spec.replicas = 3;
+        spec.tls = serde_json::from_value(tls).context("reading spec.tls")?;
         self.apply_spec(name, spec).await
     }
 

@@ -2,6 +2,7 @@
 
 mod dashboards;
 mod kube_apiserver;
+mod tls_cost;
 mod year;
 
 use std::time::Duration;
