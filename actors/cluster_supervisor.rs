@@ -11,6 +11,7 @@
 mod aside;
 mod telling;
 mod upkeep;
+mod users;
 
 use std::{sync::Arc, time::Duration};
 
@@ -110,6 +111,7 @@ pub(crate) struct SupervisorState {
     said: Option<Reason>,
     warned: Vec<(Reason, String)>,
     upkeep: Upkeep,
+    users: etcd_operator_core::users::Memory,
     /// Since when the status waits for a label that is on its way.
     waits_for_label: Option<Time>,
 }
@@ -155,6 +157,7 @@ impl Actor for ClusterSupervisor {
             said: None,
             warned: vec![],
             upkeep: Upkeep::default(),
+            users: Default::default(),
             waits_for_label: None,
         })
     }
@@ -180,6 +183,7 @@ impl Actor for ClusterSupervisor {
             }
             SupervisorMsg::AlarmEnded(result) => state.alarm_ended(result),
             SupervisorMsg::Compared(hashes) => state.board.with(|memory| memory.compared(hashes)),
+            SupervisorMsg::Users(result) => state.users.ended(result, state.context.clock.now()),
             SupervisorMsg::DefragStatusWritten(result) => state.defrag_status_written(result),
             SupervisorMsg::Panicked(words) => return Err(words.into()),
         }
@@ -318,6 +322,7 @@ impl SupervisorState {
                 self.context.replacements.observe(&self.key.uid, &situation);
                 self.children.keep(myself, &seen, now).await?;
                 self.survey(&situation, now);
+                self.keep_users(myself, &situation);
                 let next = if self.is_due(&situation, now) {
                     let again = self.write_status(myself, &situation, now);
                     self.act(myself, &situation, now).min(again)

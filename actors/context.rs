@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use etcd_operator_core::ids::MemberName;
-use etcd_operator_etcd::{EtcdUpkeep, MemberReader, MembershipWriter, NoCredentials, RootAccess};
+use etcd_operator_etcd::{EtcdUpkeep, EtcdUsers, MemberReader, MembershipWriter, RootAccess};
 use etcd_operator_kubernetes::ports::{ClusterKey, KubeReads, KubeWrites};
 
 use crate::{
@@ -21,9 +21,9 @@ pub trait EtcdPorts: Send + Sync {
     /// Looking after the databases, for a guard and its supervisor.
     fn upkeep(&self, cluster: &ClusterKey) -> Arc<dyn EtcdUpkeep>;
     /// The operator's login to this cluster, which both use.
-    fn root(&self, _: &ClusterKey) -> Arc<dyn RootAccess> {
-        Arc::new(NoCredentials)
-    }
+    fn root(&self, cluster: &ClusterKey) -> Arc<dyn RootAccess>;
+    /// Its other users and their roles, for a supervisor.
+    fn users(&self, cluster: &ClusterKey) -> Arc<dyn EtcdUsers>;
 }
 
 /// See the module.

@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
+    accounts::Found,
     etcd::{EtcdFailure, Hashed, Look},
     guard::Change,
     ids::{MemberName, Uid},
@@ -44,6 +45,8 @@ pub(crate) enum SupervisorMsg {
     AlarmEnded(Result<(), EtcdFailure>),
     /// The members' data was compared.
     Compared(Vec<Hashed>),
+    /// A read or a change of etcd's users ended.
+    Users(Result<Option<Found>, EtcdFailure>),
     /// The write of an EtcdDefrag's status ended.
     DefragStatusWritten(Result<Outcome, ApiFailure>),
     /// A task of its own panicked, with these words.

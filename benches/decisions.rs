@@ -175,6 +175,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             warnings: vec![],
             tls: Default::default(),
             root: None,
+            users: None,
             progress_deadline_seconds: 600,
             recorded: ClusterRecord {
                 cluster_id: Some(CLUSTER),

@@ -48,6 +48,7 @@ impl SupervisorState {
             return STEADY_LOOK;
         }
         let (said, figures) = report_and_figures(s);
+        let said = Report { users: self.users.condition(s), ..said };
         self.context.metrics.reported(&self.key, &said, figures, now);
         if self.writing_status || self.status_pace.pause(now).is_some() {
             return STEADY_LOOK;
@@ -82,8 +83,14 @@ impl SupervisorState {
             // Of a cluster that has not formed, its availability says the same.
             REFUSALS.contains(&c.reason) && said.available.reason != c.reason
         });
-        let warnings: Vec<_> =
-            said.spec_warnings.iter().chain(refused).map(|c| (c.reason, c.message.clone())).collect();
+        let users = said.users.as_ref().filter(|c| c.verdict == Verdict::False && c.reason.is_warning());
+        let warnings: Vec<_> = said
+            .spec_warnings
+            .iter()
+            .chain(refused)
+            .chain(users)
+            .map(|c| (c.reason, c.message.clone()))
+            .collect();
         for (reason, words) in warnings.iter().filter(|warning| !self.warned.contains(warning)) {
             tracing::warn!(%reason, words, "the spec has a risky or unsupported setting");
             self.context.metrics.warned(*reason);

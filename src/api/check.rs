@@ -203,7 +203,11 @@ mod tests {
         let mut s = spec();
         s.auth = Some(AuthSpec::default());
         assert_eq!(s.invalid(), [], "it is off");
-        s.auth = Some(AuthSpec { enabled: true, root_credentials_secret_ref: Some(Default::default()) });
+        s.auth = Some(AuthSpec {
+            enabled: true,
+            root_credentials_secret_ref: Some(Default::default()),
+            ..Default::default()
+        });
         assert_eq!(s.invalid().iter().map(|i| i.field).collect::<Vec<_>>(), ["spec.auth"]);
         let client = ClientTls { self_signed: Some(SelfSigned {}), ..ClientTls::default() };
         s.tls = Some(EtcdClusterTls { client: Some(client), ..EtcdClusterTls::default() });

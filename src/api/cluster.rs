@@ -92,8 +92,10 @@ use crate::{
         .message("tls.client and tls.peer cannot be added to or removed from an existing cluster. Create a new cluster"),
     validation = Rule::new("has(self.auth) == has(oldSelf.auth)")
         .message("auth cannot be added to or removed from an existing cluster. Create a new cluster"),
-    validation = Rule::new("!has(self.auth) || !has(oldSelf.auth) || self.auth == oldSelf.auth")
-        .message("auth cannot be changed on an existing cluster. Create a new cluster"),
+    validation = Rule::new("!has(self.auth) || !has(oldSelf.auth) || ((has(self.auth.enabled) && self.auth.enabled) == (has(oldSelf.auth.enabled) && oldSelf.auth.enabled) && has(self.auth.rootCredentialsSecretRef) == has(oldSelf.auth.rootCredentialsSecretRef) && (!has(self.auth.rootCredentialsSecretRef) || self.auth.rootCredentialsSecretRef == oldSelf.auth.rootCredentialsSecretRef))")
+        .message("auth cannot be changed on an existing cluster, except for users, roles and prune. Create a new cluster"),
+    validation = Rule::new("!has(self.auth) || (has(self.auth.enabled) && self.auth.enabled) || !(has(self.auth.users) || has(self.auth.roles))")
+        .message("auth.users and auth.roles need auth.enabled"),
     validation = Rule::new("!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || (has(self.tls) && has(self.tls.client))")
         .message("auth.enabled needs tls.client: a password must not cross a plain connection"),
     validation = Rule::new("!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || has(self.auth.rootCredentialsSecretRef)")
@@ -131,7 +133,7 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<EtcdClusterTls>,
 
-    /// etcd's own authentication. Fixed when the cluster is created.
+    /// etcd's own authentication. Fixed when the cluster is created, except for users, roles and prune.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthSpec>,
 

@@ -18,6 +18,8 @@ pub const DEGRADED: &str = "Degraded";
 pub const SPEC_WARNINGS: &str = "SpecWarnings";
 /// EtcdCluster: Pods of voters can be evicted, as a drain does.
 pub const DISRUPTIONS_ALLOWED: &str = "DisruptionsAllowed";
+/// EtcdCluster: etcd has the users and roles of the spec. Only there once the operator has compared them.
+pub const USERS_READY: &str = "UsersReady";
 /// EtcdMember: etcd has accepted the member.
 pub const JOINED: &str = "Joined";
 /// EtcdMember: a started voter that answers a linearizable read. EtcdSnapshot, EtcdDefrag: done. EtcdSnapshotSchedule and

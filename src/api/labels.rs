@@ -24,6 +24,8 @@ pub const CLUSTER: &str = "etcd-operator.cozystack.io/cluster";
 pub const ROLE: &str = "etcd-operator.cozystack.io/role";
 /// Value of [`ROLE`].
 pub const ROLE_VOTER: &str = "voter";
+/// On a Secret: name of the EtcdCluster that may give its password to a user. The operator never sets it.
+pub const PASSWORD_FOR: &str = "etcd-operator.cozystack.io/password-for";
 
 /// Kubernetes' own: the node's name, as a domain that Pods are kept apart in.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";

@@ -43,6 +43,8 @@ mod storage;
 #[allow(unreachable_pub, reason = "see above")]
 mod tls;
 mod update_strategy;
+#[allow(unreachable_pub, reason = "see above")]
+mod users;
 mod warnings;
 
 pub use check::Invalid;
@@ -77,6 +79,7 @@ pub use tls::{
     SelfSigned,
 };
 pub use update_strategy::{SnapshotBefore, UpdateStrategy, UpdateStrategyType};
+pub use users::{AuthAccess, AuthPermission, AuthRole, AuthUser};
 
 /// API group of all kinds.
 pub const GROUP: &str = "etcd-operator.cozystack.io";

@@ -36,6 +36,16 @@ pub(crate) fn local_object_reference(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// A reference that must have a valid name. Secrets and PriorityClasses have the same rules for that.
+pub(crate) fn named_reference(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "required": ["name"],
+        "properties": { "name": priority_class(generator) },
+        "x-kubernetes-map-type": "atomic"
+    })
+}
+
 /// A list of references by name.
 pub(crate) fn local_object_references(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "array", "items": local_object_reference(generator) })

@@ -7,7 +7,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::names;
+use crate::{AuthRole, AuthUser, names};
 
 /// TLS on the client port (2379) and on the peer port (2380). Each is plain when its part is absent.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
@@ -181,7 +181,7 @@ fn issuer() -> String {
     "Issuer".to_owned()
 }
 
-/// etcd's own authentication. The only user is root.
+/// etcd's own authentication.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthSpec {
@@ -193,4 +193,20 @@ pub struct AuthSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub root_credentials_secret_ref: Option<LocalObjectReference>,
+
+    /// Users beside root. A user that you remove from this list is deleted in etcd. To delete the last one, leave an empty list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub users: Option<Vec<AuthUser>>,
+
+    /// Roles for these users. A role that you remove from this list is deleted in etcd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub roles: Option<Vec<AuthRole>>,
+
+    /// Also deletes users and roles that were added by hand, except root.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub prune: bool,
 }

@@ -29,10 +29,10 @@ pub mod upkeep;
 
 pub use evidence::{endpoint, last_words, lost, lost_node, running, volume};
 pub use facts::{
-    backoff, certificates, condition, etcd, ids, login, reason, record, seen, situation, spec, time, version,
-    view,
+    accounts, backoff, certificates, condition, etcd, ids, login, reason, record, seen, situation, spec,
+    time, version, view,
 };
 pub use topics::{
-    corruption, departure, disruption, joining, objects, padding, pause, recovery, replacement_limit,
-    rollout, signing, space, stops, tidy, tls, upgrade,
+    corruption, departure, disruption, grants, joining, objects, padding, pause, recovery, replacement_limit,
+    rollout, signing, space, stops, tidy, tls, upgrade, users,
 };

@@ -62,6 +62,9 @@ fn meaning(text: &str) -> Option<Meaning> {
         | "mvcc: required revision is a future revision"
         | "user name already exists"
         | "role name already exists"
+        | "role name not found"
+        | "role is not granted to the user"
+        | "permission is not granted to the role"
         | "root user does not exist"
         | "root user does not have root role"
         | "invalid auth management"
@@ -73,8 +76,8 @@ fn meaning(text: &str) -> Option<Meaning> {
         // The common name of our certificate, where it is sent without a token.
         | "user name not found"
         | "user not found"
-        | "authentication failed, invalid user ID or password"
-        | "authentication failed, password was given for no password user"
+        | WRONG_PASSWORD
+        | NO_PASSWORD
         | "permission denied"
         | AUTH_IS_OFF => Auth,
 
@@ -91,6 +94,10 @@ fn meaning(text: &str) -> Option<Meaning> {
 
 /// What etcd says to a login when it asks for none.
 pub(crate) const AUTH_IS_OFF: &str = "authentication is not enabled";
+/// What it says to a wrong password, and to a user that it does not have.
+pub(crate) const WRONG_PASSWORD: &str = "authentication failed, invalid user ID or password";
+/// What it says to any password of a user that was created without one.
+pub(crate) const NO_PASSWORD: &str = "authentication failed, password was given for no password user";
 
 /// A member list that was answered and is too long to be read, as a refusal of etcd's. It proves that etcd answers.
 const LIST_TOO_LONG: &str = "etcd's member list is longer than 64 KiB and is not read. No member is added or removed meanwhile. Look for members that do not belong to the cluster with etcdctl member list, and remove them";

@@ -2,13 +2,8 @@
 
 use std::fmt;
 
-use etcd_operator_core::{
-    etcd::EtcdFailure,
-    login::{Login, Password, PasswordId},
-};
+use etcd_operator_core::etcd::EtcdFailure;
 use futures::future::BoxFuture;
-
-use crate::ports::RootAccess;
 
 /// An etcd auth token. It is a secret: neither `Debug` nor any error shows it.
 #[derive(Clone, PartialEq, Eq)]
@@ -68,19 +63,5 @@ pub struct NoCredentials;
 impl Credentials for NoCredentials {
     fn token<'a>(&'a self, _: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async { Ok(None) })
-    }
-}
-
-impl RootAccess for NoCredentials {
-    fn login(&self) -> Login {
-        Login::Unknown
-    }
-
-    fn accepted(&self) -> Option<Password> {
-        None
-    }
-
-    fn set_password(&self, _: PasswordId) -> BoxFuture<'_, Result<(), EtcdFailure>> {
-        Box::pin(async { Ok(()) })
     }
 }

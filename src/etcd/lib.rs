@@ -24,6 +24,7 @@ mod session;
 mod timing;
 mod tunnel;
 mod upkeep;
+mod users;
 mod wire;
 mod writes;
 
@@ -33,8 +34,11 @@ pub use credentials::{Credentials, NoCredentials, Token};
 pub use database::{Access, Database};
 pub use dial::{Certificates, Deadlines, Dialer, TlsConfig};
 pub use etcd::{Clock, Etcd};
-pub use ports::{Added, EtcdReads, EtcdUpkeep, EtcdWrites, MemberReader, MembershipWriter, RootAccess};
+pub use ports::{
+    Added, EtcdReads, EtcdUpkeep, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,
+};
 pub use session::{Root, Session};
 pub use timing::Tell;
 pub use tunnel::{Stream, Tunnel};
 pub use upkeep::{Alarm, Chunk, Snapshot};
+pub use users::Users;

@@ -4,7 +4,9 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use etcd_operator_core::{
+    accounts::{Found, UsersView},
     etcd::{EtcdFailure, Hashed, Look, MemberList, MemberStatus},
+    grants::UserChange,
     ids::{MemberId, PeerUrl},
     login::{Login, Password, PasswordId},
     seen::Endpoint,
@@ -140,6 +142,25 @@ pub trait RootAccess: Send + Sync {
     /// # Errors
     /// As a call failed.
     fn set_password(&self, password: PasswordId) -> BoxFuture<'_, Result<(), EtcdFailure>>;
+}
+
+/// etcd's other users, and their roles. Implemented by [`crate::Users`], and by a test's own few lines.
+pub trait EtcdUsers: Send + Sync {
+    /// What etcd has, with the details of those in `spec`. None if its auth revision is still `unless`. Changes nothing.
+    ///
+    /// # Errors
+    /// As a call failed, or if authentication is off. [`RootAccess::login`] then says that too.
+    fn read<'a>(
+        &'a self,
+        spec: &'a UsersView,
+        unless: Option<u64>,
+    ) -> BoxFuture<'a, Result<Option<Found>, EtcdFailure>>;
+
+    /// Makes one change, within the deadline of a membership call.
+    ///
+    /// # Errors
+    /// As the call failed.
+    fn change<'a>(&'a self, change: &'a UserChange) -> BoxFuture<'a, Result<(), EtcdFailure>>;
 }
 
 /// The reading port, for anyone: cheap to clone.

@@ -46,6 +46,10 @@ const BELIEVED: Duration = Duration::from_secs(90);
 pub trait Root: Send + Sync {
     /// The passwords that root may have, likeliest first. None until that is known.
     fn passwords(&self) -> Option<Vec<Password>>;
+    /// The password that the spec gives another user. None if it gives no usable one.
+    fn password_of(&self, _user: &str) -> Option<Password> {
+        None
+    }
     /// Where to log in: voters first.
     fn members(&self) -> Vec<Endpoint>;
 }
@@ -83,6 +87,15 @@ impl Session {
     /// No login yet. `etcd` has no credentials.
     pub fn new(etcd: Etcd, root: Arc<dyn Root>) -> Self {
         Self { etcd, root, held: Mutex::default(), turn: tokio::sync::Mutex::default() }
+    }
+
+    pub(crate) fn root(&self) -> &dyn Root {
+        &*self.root
+    }
+
+    /// Etcd has said that authentication is off. It ignores tokens then, so no other call shows that.
+    pub(crate) fn found_off(&self) {
+        self.hold(Answer::Off);
     }
 
     // Whole values are put in, so a panic elsewhere leaves nothing half done.

@@ -74,6 +74,15 @@ struct Member {
     is_learner: bool,
 }
 
+/// AuthStatus, which etcd-client does not have. Its request is empty.
+#[derive(Clone, PartialEq, prost::Message)]
+struct AuthStatusResponse {
+    #[prost(bool, tag = "2")]
+    enabled: bool,
+    #[prost(uint64, tag = "3")]
+    revision: u64,
+}
+
 impl Wire {
     /// `limit` is sent to the server too: a proposal that waits there for a leader would otherwise
     /// wait for as long as the connection seems to stand.
@@ -176,6 +185,16 @@ impl Wire {
         let options = GetOptions::new().with_count_only().with_limit(1);
         let response = self.client().await?.get("health", Some(options)).await?;
         Ok(response.header().map_or(0, ResponseHeader::revision))
+    }
+
+    /// The revision of users and roles. None if authentication is off.
+    pub(crate) async fn auth_revision(self) -> Result<Option<u64>, etcd_client::Error> {
+        let mut grpc = tonic::client::Grpc::new(self.service);
+        grpc.ready().await.map_err(Status::from_error)?;
+        let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
+        let response: AuthStatusResponse =
+            grpc.unary(tonic::Request::new(()), path, tonic_prost::ProstCodec::default()).await?.into_inner();
+        Ok(response.enabled.then_some(response.revision))
     }
 
     pub(crate) async fn authenticate(self, name: &str, password: &str) -> Result<Token, etcd_client::Error> {

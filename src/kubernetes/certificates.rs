@@ -56,6 +56,7 @@ pub(crate) fn named<'a>(
     let mounted = tls.flat_map(|tls| [&tls.client_server_secret_ref, &tls.peer_secret_ref]).flatten();
     let mounted = mounted.map(|secret| secret.name.clone());
     let passwords = cluster.into_iter().flat_map(credentials::named);
+    let passwords = passwords.chain(cluster.into_iter().flat_map(crate::users::named));
     let signed = cluster.into_iter().flat_map(self_signed::named);
     let own = cluster.and_then(operator_secret);
     of_ports.chain(mounted).chain(own).chain(passwords).chain(signed).collect()

@@ -55,6 +55,17 @@ fn password(content: &Content, key: &str) -> Option<Password> {
     Some(Password { id: PasswordId(KEY.hash_one(&text)), text })
 }
 
+/// The password in the Secret of this name, or why etcd would not take it.
+pub(crate) fn usable(secret: &str, content: &Content) -> Result<Password, String> {
+    match password(content, PASSWORD) {
+        Some(password) if password.text.len() > LONGEST => Err(format!(
+            "the key {PASSWORD} of Secret {secret} has more than {LONGEST} bytes, which etcd does not take"
+        )),
+        Some(password) => Ok(password),
+        None => Err(format!("Secret {secret} has no text under the key {PASSWORD}")),
+    }
+}
+
 /// The passwords that the spec asks for, as `get` shows their Secrets.
 pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> Option<RootView> {
     let secret = wanted_secret(cluster)?.to_owned();
@@ -64,13 +75,9 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> Option
         Named::Unknown => Wanted::Unknown,
         Named::Absent => Wanted::Unusable(format!("Secret {secret} does not exist")),
         Named::Refused(why) => Wanted::Unusable(format!("Secret {secret} cannot be read: {why}")),
-        Named::Present(content) => match password(&content, PASSWORD) {
-            Some(password) if password.text.len() > LONGEST => Wanted::Unusable(format!(
-                "the key {PASSWORD} of Secret {secret} has more than {LONGEST} bytes, which etcd does not take"
-            )),
-            Some(password) => Wanted::Usable(password.id),
-            None => Wanted::Unusable(format!("Secret {secret} has no text under the key {PASSWORD}")),
-        },
+        Named::Present(content) => {
+            usable(&secret, &content).map_or_else(Wanted::Unusable, |password| Wanted::Usable(password.id))
+        }
     };
     let own = own(cluster, get);
     let kept = |key| own.as_ref().and_then(|own| password(own, key)).map(|password| password.id);

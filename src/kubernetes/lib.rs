@@ -13,7 +13,7 @@
 //! - [`events`]: Kubernetes Events.
 //! - [`ports`]: how the actors see all this. [`Kubernetes`] is the implementation.
 //! - [`objects`], [`owned`], [`patch`]: what objects look like, and the smallest change to them.
-//! - [`meaning`]: whether two specs mean the same. `certificates`, `credentials`: what Secrets mean.
+//! - [`meaning`]: whether two specs mean the same. `certificates`, `credentials`, `users`: what Secrets mean.
 
 mod adapter;
 pub mod adoption;
@@ -50,6 +50,7 @@ pub mod snapshots;
 pub mod status;
 pub mod stores;
 pub mod upgrades;
+mod users;
 pub mod view;
 
 pub use adapter::{ClientCertificates, Kubernetes};

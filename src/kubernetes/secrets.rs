@@ -13,6 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
+use etcd_operator_api::labels::PASSWORD_FOR;
 use etcd_operator_core::ids::Uid;
 use etcd_operator_pki::{AUTHORITIES, CERTIFICATE, KEY};
 use futures::{StreamExt as _, pin_mut};
@@ -98,6 +99,7 @@ fn is_used(key: &str) -> bool {
 /// A Secret with what is used of its content, which neither `Debug` nor any message shows.
 pub struct Content {
     metadata: ObjectMeta,
+    password_for: Option<String>,
     data: BTreeMap<String, ByteString>,
 }
 
@@ -116,9 +118,15 @@ impl Content {
 
 impl Content {
     pub(crate) fn of(secret: Secret) -> Self {
+        let password_for = secret.labels().get(PASSWORD_FOR).cloned();
         let mut data = secret.data.unwrap_or_default();
         data.retain(|key, _| is_used(key));
-        Self { metadata: identity(secret.metadata), data }
+        Self { metadata: identity(secret.metadata), password_for, data }
+    }
+
+    /// Whether its label lets this cluster give the password to a user.
+    pub(crate) fn is_password_for(&self, cluster: &str) -> bool {
+        self.password_for.as_deref() == Some(cluster)
     }
 
     /// What of its metadata says which Secret it is, and whose.

@@ -94,6 +94,15 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         }
         set(&mut status.conditions, kind, condition, generation, now);
     }
+    match &report.users {
+        Some(users) if users.leaves_the_former() => {}
+        Some(users) => {
+            set(&mut status.conditions, conditions::USERS_READY, users, generation, now);
+        }
+        None => {
+            conditions::remove(&mut status.conditions, conditions::USERS_READY);
+        }
+    }
     match &report.spec_warnings {
         Some(warnings) => {
             set(&mut status.conditions, conditions::SPEC_WARNINGS, warnings, generation, now);

@@ -45,6 +45,7 @@ fn report(object: &EtcdCluster) -> Report {
         db_size: Some(1_000),
         certificates: Default::default(),
         auth_enabled: false,
+        users: None,
         available: said(Verdict::True, Reason::QuorumAvailable, "2 of 3 voters serve"),
         progressing: said(Verdict::True, Reason::SpecChanged, "a member is joining"),
         degraded: said(Verdict::True, Reason::MembersUnhealthy, "not serving: db-x7k2p"),
@@ -68,6 +69,22 @@ fn the_size_of_the_database_is_written_with_other_news_or_when_it_has_moved_by_a
     report.leader = Some("db-other".into());
     let status = cluster(&object, &report, Time(0));
     assert_eq!((status.db_size_bytes, status.leader.as_deref()), (Some(901), Some("db-other")));
+}
+
+#[test]
+fn an_operator_that_has_not_logged_in_yet_takes_back_neither_auth_enabled_nor_the_users() {
+    let mut object = object();
+    let plain = report(&object);
+    let unknown = Report { users: Some(said(Verdict::Unknown, Reason::NotKnownYet, "")), ..plain.clone() };
+    assert_eq!(cluster(&object, &unknown, Time(0)), cluster(&object, &plain, Time(0)));
+    let users = Some(said(Verdict::True, Reason::UsersApplied, "etcd has them"));
+    let status = cluster(&object, &Report { auth_enabled: true, users, ..plain.clone() }, Time(0));
+    assert!(status.auth_enabled && conditions::find(&status.conditions, conditions::USERS_READY).is_some());
+    object.status = Some(status.clone());
+    assert_eq!(cluster(&object, &unknown, Time(0)), status);
+    assert!(
+        conditions::find(&cluster(&object, &plain, Time(0)).conditions, conditions::USERS_READY).is_none()
+    );
 }
 
 #[test]

@@ -73,6 +73,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         save_first: None,
         tls: TlsView::default(),
         root: None,
+        users: None,
         warnings: warnings(object),
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
@@ -90,7 +91,10 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
 /// A spec is copied into every member and into the status, and kept for every decision.
 fn too_large(object: &EtcdCluster) -> Option<RefusedField> {
     let spec = serde_json::to_value(&object.spec).ok()?;
-    (weight(&spec) > LARGEST_SPEC).then(|| RefusedField {
+    // Users and roles are not copied, and the CRD limits them. A long list must not stop the care of members.
+    let lists: usize =
+        ["/auth/users", "/auth/roles"].into_iter().filter_map(|at| spec.pointer(at)).map(weight).sum();
+    (weight(&spec) - lists > LARGEST_SPEC).then(|| RefusedField {
         field: "spec".to_owned(),
         why: format!(
             "it is larger than {} KiB. Remove what the cluster does not need, such as long annotations in additionalMetadata",

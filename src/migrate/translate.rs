@@ -118,7 +118,8 @@ pub(crate) fn translate(found: &Found, live: &Live, wishes: &Wishes) -> Translat
     if security.enable_auth {
         let name = root_secret(found, wishes);
         let reference = Some(LocalObjectReference { name });
-        spec.auth = Some(AuthSpec { enabled: true, root_credentials_secret_ref: reference });
+        spec.auth =
+            Some(AuthSpec { enabled: true, root_credentials_secret_ref: reference, ..AuthSpec::default() });
     }
     let peer_auto_tls = flags.remove("peer-auto-tls").is_some_and(|value| value != "false");
 

@@ -15,8 +15,8 @@ use etcd_operator_core::{
     seen::Endpoint,
 };
 use etcd_operator_etcd::{
-    Certificates, Channels, Deadlines, Dialer, Etcd, EtcdUpkeep, MemberReader, MembershipWriter, Root,
-    RootAccess, Session, TlsConfig,
+    Certificates, Channels, Deadlines, Dialer, Etcd, EtcdUpkeep, EtcdUsers, MemberReader, MembershipWriter,
+    Root, RootAccess, Session, TlsConfig, Users,
 };
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -76,6 +76,9 @@ impl EtcdPorts for ProcessEtcd {
     fn upkeep(&self, cluster: &ClusterKey) -> Arc<dyn EtcdUpkeep> {
         Arc::new(self.of(cluster))
     }
+    fn users(&self, cluster: &ClusterKey) -> Arc<dyn EtcdUsers> {
+        Arc::new(Users::new(self.anonymous(cluster), self.session(cluster)))
+    }
     fn root(&self, cluster: &ClusterKey) -> Arc<dyn RootAccess> {
         self.session(cluster)
     }
@@ -97,6 +100,9 @@ impl Certificates for OfSecrets {
 impl Root for OfSecrets {
     fn passwords(&self) -> Option<Vec<Password>> {
         self.kubernetes.passwords(&self.cluster)
+    }
+    fn password_of(&self, user: &str) -> Option<Password> {
+        self.kubernetes.password_of(&self.cluster, user)
     }
     fn members(&self) -> Vec<Endpoint> {
         endpoints(&self.kubernetes.cluster(&self.cluster))

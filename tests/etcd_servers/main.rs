@@ -28,3 +28,5 @@ mod server;
 mod space;
 #[cfg(test)]
 mod tls;
+#[cfg(test)]
+mod users;

@@ -27,7 +27,7 @@ pub(crate) async fn wish(scene: &Scene, password: &str) {
 /// Authentication with the password of that Secret.
 pub(crate) fn with_root() -> AuthSpec {
     let secret = LocalObjectReference { name: "db-root".to_owned() };
-    AuthSpec { enabled: true, root_credentials_secret_ref: Some(secret) }
+    AuthSpec { enabled: true, root_credentials_secret_ref: Some(secret), ..AuthSpec::default() }
 }
 
 /// Waits until etcd takes this password of root, and checks that it takes neither the other nor none.
@@ -43,14 +43,14 @@ async fn takes(scene: &Scene, right: &str, wrong: &str) {
 }
 
 /// Checks that no password is in anything that the operator writes, but for its own Secret.
-async fn nowhere_to_be_read(scene: &Scene) {
+pub(crate) async fn nowhere_to_be_read(scene: &Scene, passwords: &[&str]) {
     let all = ListParams::default();
     let mut texts = vec![scene.operator_log()];
     texts.push(json!(scene.api::<EtcdCluster>().list(&all).await.unwrap()).to_string());
     texts.push(json!(scene.api::<EtcdMember>().list(&all).await.unwrap()).to_string());
     texts.push(json!(scene.api::<Pod>().list(&all).await.unwrap()).to_string());
     texts.push(json!(scene.api::<Event>().list(&all).await.unwrap()).to_string());
-    for password in [FIRST, SECOND] {
+    for &password in passwords {
         assert!(texts.iter().all(|text| !text.contains(password)), "{password} can be read");
     }
 }
@@ -94,6 +94,6 @@ async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_
     scene.api::<Secret>().delete("db-root-password-copy", &DeleteParams::default()).await.unwrap();
     wish(&scene, FIRST).await;
     takes(&scene, FIRST, SECOND).await;
-    nowhere_to_be_read(&scene).await;
+    nowhere_to_be_read(&scene, &[FIRST, SECOND]).await;
     scene.finish().await;
 }

@@ -4,6 +4,7 @@ mod dashboards;
 mod kube_apiserver;
 mod tls_cost;
 mod year;
+mod users;
 
 use std::time::Duration;
 

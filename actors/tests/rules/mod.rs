@@ -20,3 +20,4 @@ mod silence;
 mod status;
 mod thrown_out;
 mod upkeep;
+mod users;

@@ -12,7 +12,9 @@ use etcd_operator_core::{
     seen::Endpoint,
     time::{Time, timeouts},
 };
-use etcd_operator_etcd::{Added, EtcdReads, EtcdUpkeep, EtcdWrites, MemberReader, MembershipWriter};
+use etcd_operator_etcd::{
+    Added, EtcdReads, EtcdUpkeep, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,
+};
 use etcd_operator_kubernetes::ports::ClusterKey;
 use futures::future::BoxFuture;
 
@@ -21,6 +23,7 @@ use super::{
     faults::Fault,
     journal::{MembershipCall, Outcome},
     shared::{Shared, State},
+    users::FakeUsers,
 };
 
 /// Makes the ports.
@@ -39,6 +42,14 @@ impl EtcdPorts for FakeEtcd {
 
     fn reader(&self, _: &ClusterKey) -> MemberReader {
         MemberReader::new(Arc::new(Reads(self.0.clone())))
+    }
+
+    fn root(&self, _: &ClusterKey) -> Arc<dyn RootAccess> {
+        Arc::new(FakeUsers(self.0.clone()))
+    }
+
+    fn users(&self, _: &ClusterKey) -> Arc<dyn EtcdUsers> {
+        Arc::new(FakeUsers(self.0.clone()))
     }
 
     fn upkeep(&self, _: &ClusterKey) -> Arc<dyn EtcdUpkeep> {

@@ -10,6 +10,7 @@ mod kubelet;
 mod objects;
 mod reads;
 mod shared;
+mod users;
 mod writes;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -203,6 +204,7 @@ impl World {
                 warnings: vec![],
                 tls: Default::default(),
                 root: None,
+                users: None,
                 progress_deadline_seconds: 600,
                 recorded: ClusterRecord::default(),
             };

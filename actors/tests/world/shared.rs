@@ -18,6 +18,7 @@ use super::{
     faults::{Fault, Faults},
     journal::{Done, Journal},
     objects::{Kind, MemberObj, Object, Objects, PodObj, Stores},
+    users::Auth,
 };
 
 /// How long things take.
@@ -54,6 +55,7 @@ pub(crate) struct State {
     pub(crate) truth: Objects,
     pub(crate) stores: Stores,
     pub(crate) etcd: Etcd,
+    pub(crate) auth: Auth,
     pub(crate) faults: Faults,
     pub(crate) journal: Journal,
     pub(crate) knobs: Knobs,
@@ -95,6 +97,7 @@ impl Shared {
             truth: Objects::default(),
             stores: Stores::new(5),
             etcd: Etcd::default(),
+            auth: Auth::default(),
             faults: Faults::default(),
             journal: Journal::default(),
             knobs: Knobs::default(),

@@ -434,6 +434,10 @@ fn merged(old: Option<&Report>, new: &Report) -> Report {
         spec_warnings: new.spec_warnings.clone(),
         certificates: new.certificates.clone(),
         auth_enabled: new.auth_enabled,
+        users: match &new.users {
+            Some(users) if users.leaves_the_former() => old.users.clone(),
+            users => users.clone(),
+        },
         disruptions: match (&old.disruptions, &new.disruptions) {
             (Some(old), Some(new)) => Some(keep(old, new)),
             (old, new) => new.clone().or(old.clone()),

@@ -159,8 +159,8 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
         for part in ["spec", "status"] {
             apiserver::unset(&schema["properties"][part], &object[part], part, &mut missing);
         }
-        // A location, a rule, TLS and a policy's clusters are one of several things; the golden object has one of each.
-        let others = [".pvc", "certManager", "selfSigned", "rule.all", "spec.clusterRef"];
+        // A location, a rule, a permission, TLS and a policy's clusters are one of several things; the golden object has one of each.
+        let others = [".pvc", "certManager", "selfSigned", "rule.all", ".prefix", "spec.clusterRef"];
         missing.retain(|path| !others.iter().any(|other| path.contains(other)));
         assert!(missing.is_empty(), "{kind}: not in the golden object: {missing:?}");
     }

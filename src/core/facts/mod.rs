@@ -1,5 +1,6 @@
 //! Floor 1: what is, in plain values. Decides nothing.
 
+pub mod accounts;
 pub mod backoff;
 pub mod certificates;
 pub mod condition;

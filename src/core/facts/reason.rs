@@ -90,6 +90,23 @@ reasons! {
     /// The Secret with the password of root is missing, or has no valid password. The message says what is wrong. Correct
     /// the Secret. The rest follows by itself.
     Warning AuthCredentialsUnusable,
+    /// Etcd has the users and roles of spec.auth. Nothing to do.
+    Normal UsersApplied,
+    /// A change of users or roles waits until the operator can work on the cluster. See the other conditions.
+    Normal UsersPending,
+    /// The operator cannot read or change etcd's users and roles, so a removed user may still have access. It keeps trying. The
+    /// message names the step, and the operator's log has etcd's answer.
+    Warning UsersNotApplied,
+    /// spec.auth has neither users nor roles, but users of an earlier spec still have access. List them again, or set
+    /// spec.auth.users to an empty list to delete them.
+    Warning UsersLeftBehind,
+    /// The Secret of a user is missing, lacks the label password-for, or has no valid password. The user is not created, or keeps
+    /// its password. Correct the Secret.
+    Warning UserPasswordUnusable,
+    /// A user names a role that is not in spec.auth.roles, and does not get it. Add the role, or correct the name.
+    Warning UserRoleUnknown,
+    /// A user has no password, and members ask for no client certificate. Set its passwordSecretRef, or turn mutual TLS on.
+    Warning UserCannotLogIn,
     /// The operator has read the spec for the first time. Nothing to do.
     Reserved InitialSnapshot,
     /// The spec changed and the operator is applying it. Nothing to do.

@@ -1,8 +1,9 @@
 //! Kubernetes objects as decisions see them. Decides nothing.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use crate::{
+    accounts::UsersView,
     certificates::{CertificateKind, TlsView},
     ids::{ClusterId, MemberName, PeerUrl, Uid},
     login::RootView,
@@ -69,6 +70,8 @@ pub struct ClusterView {
     pub tls: TlsView,
     /// The password of etcd's user root. None if the spec does not turn authentication on.
     pub root: Option<RootView>,
+    /// etcd's other users, and their roles. None if the spec says nothing of them.
+    pub users: Option<Arc<UsersView>>,
     /// Risky settings in the spec. They are reported and stop nothing.
     pub warnings: Vec<SpecWarning>,
     /// Seconds after which Progressing stops claiming progress.

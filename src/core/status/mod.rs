@@ -56,6 +56,8 @@ pub struct Report {
     pub certificates: BTreeMap<Port, Time>,
     /// Whether etcd asks for a password as the spec wants it to.
     pub auth_enabled: bool,
+    /// Whether etcd has the users and roles of the spec. The supervisor adds it from [`crate::users::Memory`].
+    pub users: Option<Condition>,
     /// Whether a quorum serves clients.
     pub available: Condition,
     /// Whether a change is under way and within its deadline.
@@ -115,6 +117,7 @@ pub fn report_and_figures(s: &ClusterSituation) -> (Report, Figures) {
         db_size: leader(s).and_then(|m| m.look.status()).map(|status| status.db_size),
         certificates: Port::ALL.iter().filter_map(|port| Some((*port, tls::expires(s, *port)?))).collect(),
         auth_enabled: s.cluster.root.is_some() && s.login != Login::Unknown,
+        users: None,
         available: case.condition(available::FACTS),
         progressing: case.condition(progressing::FACTS),
         degraded: case.condition(degraded::FACTS),

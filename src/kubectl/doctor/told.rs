@@ -67,7 +67,9 @@ fn weight(condition: &Condition, reason: Option<Reason>) -> Option<Severity> {
         (conditions::AVAILABLE, "False") => Some(Severity::Outage),
         (conditions::AVAILABLE, "Unknown") => Some(Severity::Warning),
         (conditions::DEGRADED | conditions::SPEC_WARNINGS, "True") => Some(Severity::Warning),
-        (conditions::DEGRADED | conditions::PROGRESSING, _) if warns => Some(Severity::Warning),
+        (conditions::DEGRADED | conditions::PROGRESSING | conditions::USERS_READY, _) if warns => {
+            Some(Severity::Warning)
+        }
         (conditions::PROGRESSING, "True") | (conditions::DISRUPTIONS_ALLOWED, "False") => {
             Some(Severity::Hint)
         }
@@ -83,6 +85,7 @@ fn said(condition: &Condition, reason: Option<Reason>, severity: Severity) -> Fi
         conditions::DEGRADED => "The operator says that less is delivered than intended",
         conditions::SPEC_WARNINGS => "The operator warns about the spec",
         conditions::DISRUPTIONS_ALLOWED => "No Pod can be evicted, so node drains block",
+        conditions::USERS_READY => "Users or roles in etcd differ from the spec",
         other => other,
     };
     let help = reason.map(|reason| plain(reason.help())).unwrap_or_default();

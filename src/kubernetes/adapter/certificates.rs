@@ -23,6 +23,7 @@ use crate::{
     ports::{ClusterKey, Outcome},
     secrets::{Content, Named, too_large},
     self_signed::{self, BACKDATED},
+    users,
 };
 
 /// What the client port of a member is dialled with, PEM. `Debug` shows nothing of it.
@@ -98,6 +99,12 @@ impl Kubernetes {
     pub fn passwords(&self, key: &ClusterKey) -> Option<Vec<Password>> {
         let get = |name: &str| self.0.secrets.get(&key.namespace, name);
         credentials::passwords(&*self.stored_cluster(key)?, get)
+    }
+
+    /// The password that the spec gives another user. None if it gives no usable one.
+    pub fn password_of(&self, key: &ClusterKey, user: &str) -> Option<Password> {
+        let get = |name: &str| self.0.secrets.get(&key.namespace, name);
+        users::password(&*self.stored_cluster(key)?, user, get)
     }
 
     /// Writes the passwords of root to the operator's own Secret.

@@ -31,7 +31,7 @@ use crate::{
     secrets::Named,
     self_signed,
     stores::Stored,
-    upgrades, view,
+    upgrades, users, view,
 };
 
 impl KubeReads for Kubernetes {
@@ -193,6 +193,7 @@ fn view_of(shown: &Shown, settings: &PodSettings) -> SeenCluster {
         cluster: present(shown.cluster.as_deref().map(|cluster| {
             let get = |name: &str| shown.secrets.get(name).cloned().unwrap_or_default();
             let root = credentials::view(cluster, get);
+            let users = users::view(cluster, get);
             let mut tls = certificates::view(cluster, get);
             for (port, view) in [(Port::Client, &mut tls.client), (Port::Peer, &mut tls.peer)] {
                 if let Some(view) = view {
@@ -200,7 +201,7 @@ fn view_of(shown: &Shown, settings: &PodSettings) -> SeenCluster {
                 }
             }
             let save_first = upgrades::view(cluster, shown.snapshot.as_deref());
-            ClusterView { tls, root, save_first, ..view::cluster(cluster) }
+            ClusterView { tls, root, users, save_first, ..view::cluster(cluster) }
         })),
         objects,
         budget,

@@ -279,6 +279,27 @@
   was: {version: 3.6.16, auth: {rootCredentialsSecretRef: {name: b}}}
   spec: {version: 3.6.16, auth: {rootCredentialsSecretRef: {name: c}}}
   refused: auth cannot be changed
+- case: users, roles and prune can be set on an existing cluster
+  was: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}}}
+  spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}, prune: true, users: [{name: u, passwordSecretRef: {name: c}, roles: [r]}, {name: "system:api"}], roles: [{name: r, permissions: [{prefix: "", access: read}, {key: a, access: write}]}]}}
+- case: users without auth
+  spec: {version: 3.6.16, auth: {users: [{name: u}]}}
+  refused: auth.users and auth.roles need auth.enabled
+- case: root as a user
+  spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}, users: [{name: root}]}}
+  refused: this user name is reserved
+- case: a mark of the operator as a role
+  spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}, roles: [{name: "etcd-operator:user:u"}]}}
+  refused: this role name is reserved
+- case: a path as the Secret of a user
+  spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}, users: [{name: u, passwordSecretRef: {name: ../c}}]}}
+  refused: passwordSecretRef.name
+- case: a permission without keys
+  spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}, roles: [{name: r, permissions: [{access: read}]}]}}
+  refused: exactly one of prefix and key
+- case: a range that ends before it begins
+  spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}, roles: [{name: r, permissions: [{key: b, rangeEnd: a, access: read}]}]}}
+  refused: rangeEnd needs a key
 - case: an unrelated edit with auth
   was: {version: 3.6.16, auth: {rootCredentialsSecretRef: {name: b}}}
   spec: {version: 3.6.17, replicas: 1, auth: {rootCredentialsSecretRef: {name: b}}}

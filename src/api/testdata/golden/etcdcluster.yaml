@@ -19,6 +19,9 @@ spec:
   auth:
     enabled: true
     rootCredentialsSecretRef: {name: root}
+    users: [{name: app, passwordSecretRef: {name: app}, roles: [app]}]
+    roles: [{name: app, permissions: [{key: a, rangeEnd: b, access: readwrite}]}]
+    prune: true
   bootstrap:
     restore:
       source:

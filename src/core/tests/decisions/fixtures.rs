@@ -263,6 +263,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             warnings: vec![],
             tls: Default::default(),
             root: None,
+            users: None,
             progress_deadline_seconds: 600,
             recorded: ClusterRecord {
                 cluster_id: Some(CLUSTER),

@@ -35,3 +35,5 @@ mod tls;
 mod unknown;
 mod upgrade;
 mod upkeep;
+mod user_store;
+mod users;

@@ -173,6 +173,7 @@ impl Server {
             warnings: vec![],
             tls: Default::default(),
             root: None,
+            users: None,
             progress_deadline_seconds: 600,
             recorded: ClusterRecord::default(),
         };

@@ -1,0 +1,83 @@
+//! Users of the spec reach etcd beside everything else, and cost no write once they are there.
+
+use std::sync::Arc;
+
+use etcd_operator_core::{
+    accounts::{UserView, UsersView},
+    login::{Kept, PasswordId, RootView, Wanted},
+    reason::Reason,
+};
+
+use crate::world::{World, secs};
+
+/// Gives the spec authentication, and this one user.
+fn wish(world: &World, name: &str) {
+    let id = PasswordId(1);
+    let user = UserView { password: Some(Wanted::Usable(id)), roles: Default::default() };
+    let spec = UsersView { users: [(name.to_owned(), user)].into(), ..UsersView::default() };
+    let kept = Kept { password: Some(id), next: None };
+    let root = RootView { secret: "pw".into(), wanted: Wanted::Usable(id), kept };
+    world.edit_cluster("c", |c| (c.root, c.users) = (Some(root), Some(Arc::new(spec))));
+}
+
+fn users(world: &World) -> Vec<String> {
+    world.at(|s| s.auth.store.users.keys().cloned().collect())
+}
+
+async fn until_said(world: &World, reason: Reason) {
+    let said = |w: &World| w.status("c").and_then(|status| status.users).is_some_and(|c| c.reason == reason);
+    world.until(reason.as_str(), secs(300), said).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn users_cost_no_write_at_rest_or_after_a_restart_and_one_that_left_meanwhile_is_deleted() {
+    let mut world = World::with_formed(3).await;
+    wish(&world, "app");
+    until_said(&world, Reason::UsersApplied).await;
+    world.run_for(secs(60)).await;
+    assert_eq!(users(&world), ["app"]);
+    let uid = world.key("c").uid;
+    let versions = |w: &World| w.at(|s| (s.auth.store.revision, s.truth.clusters[&uid].rv));
+    let before = versions(&world);
+    world.kill_operator().await;
+    world.start_operator().await;
+    world.run_for(secs(900)).await;
+    assert_eq!(versions(&world), before);
+
+    world.kill_operator().await;
+    wish(&world, "other");
+    world.start_operator().await;
+    world.until("app is deleted", secs(120), |w| users(w) == ["other"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_member_is_replaced_while_users_cannot_be_changed() {
+    let world = World::with_formed(3).await;
+    world.at(|s| s.auth.stuck = true);
+    wish(&world, "app");
+    until_said(&world, Reason::UsersNotApplied).await;
+    let lost = world.members("c")[1].clone();
+    world.replace_volume(&lost);
+    world
+        .until("it is replaced", secs(180), |w| !w.members("c").contains(&lost) && w.is_settled("c", 3))
+        .await;
+    assert_eq!(
+        world.at(|s| s.journal.told.iter().filter(|told| told.contains("UsersNotApplied")).count()),
+        1
+    );
+    world.at(|s| s.auth.stuck = false);
+    until_said(&world, Reason::UsersApplied).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_user_is_changed_when_the_lease_may_end_first() {
+    let world = World::with_formed(3).await;
+    wish(&world, "app");
+    until_said(&world, Reason::UsersApplied).await;
+    world.lease_ends(secs(5));
+    wish(&world, "other");
+    world.run_for(secs(4)).await;
+    assert_eq!(users(&world), ["app"]);
+    world.lease_renewed();
+    world.until("it is changed", secs(120), |w| users(w) == ["other"]).await;
+}

@@ -1,0 +1,66 @@
+//! The login to the fake etcd, and its users and roles.
+
+#[path = "../../../src/core/tests/decisions/user_store.rs"]
+mod store;
+
+use std::sync::Arc;
+
+use etcd_operator_core::{
+    accounts::{Found, UsersView},
+    etcd::EtcdFailure,
+    grants::UserChange,
+    login::{Login, Password, PasswordId},
+    time::timeouts,
+};
+use etcd_operator_etcd::{EtcdUsers, RootAccess};
+use futures::future::BoxFuture;
+
+use super::shared::Shared;
+
+/// Of the one cluster that has authentication.
+#[derive(Default)]
+pub(crate) struct Auth {
+    pub(crate) login: Login,
+    pub(crate) store: store::UserStore,
+    /// Whether changes time out.
+    pub(crate) stuck: bool,
+}
+
+pub(super) struct FakeUsers(pub(super) Arc<Shared>);
+
+impl RootAccess for FakeUsers {
+    fn login(&self) -> Login {
+        self.0.lock().auth.login
+    }
+
+    fn accepted(&self) -> Option<Password> {
+        None
+    }
+
+    fn set_password(&self, password: PasswordId) -> BoxFuture<'_, Result<(), EtcdFailure>> {
+        self.0.lock().auth.login = Login::Accepted(password);
+        Box::pin(async { Ok(()) })
+    }
+}
+
+impl EtcdUsers for FakeUsers {
+    fn read<'a>(
+        &'a self,
+        spec: &'a UsersView,
+        unless: Option<u64>,
+    ) -> BoxFuture<'a, Result<Option<Found>, EtcdFailure>> {
+        Box::pin(async move { Ok(self.0.lock().auth.store.read(spec, unless)) })
+    }
+
+    fn change<'a>(&'a self, change: &'a UserChange) -> BoxFuture<'a, Result<(), EtcdFailure>> {
+        let stuck = self.0.lock().auth.stuck;
+        Box::pin(async move {
+            if stuck {
+                tokio::time::sleep(timeouts::MEMBERSHIP_CALL).await;
+                return Err(EtcdFailure::Ambiguous("request timed out".into()));
+            }
+            self.0.lock().auth.store.change(change);
+            Ok(())
+        })
+    }
+}

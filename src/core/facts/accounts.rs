@@ -1,0 +1,103 @@
+//! etcd's users and roles: those that the spec asks for, and those that etcd has. Decides nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::login::Wanted;
+
+/// Keys, as etcd writes them in a permission.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Keys {
+    /// The first key.
+    pub from: Vec<u8>,
+    /// The key after the last one. Empty for the first key alone, a zero byte for no end.
+    pub to: Vec<u8>,
+}
+
+impl Keys {
+    /// The keys that begin with this text.
+    pub fn prefix(prefix: &str) -> Self {
+        let mut to = prefix.as_bytes().to_vec();
+        let Some(last) = to.last_mut() else { return Self { from: vec![0], to: vec![0] } };
+        // UTF-8 has no byte 0xff, so nothing carries over.
+        *last += 1;
+        Self { from: prefix.into(), to }
+    }
+}
+
+/// What a role may do with keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Access {
+    /// Get and watch.
+    Read,
+    /// Put and delete.
+    Write,
+    /// Both.
+    ReadWrite,
+}
+
+impl Access {
+    /// What the two allow together.
+    #[must_use]
+    pub fn with(self, other: Self) -> Self {
+        if self == other { self } else { Self::ReadWrite }
+    }
+}
+
+/// The permissions of a role. The same keys may be there more than once, and then add up.
+pub type Permissions = Vec<(Keys, Access)>;
+
+/// A user of the spec.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserView {
+    /// What its Secret has. None if it logs in with a client certificate only.
+    pub password: Option<Wanted>,
+    /// Its roles.
+    pub roles: BTreeSet<String>,
+}
+
+/// The users and roles of the spec, by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UsersView {
+    /// The users.
+    pub users: BTreeMap<String, UserView>,
+    /// The roles.
+    pub roles: BTreeMap<String, Permissions>,
+    /// Whether users and roles that were never in the spec are deleted too.
+    pub prune: bool,
+    /// Whether the spec has members ask for client certificates.
+    pub mutual: bool,
+}
+
+/// What a login has shown of a user's password.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Tried {
+    /// No login was tried.
+    #[default]
+    Unknown,
+    /// The user was created without a password, and can never get one.
+    NoPassword,
+    /// It has the password that was tried.
+    Accepted,
+    /// It has another password.
+    Refused,
+}
+
+/// A user in etcd.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FoundUser {
+    /// Its password.
+    pub password: Tried,
+    /// Its roles.
+    pub roles: BTreeSet<String>,
+}
+
+/// All users and roles in etcd. Of those that the spec does not have, only the names are read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Found {
+    /// etcd's auth revision before they were read. Every change of a user or a role raises it.
+    pub revision: u64,
+    /// The users.
+    pub users: BTreeMap<String, FoundUser>,
+    /// The roles.
+    pub roles: BTreeMap<String, Permissions>,
+}

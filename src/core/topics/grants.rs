@@ -1,0 +1,207 @@
+//! Decides which changes give etcd the users and roles of the spec, and their order. Does no I/O.
+//!
+//! Each user and role of the spec has a mark in etcd: an empty role that is created before it and deleted after it. So the
+//! operator can tell what has left the spec from what was added by hand, also after a crash and in restored data.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use crate::{
+    accounts::{Access, Found, Keys, Tried, UserView, UsersView},
+    login::{PasswordId, Wanted},
+};
+
+/// What the name of every mark begins with.
+const MARK: &str = "etcd-operator:";
+const USER: &str = "user";
+const ROLE: &str = "role";
+
+/// One call to etcd. The first name is that of the user or role that changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UserChange {
+    /// Creates an empty role.
+    AddRole(String),
+    /// Sets a role's access to these keys.
+    Permit(String, Keys, Access),
+    /// Removes every permission of a role for exactly these keys.
+    Forbid(String, Keys),
+    /// Deletes a role, and takes it from all users.
+    DeleteRole(String),
+    /// Creates a user, with a password or without one.
+    AddUser(String, Option<PasswordId>),
+    /// Sets a user's password, which ends its tokens.
+    SetPassword(String, PasswordId),
+    /// Gives a user a role.
+    Grant(String, String),
+    /// Takes a role from a user.
+    Revoke(String, String),
+    /// Deletes a user, which ends its tokens.
+    DeleteUser(String),
+}
+
+impl fmt::Display for UserChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AddRole(role) => write!(f, "create role {role}"),
+            Self::Permit(role, ..) => write!(f, "set a permission of role {role}"),
+            Self::Forbid(role, _) => write!(f, "remove a permission of role {role}"),
+            Self::DeleteRole(role) => write!(f, "delete role {role}"),
+            Self::AddUser(user, _) => write!(f, "create user {user}"),
+            Self::SetPassword(user, _) => write!(f, "set the password of user {user}"),
+            Self::Grant(user, role) => write!(f, "give role {role} to user {user}"),
+            Self::Revoke(user, role) => write!(f, "take role {role} from user {user}"),
+            Self::DeleteUser(user) => write!(f, "delete user {user}"),
+        }
+    }
+}
+
+/// Whether the spec may not decide about the user or role with this name.
+fn is_reserved(name: &str) -> bool {
+    name == "root" || name.starts_with(MARK)
+}
+
+fn mark(kind: &str, name: &str) -> String {
+    format!("{MARK}{kind}:{name}")
+}
+
+/// Kind and name of everything that has a mark.
+fn marked(found: &Found) -> impl Iterator<Item = (&str, &str)> {
+    found.roles.keys().filter_map(|role| role.strip_prefix(MARK)?.split_once(':'))
+}
+
+/// The users in etcd that came from a spec.
+pub(crate) fn managed_users(found: &Found) -> Vec<String> {
+    found.users.keys().filter(|name| found.roles.contains_key(&mark(USER, name))).cloned().collect()
+}
+
+/// The changes in their order. All that gives access comes first, so a client keeps what both the old and the new spec allow.
+pub fn plan(spec: &UsersView, found: &Found) -> Vec<UserChange> {
+    let mut plan = Plan { spec, found, give: Vec::new(), take: Vec::new() };
+    plan.delete();
+    for (name, permissions) in spec.roles.iter().filter(|(name, _)| !is_reserved(name)) {
+        plan.role(name, permissions);
+    }
+    for (name, user) in spec.users.iter().filter(|(name, _)| !is_reserved(name)) {
+        plan.user(name, user);
+    }
+    plan.give.into_iter().chain(plan.take).collect()
+}
+
+struct Plan<'a> {
+    spec: &'a UsersView,
+    found: &'a Found,
+    give: Vec<UserChange>,
+    take: Vec<UserChange>,
+}
+
+impl Plan<'_> {
+    fn is_marked(&self, kind: &str, name: &str) -> bool {
+        self.found.roles.contains_key(&mark(kind, name))
+    }
+
+    fn set_mark(&mut self, kind: &str, name: &str) {
+        if !self.is_marked(kind, name) {
+            self.give.push(UserChange::AddRole(mark(kind, name)));
+        }
+    }
+
+    /// Whether this user or role is to be deleted.
+    fn goes(&self, kind: &str, name: &str) -> bool {
+        let stays = match kind {
+            USER => self.spec.users.contains_key(name),
+            ROLE => self.spec.roles.contains_key(name),
+            _ => true,
+        };
+        !stays && !is_reserved(name) && (self.spec.prune || self.is_marked(kind, name))
+    }
+
+    fn delete(&mut self) {
+        let users = self.found.users.keys().filter(|name| self.goes(USER, name)).cloned();
+        let roles = self.found.roles.keys().filter(|name| self.goes(ROLE, name)).cloned();
+        let marks = marked(self.found).filter(|(kind, name)| self.goes(kind, name));
+        let roles = roles.chain(marks.map(|(kind, name)| mark(kind, name)));
+        let all: Vec<_> =
+            users.map(UserChange::DeleteUser).chain(roles.map(UserChange::DeleteRole)).collect();
+        self.take.extend(all);
+    }
+
+    fn role(&mut self, name: &str, permissions: &[(Keys, Access)]) {
+        self.set_mark(ROLE, name);
+        let found = self.found.roles.get(name);
+        if found.is_none() {
+            self.give.push(UserChange::AddRole(name.to_owned()));
+        }
+        let entries = found.map(Vec::as_slice).unwrap_or_default();
+        let (has, wanted) = (added_up(entries), added_up(permissions));
+        for (keys, &access) in &wanted {
+            let had = has.get(keys).copied();
+            let both = had.map_or(access, |had| had.with(access));
+            if had != Some(both) {
+                self.give.push(UserChange::Permit(name.to_owned(), keys.clone(), both));
+            }
+            if both != access {
+                // etcd replaces only the first permission with that first key. For a later one it adds an entry, and the wider
+                // entry stays in force. The next plan sees both, and they can only be removed together.
+                if entries.iter().filter(|(other, _)| other == keys).count() > 1 {
+                    self.take.push(UserChange::Forbid(name.to_owned(), keys.clone()));
+                }
+                self.take.push(UserChange::Permit(name.to_owned(), keys.clone(), access));
+            }
+        }
+        let others = has.into_keys().filter(|keys| !wanted.contains_key(keys));
+        self.take.extend(others.map(|keys| UserChange::Forbid(name.to_owned(), keys)));
+    }
+
+    fn user(&mut self, name: &str, user: &UserView) {
+        let found = self.found.users.get(name);
+        let is_new = match user.password {
+            None => self.password(name, None),
+            Some(Wanted::Usable(password)) => self.password(name, Some(password)),
+            // A lost Secret must not keep a role from being taken away.
+            Some(_) if found.is_some() && self.is_marked(USER, name) => false,
+            // A user of that name has a password that the spec does not know, so it gets no role.
+            Some(_) => return,
+        };
+        let had = found.map(|found| &found.roles).into_iter().flatten();
+        let had: BTreeSet<String> = had.filter(|role| !self.goes(ROLE, role)).cloned().collect();
+        let in_spec = |role: &str| self.spec.roles.contains_key(role) && !is_reserved(role);
+        let by_hand = had.iter().filter(|role| !in_spec(role) && !self.spec.prune);
+        let wanted: BTreeSet<String> =
+            user.roles.iter().filter(|role| in_spec(role)).chain(by_hand).cloned().collect();
+        let has = if is_new { BTreeSet::new() } else { had };
+        self.give
+            .extend(wanted.difference(&has).map(|role| UserChange::Grant(name.to_owned(), role.clone())));
+        self.take
+            .extend(has.difference(&wanted).map(|role| UserChange::Revoke(name.to_owned(), role.clone())));
+    }
+
+    /// Makes the user exist with this password, or without one. Returns whether it is created for that.
+    fn password(&mut self, name: &str, wanted: Option<PasswordId>) -> bool {
+        self.set_mark(USER, name);
+        match (self.found.users.get(name).map(|found| found.password), wanted) {
+            (None, _) => {}
+            // etcd fixes at creation whether a user has a password.
+            (Some(Tried::NoPassword), Some(_)) | (Some(Tried::Accepted | Tried::Refused), None) => {
+                self.give.push(UserChange::DeleteUser(name.to_owned()));
+            }
+            (Some(Tried::Refused), Some(password)) => {
+                self.give.push(UserChange::SetPassword(name.to_owned(), password));
+                return false;
+            }
+            (Some(_), _) => return false,
+        }
+        self.give.push(UserChange::AddUser(name.to_owned(), wanted));
+        true
+    }
+}
+
+fn added_up(permissions: &[(Keys, Access)]) -> BTreeMap<Keys, Access> {
+    let mut all = BTreeMap::new();
+    for (keys, access) in permissions {
+        let sum: &mut Access = all.entry(keys.clone()).or_insert(*access);
+        *sum = sum.with(*access);
+    }
+    all
+}

@@ -1,0 +1,87 @@
+//! Translates the users and roles of a spec, and their Secrets, into the values that decisions are taken on. Pure.
+//!
+//! A password that reaches etcd can be guessed at there, and its hash is in every snapshot. So naming a Secret in the spec is not
+//! enough: the Secret must name the cluster too.
+
+use std::sync::Arc;
+
+use etcd_operator_api::{AuthAccess, AuthPermission, AuthSpec, AuthUser, EtcdCluster, labels};
+use etcd_operator_core::{
+    accounts::{Access, Keys, UserView, UsersView},
+    login::{Password, Wanted},
+};
+use kube::ResourceExt as _;
+
+use crate::{credentials, secrets::Named};
+
+fn auth(cluster: &EtcdCluster) -> Option<&AuthSpec> {
+    cluster.spec.auth.as_ref().filter(|auth| auth.enabled)
+}
+
+fn users(cluster: &EtcdCluster) -> &[AuthUser] {
+    auth(cluster).and_then(|auth| auth.users.as_deref()).unwrap_or_default()
+}
+
+/// The Secrets with the passwords of users.
+pub(crate) fn named(cluster: &EtcdCluster) -> Vec<String> {
+    users(cluster).iter().filter_map(|user| Some(user.password_secret_ref.as_ref()?.name.clone())).collect()
+}
+
+fn usable(cluster: &str, name: &str, secret: &Named) -> Result<Password, String> {
+    match secret {
+        Named::Present(content) if content.is_password_for(cluster) => credentials::usable(name, content),
+        // The same words for all, so that they say nothing about another tenant's Secret.
+        _ => Err(format!(
+            "Secret {name} is missing, cannot be read, or lacks the label {}={cluster}",
+            labels::PASSWORD_FOR
+        )),
+    }
+}
+
+/// The password that this user is to have. None if there is no usable one.
+pub(crate) fn password(cluster: &EtcdCluster, user: &str, get: impl Fn(&str) -> Named) -> Option<Password> {
+    let secret = users(cluster).iter().find(|listed| listed.name == user)?.password_secret_ref.as_ref()?;
+    usable(&cluster.name_any(), &secret.name, &get(&secret.name)).ok()
+}
+
+fn permission(permission: &AuthPermission) -> Option<(Keys, Access)> {
+    let keys = match &permission.key {
+        Some(key) => Keys {
+            from: key.clone().into_bytes(),
+            to: permission.range_end.clone().unwrap_or_default().into_bytes(),
+        },
+        None => Keys::prefix(permission.prefix.as_deref()?),
+    };
+    let access = match permission.access {
+        AuthAccess::Read => Access::Read,
+        AuthAccess::Write => Access::Write,
+        AuthAccess::ReadWrite => Access::ReadWrite,
+    };
+    Some((keys, access))
+}
+
+/// What the spec asks for, as `get` shows the Secrets. None if it says nothing of users and roles. That differs from empty lists,
+/// because an older CRD cuts these fields off.
+pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> Option<Arc<UsersView>> {
+    let auth = auth(cluster).filter(|auth| auth.users.is_some() || auth.roles.is_some() || auth.prune)?;
+    let name = cluster.name_any();
+    let mutual = cluster.spec.tls.as_ref().is_some_and(|tls| tls.operator_secret(&name).is_some());
+    let mut view = UsersView { prune: auth.prune, mutual, ..UsersView::default() };
+    for user in users(cluster) {
+        let password = user.password_secret_ref.as_ref().map(|secret| match get(&secret.name) {
+            Named::Unknown => Wanted::Unknown,
+            known => usable(&name, &secret.name, &known)
+                .map_or_else(Wanted::Unusable, |password| Wanted::Usable(password.id)),
+        });
+        view.users
+            .insert(user.name.clone(), UserView { password, roles: user.roles.iter().cloned().collect() });
+    }
+    for role in auth.roles.iter().flatten() {
+        view.roles.insert(role.name.clone(), role.permissions.iter().filter_map(permission).collect());
+    }
+    Some(Arc::new(view))
+}
+
+#[cfg(test)]
+#[path = "users_tests.rs"]
+mod tests;
