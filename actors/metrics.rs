@@ -288,3 +288,28 @@ fn whole(n: usize) -> i64 {
 fn seconds(time: Time) -> i64 {
     i64::try_from(time.0 / 1000).unwrap_or(i64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_expiry_of_a_certificate_is_shown_in_seconds_with_its_port() {
+        let mut registry = Registry::default();
+        let metrics = Metrics::register(&mut registry, true);
+        let standing = Standing {
+            conditions: Vec::new(),
+            ready: None,
+            db_size: None,
+            certificates: [(Port::Peer, Time(9_000))].into(),
+            waits_since: Time(0),
+            figures: Figures::default(),
+        };
+        let key = ClusterKey { namespace: "ns".into(), name: "c".into(), uid: "u".into() };
+        metrics.standings().insert(key, standing);
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        let series = r#"expiry_timestamp_seconds{namespace="ns",etcd_cluster="c",port="peer"} 9"#;
+        assert!(text.lines().any(|line| line.ends_with(series)), "{text}");
+    }
+}

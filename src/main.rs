@@ -53,6 +53,10 @@ fn main() -> ExitCode {
         tracing::warn!(flag, "this flag of the Go operator has no effect here and is ignored");
     }
     raise_file_limit();
+    // Keeps memory, with its keys and passwords, out of core dumps. A size limit would not: Linux ignores it for piped dumps.
+    if let Err(error) = std::fs::write("/proc/self/coredump_filter", "0") {
+        tracing::warn!(%error, "cannot keep memory out of core dumps. A dump may contain keys and passwords");
+    }
     let runtime =
         match tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build() {
             Ok(runtime) => runtime,

@@ -133,6 +133,18 @@ tests:
         eval_time: 16m
         exp_samples: [{labels: '{etcd_cluster="old", port="client"}', value: 1}]
 
+  - name: a damaged Secret does not hide that the certificate expires
+    interval: 1m
+    input_series:
+      - series: etcd_operator_cluster_certificate_expiry_timestamp_seconds{namespace="a", etcd_cluster="c", port="peer"}
+        values: 864000x20
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="c", condition="SpecWarnings", reason="CertificatesUnusable"}
+        values: 1x20
+    promql_expr_test:
+      - expr: count by (port) (ALERTS{alertname="EtcdCertificateExpiresSoon", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{port="peer"}', value: 1}]
+
   - name: a database at nine tenths of its quota is told of, one at half is not
     interval: 1m
     input_series:

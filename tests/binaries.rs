@@ -58,10 +58,14 @@ fn the_operator_begins_a_tls_handshake_and_ends_when_asked_without_a_panic() {
         .spawn()
         .unwrap();
     let first = first_bytes.recv_timeout(Duration::from_secs(60));
+    let dumped = std::fs::read_to_string(format!("/proc/{}/coredump_filter", operator.id()));
     let asked = Command::new("kill").args(["-TERM", &operator.id().to_string()]).status().unwrap();
     let output = operator.wait_with_output().unwrap();
     let text = words(&output);
     // 22 is the content type of a TLS handshake.
     assert_eq!(first, Ok(22), "no handshake began: {text}");
+    if cfg!(target_os = "linux") {
+        assert_eq!(dumped.unwrap().trim(), "00000000", "a core dump would have its memory");
+    }
     assert!(asked.success() && output.status.success(), "{}: {text}", output.status);
 }

@@ -36,6 +36,16 @@ impl EtcdClusterSpec {
 }
 
 impl EtcdClusterSpec {
+    /// In words, if authentication is on and the spec says nothing about compaction.
+    #[must_use]
+    pub fn compaction_needs_root(&self) -> Option<String> {
+        let auth = self.auth.as_ref().is_some_and(|auth| auth.enabled);
+        let decided =
+            self.options.as_ref().is_some_and(|options| options.auto_compaction_retention.is_some());
+        let words = "with auth only the role root may compact, so the database may grow until it is full. Set options.autoCompactionRetention, to 0 if a client with that role compacts";
+        (auth && !decided).then(|| words.to_owned())
+    }
+
     /// In words, if a member's storage is full before its database reaches the quota. etcd does not raise the alarm NOSPACE
     /// then, which would leave reads and a way back, but ends. All members fill up at about the same time.
     ///

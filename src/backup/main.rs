@@ -36,6 +36,8 @@ const LAST_WORDS: &str = "/dev/termination-log";
 const LONGEST: usize = 1_000;
 
 fn main() -> ExitCode {
+    // Keeps memory, with its keys and passwords, out of core dumps. Some sandboxes have no such file, and a backup matters more.
+    let _ = std::fs::write("/proc/self/coredump_filter", "0");
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         return fail("a TLS provider is installed already");
     }

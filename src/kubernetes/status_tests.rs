@@ -88,6 +88,15 @@ fn an_operator_that_has_not_logged_in_yet_takes_back_neither_auth_enabled_nor_th
 }
 
 #[test]
+fn the_status_says_for_each_port_when_its_certificate_expires() {
+    let object = object();
+    let certificates = [(Port::Client, Time(5_000)), (Port::Peer, Time(9_000))].into();
+    let status = cluster(&object, &Report { certificates, ..report(&object) }, Time(0));
+    let wanted = json!({"clientExpires": "1970-01-01T00:00:05Z", "peerExpires": "1970-01-01T00:00:09Z"});
+    assert_eq!(json!(status.certificates), wanted);
+}
+
+#[test]
 fn the_same_report_again_is_nothing_to_write_however_much_later() {
     let mut object = object();
     let report = report(&object);

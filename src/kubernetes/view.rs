@@ -84,6 +84,7 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
     let found = [
         (Reason::MemoryLimitTooSmall, object.spec.memory_limit_too_small()),
         (Reason::QuotaExceedsStorage, object.spec.quota_exceeds_storage()),
+        (Reason::CompactionNeedsRoot, object.spec.compaction_needs_root()),
     ];
     found.into_iter().filter_map(|(reason, words)| Some(SpecWarning { reason, words: words? })).collect()
 }

@@ -42,7 +42,7 @@ async fn takes(scene: &Scene, right: &str, wrong: &str) {
     assert!(read(&[]).await.is_err(), "etcd asks for no password");
 }
 
-/// Checks that no password is in anything that the operator writes, but for its own Secret.
+/// Checks that no password and no private key is in anything that the operator writes, but for its own Secrets.
 pub(crate) async fn nowhere_to_be_read(scene: &Scene, passwords: &[&str]) {
     let all = ListParams::default();
     let mut texts = vec![scene.operator_log()];
@@ -50,6 +50,15 @@ pub(crate) async fn nowhere_to_be_read(scene: &Scene, passwords: &[&str]) {
     texts.push(json!(scene.api::<EtcdMember>().list(&all).await.unwrap()).to_string());
     texts.push(json!(scene.api::<Pod>().list(&all).await.unwrap()).to_string());
     texts.push(json!(scene.api::<Event>().list(&all).await.unwrap()).to_string());
+    let secrets = scene.api::<Secret>().list(&all).await.unwrap().items;
+    let keys: Vec<_> = secrets.into_iter().filter_map(|secret| secret.data?.remove("tls.key")).collect();
+    assert!(!keys.is_empty(), "there is no key to look for");
+    for key in keys {
+        let (pem, encoded) = (String::from_utf8_lossy(&key.0), json!(key));
+        for form in [pem.lines().nth(1).unwrap(), encoded.as_str().unwrap(), &format!("{:?}", key.0)] {
+            assert!(texts.iter().all(|text| !text.contains(form)), "a private key can be read");
+        }
+    }
     for &password in passwords {
         assert!(texts.iter().all(|text| !text.contains(password)), "{password} can be read");
     }
@@ -75,6 +84,7 @@ async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(pods.objects(), 3, "a password restarts no member");
 
+    let members = History::<EtcdMember>::start(scene.api()).await;
     let lost = scene.members().await[0].name_any();
     data::wipe(&lost);
     eventually("the lost member gone", LIMIT, async || {
@@ -94,6 +104,7 @@ async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_
     scene.api::<Secret>().delete("db-root-password-copy", &DeleteParams::default()).await.unwrap();
     wish(&scene, FIRST).await;
     takes(&scene, FIRST, SECOND).await;
+    assert_eq!(members.objects(), 4, "a new member that knows no token is not replaced for it");
     nowhere_to_be_read(&scene, &[FIRST, SECOND]).await;
     scene.finish().await;
 }

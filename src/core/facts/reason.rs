@@ -147,6 +147,9 @@ reasons! {
     /// storage.size does not hold a database at its quota and etcd's logs, so the disks of all members may fill up before the
     /// quota stops writes, and etcd ends. Raise storage.size or lower options.quotaBackendBytes. The message has the numbers.
     Warning QuotaExceedsStorage,
+    /// With authentication, only clients with the role root may compact, and etcd does not compact by itself. Set
+    /// options.autoCompactionRetention. Set it to 0 if such a client compacts.
+    Warning CompactionNeedsRoot,
 
     // Snapshots.
 

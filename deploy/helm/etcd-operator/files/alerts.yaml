@@ -76,11 +76,12 @@ groups:
           runbook: docs/alerts.md#etcdlearnerstuck
 
       # The operator warns once most of a certificate's life is over, so certificates that live for hours raise no alert.
+      # The other reasons say why it cannot be renewed, and take the place of CertificateExpires in the condition.
       - alert: EtcdCertificateExpiresSoon
         expr: |
           min by (namespace, etcd_cluster, port) (etcd_operator_cluster_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
           and on (namespace, etcd_cluster)
-          max by (namespace, etcd_cluster) (etcd_operator_cluster_condition{condition="SpecWarnings", reason="CertificateExpires"}) == 1
+          max by (namespace, etcd_cluster) (etcd_operator_cluster_condition{condition="SpecWarnings", reason=~"CertificateExpires|CertificatesUnusable|CertificatesHeldBack|CertManagerNotInstalled|ForeignObject"}) == 1
         for: 15m
         labels:
           severity: warning
