@@ -1,5 +1,6 @@
 //! Owns the operator's own metrics. Of a cluster it keeps what its last report said, and shows that when it is asked.
 
+mod schedules;
 mod table;
 
 use std::{
@@ -17,7 +18,7 @@ use etcd_operator_core::{
     status::{Figures, Report},
     time::Time,
 };
-use etcd_operator_kubernetes::{ports::ClusterKey, requests::Request};
+use etcd_operator_kubernetes::{ports::ClusterKey, requests::Request, schedules::ScheduleReads};
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder, registry::Registry};
 
 use crate::messages::Answer;
@@ -32,6 +33,8 @@ pub struct Metrics(Arc<Inner>);
 struct Inner {
     process: OfProcess,
     clusters: Mutex<BTreeMap<ClusterKey, Standing>>,
+    /// Of each shard that is worked on.
+    schedules: Mutex<BTreeMap<u32, Arc<dyn ScheduleReads>>>,
     /// Whether each cluster has series of its own.
     each: bool,
 }
@@ -58,6 +61,7 @@ impl Collector for Metrics {
                 standing.show(&shown, key);
             }
         }
+        self.show_schedules(&shown);
         shown.encode(&mut encoder)
     }
 }
@@ -65,7 +69,12 @@ impl Collector for Metrics {
 impl Metrics {
     /// Metrics that are part of `registry`. Without `each`, no series names a cluster.
     pub fn register(registry: &mut Registry, each: bool) -> Self {
-        let inner = Inner { process: OfProcess::default(), clusters: Mutex::default(), each };
+        let inner = Inner {
+            process: OfProcess::default(),
+            clusters: Mutex::default(),
+            schedules: Mutex::default(),
+            each,
+        };
         inner.process.build_info(env!("CARGO_PKG_VERSION")).set(1);
         // They are there from the start, so that their absence means that there is no operator.
         inner.process.leader();
@@ -95,6 +104,9 @@ impl Metrics {
     /// Whether this process works on a shard.
     pub fn owns(&self, shard: u32, owns: bool) {
         self.0.process.shard_owned(&shard.to_string()).set(owns.into());
+        if !owns {
+            self.sources().remove(&shard);
+        }
     }
 
     /// One more cluster is managed.

@@ -119,6 +119,34 @@ tests:
         eval_time: 32m
         exp_samples: [{labels: '{etcd_cluster="joins"}', value: 1}]
 
+  - name: a stale backup raises an alert, one that a slow snapshot ends does not
+    interval: 1m
+    input_series:
+      - series: etcd_operator_schedule_stale{namespace="a", etcd_cluster="c", schedule="broken"}
+        values: 1x100
+      - series: etcd_operator_schedule_stale{namespace="a", etcd_cluster="c", schedule="healed"}
+        values: 1x25 0x30
+    promql_expr_test:
+      - expr: count by (schedule) (ALERTS{alertname="EtcdBackupStale", alertstate="firing"})
+        eval_time: 25m
+      - expr: count by (schedule) (ALERTS{alertname="EtcdBackupStale", alertstate="firing"})
+        eval_time: 31m
+        exp_samples: [{labels: '{schedule="broken"}', value: 1}]
+
+  - name: sample restores that keep failing raise an alert, one that passes at the second try does not
+    interval: 1m
+    input_series:
+      - series: etcd_operator_schedule_verification_failed{namespace="a", etcd_cluster="c", schedule="broken"}
+        values: 1x100
+      - series: etcd_operator_schedule_verification_failed{namespace="a", etcd_cluster="c", schedule="healed"}
+        values: 1x70 0x30
+    promql_expr_test:
+      - expr: count by (schedule) (ALERTS{alertname="EtcdBackupNotVerified", alertstate="firing"})
+        eval_time: 70m
+      - expr: count by (schedule) (ALERTS{alertname="EtcdBackupNotVerified", alertstate="firing"})
+        eval_time: 91m
+        exp_samples: [{labels: '{schedule="broken"}', value: 1}]
+
   - name: a certificate that should have been renewed is told of, a short one in the middle of its life is not
     interval: 1m
     input_series:

@@ -170,6 +170,16 @@ metrics! {
         Gauge members(role, state) 0;
         /// Members that are joining, leaving or restarting
         Gauge changes_in_flight(change) 0;
+        /// Snapshot schedules that are stale, or whose last sample restore failed
+        Gauge schedules_in_trouble(reason) 0;
+        /// 1 if a schedule has stored no snapshot for two of its times. 0 while it is suspended or its cluster is paused
+        Gauge schedule_stale(namespace, etcd_cluster, schedule) 1;
+        /// When a schedule last stored a snapshot
+        Gauge schedule_last_success_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
+        /// 1 if the last sample restore of a schedule failed
+        Gauge schedule_verification_failed(namespace, etcd_cluster, schedule) 1;
+        /// When a snapshot of a schedule last passed a sample restore
+        Gauge schedule_last_verified_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
         /// A cluster's condition: 1 true, 0 false, -1 unknown
         Gauge cluster_condition(namespace, etcd_cluster, condition, reason) 5;
         /// Members by role (voter, learner, unlisted) and health

@@ -132,6 +132,7 @@ fn schedule(cluster: &str) -> EtcdSnapshotSchedule {
             suspend: false,
             destination: on_volume(cluster),
             retention: Some(SnapshotRetention { keep_last: None, keep_days: Some(14) }),
+            verify: None,
         },
     )
 }

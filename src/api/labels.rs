@@ -83,6 +83,8 @@ pub const DEFRAG_POLICY: &str = "etcd-operator.cozystack.io/defrag-policy";
 pub const SCHEDULED_AT: &str = "etcd-operator.cozystack.io/scheduled-at";
 /// On the same: its number, one more than that of the newest one before it. No clock that was wrong can change their order.
 pub const SCHEDULED_NUMBER: &str = "etcd-operator.cozystack.io/scheduled-number";
+/// On the Pod of a sample restore: name of the EtcdSnapshot.
+pub const VERIFIES: &str = "etcd-operator.cozystack.io/verifies";
 
 /// The request for a restart in these annotations ([`RESTARTED_AT`]), by its beginning: it is copied to each member. An empty one
 /// asks for nothing.

@@ -67,8 +67,8 @@ pub use options::{
 };
 pub use quantity::{bytes, canonical};
 pub use schedule::{
-    EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SnapshotRetention,
-    StoredSnapshot,
+    EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,
+    SnapshotRetention, SnapshotVerification, StoredSnapshot,
 };
 pub use snapshot::{
     EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, SnapshotArtifact, SnapshotPhase, SnapshotReport,

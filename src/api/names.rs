@@ -122,6 +122,12 @@ pub fn snapshot_pod(snapshot: &str, uid: &str) -> String {
     format!("{}-{}", cut.trim_end_matches(['.', '-']), uid.get(..8).unwrap_or(uid))
 }
 
+/// Name of the Pod of a snapshot's sample restore.
+#[must_use]
+pub fn verification_pod(snapshot: &str, uid: &str) -> String {
+    snapshot_pod(&format!("verify-{snapshot}"), uid)
+}
+
 /// Name of the EtcdSnapshot that a schedule makes for a time: the schedule's and that time in UTC, to the minute. So there is
 /// never a second one for the same time, whatever the clock did meanwhile.
 ///

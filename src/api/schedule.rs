@@ -71,6 +71,37 @@ pub struct EtcdSnapshotScheduleSpec {
     /// How long snapshots are kept. Absent means for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<SnapshotRetention>,
+
+    /// Restore new snapshots in a Pod of their own, and check that etcd runs on them. `{}` turns it on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<SnapshotVerification>,
+}
+
+/// Which snapshots get a sample restore. The last one that passed is kept, whatever retention says.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotVerification {
+    /// Skip snapshots that were due less than this many hours after the last one that passed. Absent means skip none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub interval_hours: Option<i32>,
+}
+
+/// A sample restore that has ended.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SampleRestore {
+    /// Name of the EtcdSnapshot.
+    pub name: String,
+
+    /// When its Pod was created.
+    pub started_at: Time,
+
+    /// When the operator saw the result.
+    pub finished_at: Time,
+
+    /// The result, for people.
+    pub message: String,
 }
 
 /// Which snapshots of this schedule are kept. Each other one is deleted with its stored file. With both fields, a snapshot
@@ -124,6 +155,14 @@ pub struct EtcdSnapshotScheduleStatus {
     /// The newest snapshot that was stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_success: Option<StoredSnapshot>,
+
+    /// The last sample restore that passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_verified: Option<SampleRestore>,
+
+    /// The last sample restore, if it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_verification: Option<SampleRestore>,
 
     /// Ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]

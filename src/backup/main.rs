@@ -11,6 +11,7 @@ mod restore;
 mod save;
 mod seal;
 mod settings;
+mod verify;
 mod volume;
 
 use std::{io::Write, process::ExitCode};
@@ -51,6 +52,10 @@ fn main() -> ExitCode {
             Ok(words) => done(Ok(words)),
             Err(failure) => failed(failure),
         },
+        Some("verify-snapshot") => match runtime.block_on(verify::verify(ended())) {
+            Ok(words) => done(Ok(words)),
+            Err(failure) => failed(failure),
+        },
         Some("install-tools") => done(restore::install()),
         Some("restore-agent") => done(runtime.block_on(async {
             tokio::select! {
@@ -59,7 +64,7 @@ fn main() -> ExitCode {
             }
         })),
         other => fail(&format!(
-            "{other:?} is not one of snapshot-agent, delete-snapshot, install-tools and restore-agent"
+            "{other:?} is not one of snapshot-agent, delete-snapshot, verify-snapshot, install-tools and restore-agent"
         )),
     }
 }

@@ -39,12 +39,19 @@ pub(crate) fn install() -> Result<String, Failure> {
 
 /// Restores once. Does nothing where a member's data is.
 pub(crate) async fn restore() -> Result<String, Failure> {
+    restore_from(place::source).await
+}
+
+/// The same from any place. It is opened only if there is something to restore.
+pub(crate) async fn restore_from(
+    source: impl FnOnce() -> Result<Box<dyn Place>, Failure>,
+) -> Result<String, Failure> {
     let data = PathBuf::from(needed("ETCD_DATA_DIR")?);
     let member = data.join("member");
     if exists(&member)? {
         return Ok(format!("{} exists, so nothing is restored", member.display()));
     }
-    let place = place::source()?;
+    let place = source()?;
     let tool = Tool::find().await?;
     let (file, stage) = (data.join(".snapshot.db"), data.join(".restore"));
     // Of an earlier try.
@@ -93,7 +100,14 @@ async fn fetch(place: &dyn Place, file: &Path, data: &Path) -> Result<(), Failur
         copy.write_all(&piece).await.map_err(|error| failure("write", file, &error))?;
     }
     copy.flush().await.map_err(|error| failure("write", file, &error))?;
-    seal.finish().map(drop).map_err(|damage| Failure::Passing(format!("{uri} cannot be restored: {damage}")))
+    let (_, checksum) =
+        seal.finish().map_err(|damage| Failure::Passing(format!("{uri} cannot be restored: {damage}")))?;
+    if optional("SNAPSHOT_CHECKSUM").is_some_and(|recorded| recorded != checksum) {
+        return Err(Failure::Final(format!(
+            "{uri} was replaced: it does not have the checksum that was recorded for it"
+        )));
+    }
+    Ok(())
 }
 
 /// Makes the data a member's, whole or not at all.

@@ -10,7 +10,7 @@
 //! | 3 | whether a change of etcd's membership is safe now | `guard/` |
 //! | 4 | what can be done | [`action`] |
 //! | 5 | one file for each thing that a cluster goes through | `topics/` |
-//! | 6 | what comes next, and what the status says | [`cluster`], [`member`], [`snapshot`], [`schedule`], [`policy`], [`upkeep`], [`status`] |
+//! | 6 | what comes next, and what the status says | [`cluster`], [`member`], [`snapshot`], [`schedule`], [`verification`], [`policy`], [`upkeep`], [`status`] |
 //! | 7 | what one life of the operator remembers | [`memory`] |
 
 pub mod action;
@@ -26,6 +26,7 @@ pub mod snapshot;
 pub mod status;
 mod topics;
 pub mod upkeep;
+pub mod verification;
 
 pub use evidence::{endpoint, last_words, lost, lost_node, running, volume};
 pub use facts::{

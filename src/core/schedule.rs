@@ -7,7 +7,13 @@
 
 use std::time::Duration;
 
-use crate::{reason::Reason, snapshot::ClusterState, time::Time, view::SnapshotState};
+use crate::{
+    reason::Reason,
+    snapshot::ClusterState,
+    time::Time,
+    verification::{Step, VerificationView},
+    view::SnapshotState,
+};
 
 /// The finest that cron has.
 const MINUTE: u64 = 60_000;
@@ -37,6 +43,8 @@ pub struct ScheduleView {
     pub keep_for: Option<Duration>,
     /// The Pod that deletes a stored file.
     pub removal: Option<Removal>,
+    /// Its sample restores.
+    pub verification: VerificationView,
 }
 
 /// A snapshot that the schedule made.
@@ -98,6 +106,8 @@ pub enum Next {
     Forget(String, String),
     /// Delete the Pod that deletes a file.
     DeletePod,
+    /// A step of a sample restore.
+    Verify(Step),
     /// The status says this, and nothing happens before the next snapshot is due or there is news.
     Say(Said),
 }
@@ -115,6 +125,26 @@ pub struct Said {
 
 /// Decides. `after` is the schedule's calendar: its first time after another one.
 pub fn next(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Option<Time>) -> Next {
+    match take_or_expire(schedule, now, after) {
+        // Last, so that a sample restore holds up neither a snapshot nor the deletions that make room for one.
+        said @ Next::Say(_) => verify(schedule, now).map_or(said, Next::Verify),
+        next => next,
+    }
+}
+
+fn verify(schedule: &ScheduleView, now: Time) -> Option<Step> {
+    let saving = is_running(schedule);
+    if let Some(step) = schedule.verification.finish(saving, now) {
+        return Some(step);
+    }
+    if saving || schedule.suspended || schedule.cluster != ClusterState::Formed {
+        return None;
+    }
+    let all: Vec<_> = stored(schedule).map(|snapshot| (snapshot.name.as_str(), snapshot.due)).collect();
+    schedule.verification.begin(&all, now)
+}
+
+fn take_or_expire(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Option<Time>) -> Next {
     let say = |due, reason, words: &str| Next::Say(Said { due, reason, words: words.to_owned() });
     // What has begun is brought to its end first, so that no EtcdSnapshot is left without its file.
     if let Some(next) = schedule.removal.as_ref().and_then(|removal| finish(schedule, removal, after)) {
@@ -246,11 +276,16 @@ fn expire(schedule: &ScheduleView, after: &dyn Fn(Time) -> Option<Time>) -> Opti
         // What is stored of a cluster that was deleted may be all that is left of it, and so may be what is from before a
         // recovery, which gives writes up. A person decides.
         let old = last.is_none_or(|last| rank >= last) && time.is_none_or(|time| age > time);
-        if old && !snapshot.former {
+        if old && !snapshot.former && !schedule.verification.keeps(&snapshot.name) {
             expired = Some(snapshot);
         }
     }
     Some(Next::DeleteFile { expired: expired?.name.clone(), newest: newest.name.clone() })
+}
+
+/// When the backup is stale unless another snapshot is stored: at the second time of the calendar after the last success.
+pub fn stale_at(success: Time, after: &dyn Fn(Time) -> Option<Time>) -> Option<Time> {
+    after(after(success)?)
 }
 
 /// How the snapshots get on.
@@ -272,7 +307,7 @@ fn health(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Option<Tim
     // A clock that was ahead may have put the time that it was due far into the future.
     let due = |snapshot: &Taken| snapshot.due.min(snapshot.created + Duration::from_millis(MINUTE));
     let success = stored(schedule).next_back().map_or(schedule.since, due);
-    if passed(success).and_then(passed).is_some() {
+    if stale_at(success, after).is_some_and(|at| at <= now) {
         let why = trouble.map_or_else(String::new, |(_, why)| format!(". {why}"));
         let words = format!(
             "no snapshot has been stored for two or more times of the schedule{why}. Correct the cause before you need a backup"
@@ -286,6 +321,9 @@ fn health(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Option<Tim
         let words = "etcd has raised the alarm CORRUPT: members hold different data. Snapshots are taken and none is deleted, because \
                      the older ones may be the only good ones. Before you end the alarm, suspend the schedule if you may need them";
         return (Reason::CorruptAlarm, words.to_owned());
+    }
+    if let Some(words) = schedule.verification.trouble() {
+        return (Reason::VerificationFailed, words);
     }
     if let Some(Removal { snapshot: Some(name), state: RemovalState::Failed(why), .. }) = &schedule.removal {
         return (
@@ -332,6 +370,7 @@ mod tests {
             keep_last: None,
             keep_for: None,
             removal: None,
+            verification: VerificationView::default(),
         }
     }
 
@@ -577,7 +616,7 @@ mod tests {
                             schedule.snapshots.retain(|s| s.name != expired);
                         }
                         Next::Forget(name, _) => schedule.snapshots.retain(|s| s.name != name),
-                        Next::DeletePod => prop_assert!(false, "there is none"),
+                        Next::DeletePod | Next::Verify(_) => prop_assert!(false, "there is none"),
                         Next::Say(said) => {
                             prop_assert!(said.due > Some(now));
                             schedule.promised = said.due;

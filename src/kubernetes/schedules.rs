@@ -1,6 +1,9 @@
 //! What is done for an EtcdSnapshotSchedule. Does I/O: creates EtcdSnapshots and deletes old ones, makes the Pod that deletes
 //! a stored file, writes the schedule's status. Core decides.
 
+mod figures;
+mod verification;
+
 use std::{sync::Arc, time::Duration};
 
 use etcd_operator_api::{
@@ -27,12 +30,14 @@ use crate::{
     view,
 };
 
+pub use figures::{ScheduleFigures, ScheduleReads};
+
 /// The tasks of all EtcdSnapshotSchedules.
 pub type Schedules = PerObject<Schedule>;
 
 /// What is done for each.
 #[derive(Debug)]
-pub struct Schedule(pub Tools);
+pub struct Schedule(pub Tools, pub objects::PodSettings);
 
 impl Steps for Schedule {
     type Object = EtcdSnapshotSchedule;
@@ -55,7 +60,7 @@ impl Steps for Schedule {
                 return self.say(schedule, &snapshots, said, now).await;
             }
         };
-        let pod = schedule.uid().map(Uid::from).and_then(|uid| self.0.stores.owned_by::<Pod>(&uid).pop());
+        let pod = self.pods(schedule).into_iter().rfind(|pod| verification::snapshot_of(pod).is_none());
         let view = self.look(schedule, &snapshots, pod.as_deref());
         let decided = next(&view, from(now), &|time| calendar.after(time));
         let named = |name: &str| {
@@ -72,7 +77,12 @@ impl Steps for Schedule {
                 Some(pod) => self.0.delete_pod(pod).await,
                 None => Ok(After::Look),
             },
-            Next::Say(said) => self.say(schedule, &snapshots, said, now).await,
+            Next::Verify(step) => self.verify(schedule, step, from(now)).await,
+            Next::Say(said) => {
+                let due = said.due.into_iter().chain(view.verification.due(from(now))).min();
+                self.say(schedule, &snapshots, said, now).await?;
+                Ok(After::rest_until(due, from(now)))
+            }
         }
     }
 }
@@ -91,6 +101,10 @@ impl Schedule {
             (number(snapshot), snapshot.creation_timestamp().map(|time| time.0), snapshot.name_any())
         });
         snapshots
+    }
+
+    fn pods(&self, schedule: &EtcdSnapshotSchedule) -> Vec<Arc<Pod>> {
+        schedule.uid().map(|uid| self.0.stores.owned_by::<Pod>(&Uid::from(uid))).unwrap_or_default()
     }
 
     fn look(
@@ -121,6 +135,7 @@ impl Schedule {
             keep_last: retention.and_then(|retention| usize::try_from(retention.keep_last?).ok()),
             keep_for: days.map(|days| Duration::from_secs(days * 24 * 3_600)),
             removal: pod.map(|pod| removal(pod, snapshots)),
+            verification: verification::look(schedule, &self.pods(schedule)),
         }
     }
 
@@ -299,6 +314,9 @@ fn status(
 ) -> EtcdSnapshotScheduleStatus {
     let mut status = schedule.status.clone().unwrap_or_default();
     status.next_schedule_time = said.due.and_then(timestamp).map(Time);
+    if schedule.spec.verify.is_none() {
+        status.failed_verification = None;
+    }
     // They stay when the snapshots that they speak of are gone.
     if let Some(newest) = snapshots.last() {
         status.last_schedule_time = due(newest).map(Time);

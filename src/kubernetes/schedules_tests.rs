@@ -3,7 +3,12 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::{
-    calls::Calls, events::Events, fake_api::FakeApi, gate::Writer, lease::Ownership, reads::Reader,
+    calls::Calls,
+    events::Events,
+    fake_api::{FakeApi, Fault},
+    gate::Writer,
+    lease::Ownership,
+    reads::Reader,
     stores::Stored,
 };
 
@@ -65,7 +70,8 @@ impl Scene {
             image: Some("operator:1".into()),
         };
         api.take_log();
-        Self { api, steps: Schedule(tools) }
+        let settings = objects::PodSettings { operator_image: tools.image.clone(), ..Default::default() };
+        Self { api, steps: Schedule(tools, settings) }
     }
 
     fn schedule(&self) -> Arc<EtcdSnapshotSchedule> {
@@ -165,6 +171,54 @@ async fn a_snapshot_that_is_not_kept_goes_after_its_file_and_leaves_no_pod() {
     assert_eq!(scene.api.get(&path), None);
     scene.steps.stores().removed::<Pod>("ns", "nightly-9-nightly-", pod["metadata"]["uid"].as_str().unwrap());
     assert!(matches!(scene.step().await, After::Rest(_)));
+}
+
+const SAMPLE: &str = "/api/v1/namespaces/ns/pods/verify-nightly-1-nightly-";
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_restore_runs_in_a_bounded_pod_that_is_no_member_and_its_result_outlives_it() {
+    let then = "2026-01-01T00:00:00Z";
+    let before = json!({"failedVerification": {"name": "older", "startedAt": then, "finishedAt": then, "message": ""}});
+    let scene = Scene::new(json!({"schedule": "@daily", "verify": {}}), before, &[(1, "Complete")]).await;
+    assert_eq!(scene.step().await, After::Look);
+    let pod = scene.api.get(SAMPLE).unwrap();
+    let own = json!({labels::NAME: "etcd-snapshot", labels::MANAGED_BY: labels::MANAGED_BY_VALUE});
+    assert_eq!(pod["metadata"]["labels"], own, "a Service or a budget may select it");
+    let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+    assert_eq!(spec["initContainers"][0]["image"], "operator:1");
+    assert_eq!(container["image"], "quay.io/coreos/etcd:v3.6.16");
+    assert_eq!(container["command"], json!(["/tools/agent", "verify-snapshot"]));
+    assert_eq!(
+        container["volumeMounts"][0],
+        json!({"name": "snapshots", "mountPath": "/snapshot/data", "readOnly": true})
+    );
+    assert_eq!(spec["volumes"][2], json!({"name": "scratch", "emptyDir": {"sizeLimit": "258Mi"}}));
+    assert!(container["ports"].is_null() && !pod.to_string().contains("secret"), "{pod}");
+
+    scene.show::<Pod>(SAMPLE, |pod| {
+        pod["metadata"]["creationTimestamp"] = json!(then);
+        pod["status"] = json!({"phase": "Succeeded"});
+    });
+    assert_eq!(scene.step().await, After::Look);
+    assert_eq!(scene.step().await, After::Pause);
+    assert_eq!(scene.api.get(SAMPLE), None);
+    let uid = pod["metadata"]["uid"].as_str().unwrap();
+    scene.steps.stores().removed::<Pod>("ns", "verify-nightly-1-nightly-", uid);
+    assert!(matches!(scene.step().await, After::Rest(_)));
+    let status = scene.schedule().status.clone().unwrap();
+    assert_eq!(status.last_verified.unwrap().name, "nightly-1");
+    assert_eq!((status.failed_verification, scene.snapshots().len()), (None, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_restore_whose_pod_is_refused_is_recorded_and_the_schedule_goes_on() {
+    let scene = Scene::new(json!({"schedule": "@daily", "verify": {}}), json!({}), &[(1, "Complete")]).await;
+    scene.api.faults(|seen| if seen.path.ends_with("ns/pods") { Fault::Refuse(403) } else { Fault::None });
+    assert_eq!(scene.step().await, After::Look);
+    assert!(matches!(scene.step().await, After::Rest(_)));
+    let status = scene.schedule().status.clone().unwrap();
+    assert!(status.next_schedule_time.is_some());
+    assert!(status.failed_verification.unwrap().message.contains("refused by the test"));
 }
 
 // The snapshots from before may be the only good ones, and those that come now may be of the member that is wrong.

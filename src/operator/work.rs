@@ -178,10 +178,11 @@ impl Work {
         let running =
             Running::launch(context, Arc::new(move |key| ours.has_cluster(&key.namespace, &key.name)))
                 .await?;
+        metrics.shows_schedules(shard, Arc::new(scope.clone()));
         let mut listeners = Listeners {
             actors: running.news(),
             snapshots: Snapshots::new(Snapshot(tools.clone()), scope.clone()),
-            schedules: Schedules::new(Schedule(tools.clone()), scope.clone()),
+            schedules: Schedules::new(Schedule(tools.clone(), settings.clone()), scope.clone()),
             defrags: Defrags::new(Defrag(tools.clone()), scope.clone()),
             policies: Policies::new(Policy(tools.clone()), scope.clone()),
             adoptions: Adoptions::new(Adoption(tools.clone()), scope.clone()),

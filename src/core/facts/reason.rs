@@ -219,6 +219,11 @@ reasons! {
     /// The file of a snapshot that its schedule no longer keeps cannot be deleted. The operator tries again. The message says
     /// why, for example because the credentials lack s3:DeleteObject.
     Warning SnapshotNotDeleted,
+    /// A snapshot passed its sample restore: etcd runs on its data. Nothing to do.
+    Normal SnapshotVerified,
+    /// The sample restore of a snapshot failed. The operator tries again, and keeps the last snapshot that passed. The message
+    /// has the cause, and the [runbook](alerts.md#etcdbackupnotverified) says what to do.
+    Warning VerificationFailed,
 
     // Recovery from lost quorum.
 

@@ -2,6 +2,8 @@
 //!
 //! None has a label that a member's Pod has: no Service leads clients to it, and no budget or spreading counts it.
 
+pub(super) mod sample;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{
@@ -274,6 +276,23 @@ fn agent_pod(
     }
 }
 
+/// The volume that the agent is copied to.
+fn tools() -> Volume {
+    Volume {
+        name: "tools".to_owned(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Default::default()
+    }
+}
+
+/// The init container that copies it there.
+fn installing(image: &str) -> Container {
+    let mut install = Given::default();
+    install.set("TOOLS_DEST_DIR", TOOLS);
+    install.mount(tools(), TOOLS, false);
+    install.container(names::INSTALL_CONTAINER, image, &[AGENT, names::INSTALL_CONTAINER]).0
+}
+
 /// The same Pod of a new member, which fills its volume with a snapshot instead of running etcd. The container is of
 /// etcd's image, so that the data is made by the version that will run on it; the agent is copied into it.
 ///
@@ -287,15 +306,7 @@ pub(super) fn restoring(
     image: Option<&str>,
 ) -> Result<Pod, BuildError> {
     let image = image.ok_or(BuildError::NoOperatorImage)?;
-    let tools = || Volume {
-        name: "tools".to_owned(),
-        empty_dir: Some(EmptyDirVolumeSource::default()),
-        ..Default::default()
-    };
-    let mut install = Given::default();
-    install.set("TOOLS_DEST_DIR", TOOLS);
-    install.mount(tools(), TOOLS, false);
-    let (install, _) = install.container(names::INSTALL_CONTAINER, image, &[AGENT, names::INSTALL_CONTAINER]);
+    let install = installing(image);
 
     let mut given = Given::default();
     given.set("ETCD_DATA_DIR", DATA_DIR);

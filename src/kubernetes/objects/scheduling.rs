@@ -28,7 +28,7 @@ pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
         ..Default::default()
     };
     if pod.affinity.is_none() && pod.topology_spread_constraints.is_none() {
-        pod.affinity = Some(apart(spec));
+        pod.affinity = Some(apart(&spec.cluster_name));
         pod.topology_spread_constraints = Some(vec![over_zones(spec)]);
     }
     pod
@@ -39,14 +39,14 @@ pub(super) fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
 }
 
 /// The members' Pods and no others: helper Jobs do not carry this label.
-fn siblings(spec: &EtcdMemberSpec) -> Option<LabelSelector> {
-    let match_labels = Some(labels::cluster_selector(&spec.cluster_name));
+fn siblings(cluster: &str) -> Option<LabelSelector> {
+    let match_labels = Some(labels::cluster_selector(cluster));
     Some(LabelSelector { match_labels, ..Default::default() })
 }
 
-fn apart(spec: &EtcdMemberSpec) -> Affinity {
+pub(super) fn apart(cluster: &str) -> Affinity {
     let term = PodAffinityTerm {
-        label_selector: siblings(spec),
+        label_selector: siblings(cluster),
         topology_key: labels::HOSTNAME.to_owned(),
         ..Default::default()
     };
@@ -62,7 +62,7 @@ fn apart(spec: &EtcdMemberSpec) -> Affinity {
 
 fn over_zones(spec: &EtcdMemberSpec) -> TopologySpreadConstraint {
     TopologySpreadConstraint {
-        label_selector: siblings(spec),
+        label_selector: siblings(&spec.cluster_name),
         max_skew: 1,
         topology_key: labels::ZONE.to_owned(),
         when_unsatisfiable: "ScheduleAnyway".to_owned(),

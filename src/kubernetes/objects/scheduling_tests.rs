@@ -74,7 +74,7 @@ fn priority_tolerations_and_nodes_reach_the_pod_and_keep_the_spreading() {
 fn only_the_members_pods_are_kept_apart() {
     let member =
         EtcdMemberSpec::from_target("db", "t", &ObservedClusterSpec::from(&EtcdClusterSpec::new("3.6.16")));
-    let selector = super::siblings(&member).unwrap().match_labels.unwrap();
+    let selector = super::siblings(&member.cluster_name).unwrap().match_labels.unwrap();
     let matches = |labels: &BTreeMap<String, String>| selector.iter().all(|(k, v)| labels.get(k) == Some(v));
     assert!(matches(&labels::for_member("db", "db-x7k2p")));
     assert!(!matches(&labels::for_member("db2", "db2-x7k2p")), "another cluster's");

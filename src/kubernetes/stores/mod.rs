@@ -221,6 +221,11 @@ impl Stores {
         K::cache(&self.shared.caches).of_cluster(namespace, cluster)
     }
 
+    /// All objects of a kind.
+    pub(crate) fn all<K: Stored>(&self) -> Vec<Arc<K>> {
+        K::cache(&self.shared.caches).all()
+    }
+
     /// The objects of a kind in that namespace, sorted by name. It looks at those of all namespaces, so it is for what is rare.
     pub(crate) fn in_namespace<K: Stored>(&self, namespace: &str) -> Vec<Arc<K>> {
         K::cache(&self.shared.caches).in_namespace(namespace)

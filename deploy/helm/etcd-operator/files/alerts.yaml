@@ -75,6 +75,26 @@ groups:
           summary: A new member of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not become a voter for {{ $value | humanizeDuration }}
           runbook: docs/alerts.md#etcdlearnerstuck
 
+      # The snapshot that is due at the second time may take 25 minutes.
+      - alert: EtcdBackupStale
+        expr: max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_stale) == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Schedule {{ $labels.schedule }} stores no snapshots of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }}
+          runbook: docs/alerts.md#etcdbackupstale
+
+      # The operator tries again after an hour, so a passing fault raises no alert.
+      - alert: EtcdBackupNotVerified
+        expr: max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_verification_failed) == 1
+        for: 90m
+        labels:
+          severity: warning
+        annotations:
+          summary: Sample restores of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} fail (schedule {{ $labels.schedule }})
+          runbook: docs/alerts.md#etcdbackupnotverified
+
       # The operator warns once most of a certificate's life is over, so certificates that live for hours raise no alert.
       # The other reasons say why it cannot be renewed, and take the place of CertificateExpires in the condition.
       - alert: EtcdCertificateExpiresSoon

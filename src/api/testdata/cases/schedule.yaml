@@ -24,6 +24,11 @@
 - case: keeping none
   spec: {clusterRef: {name: db}, schedule: "@daily", destination: {pvc: {claimName: c}}, retention: {keepLast: 0}}
   refused: keepLast
+- case: with a sample restore of each snapshot
+  spec: {clusterRef: {name: db}, schedule: "@daily", destination: {pvc: {claimName: c}}, verify: {}}
+- case: with sample restores at no interval
+  spec: {clusterRef: {name: db}, schedule: "@daily", destination: {pvc: {claimName: c}}, verify: {intervalHours: 0}}
+  refused: intervalHours
 - case: a name of 63 characters
   name: a23456789-123456789-123456789-123456789-123456789-123456789-123
   spec: {clusterRef: {name: db}, schedule: "@daily", destination: {pvc: {claimName: c}}}

@@ -18,6 +18,8 @@ spec:
   retention:
     keepLast: 3
     keepDays: 14
+  verify:
+    intervalHours: 24
 status:
   lastScheduleTime: "2026-01-01T02:00:00Z"
   nextScheduleTime: "2026-01-02T02:00:00Z"
@@ -26,6 +28,16 @@ status:
     storedAt: "2026-01-01T02:00:09Z"
     uri: s3://backups/db/golden-20260101-0200.db
     sizeBytes: 8589934592
+  lastVerified:
+    name: golden-20251231-0200
+    startedAt: "2025-12-31T02:00:10Z"
+    finishedAt: "2025-12-31T02:04:00Z"
+    message: etcd started on its data and served a read
+  failedVerification:
+    name: golden-20260101-0200
+    startedAt: "2026-01-01T02:00:10Z"
+    finishedAt: "2026-01-01T02:01:00Z"
+    message: it is empty
   conditions:
     - type: Ready
       status: "True"

@@ -12,4 +12,6 @@ mod server;
 #[cfg(test)]
 mod support;
 #[cfg(test)]
+mod verify;
+#[cfg(test)]
 mod volume;

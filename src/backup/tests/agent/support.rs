@@ -90,6 +90,24 @@ pub(crate) fn restore(server: &Server, version: &str, place: &Env) -> Result<Str
     words(&agent("restore-agent", &[what, place.clone()]))
 }
 
+/// Makes a sample restore of the snapshot `name` with the programs, ports and directory of `scratch`, which does not run.
+pub(crate) fn verify(scratch: &Server, place: &Env, name: &str, checksum: &str) -> Result<String, String> {
+    fs::create_dir_all(scratch.data()).unwrap();
+    let what = vec![
+        ("SNAPSHOT_CHECKSUM", checksum.to_owned()),
+        ("ETCD_PATH", scratch.beside("etcd").display().to_string()),
+        ("ETCDUTL_PATH", scratch.beside("etcdutl").display().to_string()),
+        ("ETCD_DATA_DIR", scratch.data().display().to_string()),
+        ("ETCD_MEMBER_NAME", scratch.name.clone()),
+        ("ETCD_INITIAL_CLUSTER", scratch.itself()),
+        ("ETCD_INITIAL_CLUSTER_TOKEN", "sample".to_owned()),
+        ("ETCD_PEER_URLS", scratch.peer_url.0.clone()),
+        ("ETCD_CLIENT_PORT", scratch.client.port().to_string()),
+        ("ETCD_USERNAME", "root".to_owned()),
+    ];
+    words(&agent("verify-snapshot", &[what, snapshot(place, name, ""), place.clone()]))
+}
+
 /// Writes keys, one of them with a lease, and returns the revision and the lease.
 pub(crate) async fn fill(server: &Server, keys: usize) -> (i64, i64) {
     let mut client = server.raw().await;

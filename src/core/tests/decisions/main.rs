@@ -37,3 +37,4 @@ mod upgrade;
 mod upkeep;
 mod user_store;
 mod users;
+mod verification;

@@ -1,0 +1,104 @@
+//! The series of EtcdSnapshotSchedules. Nothing is kept of a schedule: they are read at each scrape.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, MutexGuard, PoisonError},
+};
+
+use etcd_operator_core::reason::Reason;
+use etcd_operator_kubernetes::schedules::ScheduleReads;
+
+use super::{Metrics, seconds, table::OfClusters};
+
+impl Metrics {
+    /// Shows the schedules of a shard until this process no longer owns it.
+    pub fn shows_schedules(&self, shard: u32, source: Arc<dyn ScheduleReads>) {
+        self.sources().insert(shard, source);
+    }
+
+    pub(super) fn sources(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<dyn ScheduleReads>>> {
+        self.0.schedules.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn show_schedules(&self, shown: &OfClusters) {
+        for schedule in self.sources().values().flat_map(|source| source.schedules()) {
+            let (stale, failed) = (i64::from(schedule.stale), schedule.verification_failed.map(i64::from));
+            shown.schedules_in_trouble(Reason::StaleBackup.as_str()).inc_by(stale);
+            shown
+                .schedules_in_trouble(Reason::VerificationFailed.as_str())
+                .inc_by(failed.unwrap_or_default());
+            if !self.0.each {
+                continue;
+            }
+            let (namespace, cluster, name) = (&*schedule.namespace, &*schedule.cluster, &*schedule.name);
+            shown.schedule_stale(namespace, cluster, name).set(stale);
+            if let Some(failed) = failed {
+                shown.schedule_verification_failed(namespace, cluster, name).set(failed);
+            }
+            if let Some(time) = schedule.stored {
+                shown.schedule_last_success_timestamp_seconds(namespace, cluster, name).set(seconds(time));
+            }
+            if let Some(time) = schedule.verified {
+                shown.schedule_last_verified_timestamp_seconds(namespace, cluster, name).set(seconds(time));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_operator_core::time::Time;
+    use etcd_operator_kubernetes::schedules::ScheduleFigures;
+    use prometheus_client::{encoding::text::encode, registry::Registry};
+
+    use super::*;
+
+    #[derive(Debug)]
+    struct One;
+
+    impl ScheduleReads for One {
+        fn schedules(&self) -> Vec<ScheduleFigures> {
+            vec![ScheduleFigures {
+                namespace: "ns".into(),
+                name: "nightly".into(),
+                cluster: "db".into(),
+                stored: Some(Time(5_000)),
+                verified: Some(Time(7_000)),
+                stale: true,
+                verification_failed: Some(false),
+            }]
+        }
+    }
+
+    #[test]
+    fn a_schedule_has_its_series_while_its_shard_is_owned() {
+        for each in [true, false] {
+            let mut registry = Registry::default();
+            let metrics = Metrics::register(&mut registry, each);
+            let page = || {
+                let mut page = String::new();
+                encode(&mut page, &registry).unwrap();
+                page
+            };
+            metrics.shows_schedules(0, Arc::new(One));
+            metrics.owns(0, true);
+            assert!(page().contains(r#"schedules_in_trouble{reason="StaleBackup"} 1"#), "{}", page());
+            let labels = r#"{namespace="ns",etcd_cluster="db",schedule="nightly"}"#;
+            for (name, value) in [
+                ("stale", 1),
+                ("verification_failed", 0),
+                ("last_success_timestamp_seconds", 5),
+                ("last_verified_timestamp_seconds", 7),
+            ] {
+                assert_eq!(
+                    page().contains(&format!("schedule_{name}{labels} {value}\n")),
+                    each,
+                    "{}",
+                    page()
+                );
+            }
+            metrics.owns(0, false);
+            assert!(!page().contains("etcd_operator_schedule"), "{}", page());
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Builds the Pod of a sample restore: the two containers of a restore, with scratch space instead of a member's volume. Pure.
+
+use etcd_operator_api::{EtcdCluster, EtcdOptions, EtcdSnapshot, EtcdSnapshotSchedule, labels, names};
+use k8s_openapi::{
+    api::core::v1::{EmptyDirVolumeSource, Pod, Volume},
+    apimachinery::pkg::api::resource::Quantity,
+};
+use kube::ResourceExt;
+
+use super::{Given, TOOLS, agent_pod, installing, tools};
+use crate::objects::{BuildError, Owner, PodSettings, flags::DATA_DIR, scheduling::apart};
+
+const COMMAND: &str = "verify-snapshot";
+const MEMBER: &str = "sample";
+/// MiB of scratch space beside the data. etcd's two log files take 123, and the database grows in steps of 16.
+const SPARE: u64 = 256;
+
+/// The Pod that restores `snapshot` and starts etcd on it. It gets no certificate and no password of the cluster.
+///
+/// # Errors
+/// If one of the objects was not read from the API server, or the operator's image is not known.
+pub fn verification_pod(
+    schedule: &EtcdSnapshotSchedule,
+    snapshot: &EtcdSnapshot,
+    cluster: &EtcdCluster,
+    settings: &PodSettings,
+) -> Result<Pod, BuildError> {
+    let (owner, sample) = (Owner::of(schedule)?, Owner::of(snapshot)?);
+    let own_image = settings.operator_image.as_deref().ok_or(BuildError::NoOperatorImage)?;
+    let artifact = snapshot.status.as_ref().and_then(|status| status.artifact.as_ref());
+    // The spec may name a version that was refused or cannot be pulled.
+    let version =
+        artifact.and_then(|artifact| artifact.etcd_version.as_ref()).filter(|version| !version.is_empty());
+    let image = format!("{}:v{}", settings.image_repository, version.unwrap_or(&cluster.spec.version));
+    let size = artifact.and_then(|artifact| u64::try_from(artifact.size_bytes?).ok());
+    let size = size.unwrap_or_else(|| EtcdOptions::quota(cluster.spec.options.as_ref()));
+    // The copy, and what etcdutl makes of it.
+    let room = Quantity(format!("{}Mi", 2 * size.div_ceil(1 << 20) + SPARE));
+
+    let mut given = Given::default();
+    given.snapshot(snapshot, sample.uid);
+    // It never writes to the volume of snapshots.
+    for (_, mount) in &mut given.volumes {
+        mount.read_only = Some(true);
+    }
+    given.set(
+        "SNAPSHOT_CHECKSUM",
+        artifact.and_then(|artifact| artifact.checksum.clone()).unwrap_or_default(),
+    );
+    let peer = format!("http://127.0.0.1:{}", names::PEER_PORT);
+    given.set("ETCD_DATA_DIR", DATA_DIR);
+    given.set("ETCD_MEMBER_NAME", MEMBER);
+    given.set("ETCD_INITIAL_CLUSTER", names::initial_cluster_entry(MEMBER, &peer));
+    given.set("ETCD_INITIAL_CLUSTER_TOKEN", sample.uid);
+    given.set("ETCD_PEER_URLS", peer);
+    given.set("ETCD_CLIENT_PORT", names::CLIENT_PORT.to_string());
+    // With a user name, a restore accepts data with authentication on. Nothing logs in here.
+    given.set("ETCD_USERNAME", "root");
+    given.mount(tools(), TOOLS, true);
+    let empty_dir = Some(EmptyDirVolumeSource { size_limit: Some(room.clone()), ..Default::default() });
+    given.mount(Volume { name: "scratch".to_owned(), empty_dir, ..Default::default() }, DATA_DIR, false);
+
+    let name = names::verification_pod(sample.name, sample.uid);
+    let mut pod = agent_pod(&owner, name, given, COMMAND, cluster, &image);
+    pod.annotations_mut().insert(labels::VERIFIES.to_owned(), sample.name.to_owned());
+    let spec = pod.spec.get_or_insert_default();
+    spec.init_containers = Some(vec![installing(own_image)]);
+    // It writes much, and a member suffers from a busy disk.
+    spec.affinity = Some(apart(&cluster.name_any()));
+    let memory =
+        cluster.spec.resources.as_ref().and_then(|resources| resources.limits.as_ref()?.get("memory"));
+    for container in &mut spec.containers {
+        container.name = names::RESTORE_CONTAINER.to_owned();
+        container.command = Some(vec![format!("{TOOLS}/agent"), COMMAND.to_owned()]);
+        // It may use as much memory as a member. Its request stays small, so a node under pressure evicts it early.
+        let resources = container.resources.get_or_insert_default();
+        resources.limits = memory.map(|limit| [("memory".to_owned(), limit.clone())].into());
+        resources.requests.get_or_insert_default().insert("ephemeral-storage".to_owned(), room.clone());
+    }
+    Ok(pod)
+}
