@@ -56,7 +56,8 @@ pub struct S3SnapshotLocation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 
-    /// Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    /// Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+    /// etcd-operator-backup is used.
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub credentials_secret_ref: LocalObjectReference,
 

@@ -20,6 +20,8 @@ pub const INSTALL_CONTAINER: &str = "install-tools";
 pub const SNAPSHOT_CONTAINER: &str = "snapshot-agent";
 /// The volume with the data, in the Pod.
 pub const DATA_VOLUME: &str = "data";
+/// ServiceAccount of Pods that reach S3 without a Secret. The name is fixed, so that a spec cannot borrow another account.
+pub const BACKUP_ACCOUNT: &str = "etcd-operator-backup";
 
 /// Longest name of a cluster: `<cluster>-client` is a Service, and Services may have 63 characters.
 /// A member's name (`<cluster>-` and 5 more) is its Pod's hostname and fits too.

@@ -37,10 +37,28 @@ pub(crate) struct Bucket {
     key: Path,
 }
 
+/// Fails unless the Pod has credentials of its own. object_store would otherwise take the role of the node.
+fn has_identity() -> Result<(), Failure> {
+    let kinds = [
+        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+        ["AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE"],
+        ["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+    ];
+    if kinds.iter().any(|names| names.iter().all(|name| std::env::var_os(name).is_some())) {
+        return Ok(());
+    }
+    Err(Failure::Final(
+        "the Pod has no credentials for S3. Name a Secret in credentialsSecretRef, or give the ServiceAccount \
+         etcd-operator-backup a role. Only a new Pod gets that role"
+            .to_owned(),
+    ))
+}
+
 impl Bucket {
     /// The object `key` in the bucket that the variables name.
     pub(crate) fn open(key: &str) -> Result<Self, Failure> {
         let name = needed("S3_BUCKET")?;
+        has_identity()?;
         // With a slash at its end, every key would begin with another one.
         let endpoint = needed("S3_ENDPOINT")?.trim_end_matches('/').to_owned();
         let path_style = optional("S3_FORCE_PATH_STYLE").is_some_and(|value| value == "true");

@@ -221,6 +221,18 @@ async fn a_sample_restore_whose_pod_is_refused_is_recorded_and_the_schedule_goes
     assert!(status.failed_verification.unwrap().message.contains("refused by the test"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_whose_pod_is_refused_says_so_and_so_does_its_schedule() {
+    let scene = Scene::new(json!({"schedule": "@yearly"}), json!({}), &[(1, "Pending")]).await;
+    scene.api.faults(|seen| if seen.path.ends_with("ns/pods") { Fault::Refuse(403) } else { Fault::None });
+    let snapshot = scene.steps.stores().get::<EtcdSnapshot>("ns", "nightly-1").unwrap();
+    let steps = crate::snapshots::Snapshot(scene.steps.0.clone());
+    assert_eq!(steps.step(&snapshot).await.unwrap(), After::Pause);
+    scene.step().await;
+    let (_, words) = scene.said();
+    assert!(words.contains("nightly-1: the API server refuses the Pod"), "{words}");
+}
+
 // The snapshots from before may be the only good ones, and those that come now may be of the member that is wrong.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_deleted_under_the_alarm_corrupt_nor_what_is_from_before_a_recovery() {

@@ -57,7 +57,16 @@ impl Steps for Snapshot {
                 let due = seen.pod.as_ref().and_then(AgentView::given_up);
                 Ok(if after == After::Wait && due.is_some() { After::rest_until(due, now) } else { after })
             }
-            Next::CreatePod => tools.create_pod(snapshot).await,
+            Next::CreatePod => match tools.create_pod(snapshot).await {
+                Err(ApiFailure::Forbidden(why) | ApiFailure::Invalid(why)) => {
+                    let words = format!(
+                        "the API server refuses the Pod that takes the snapshot: {why}. The operator tries again"
+                    );
+                    tools.say(snapshot, None, Phase::Pending, Reason::ObjectRefused, words).await?;
+                    Ok(After::Pause)
+                }
+                other => other,
+            },
             Next::DeletePod => match &pod {
                 Some(pod) if pod.metadata.deletion_timestamp.is_none() => tools.delete_pod(pod).await,
                 _ => Ok(After::Wait),

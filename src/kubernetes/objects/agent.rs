@@ -39,6 +39,8 @@ const CLIENT: &str = "/etc/etcd/pki/client";
 struct Given {
     env: Vec<EnvVar>,
     volumes: Vec<(Volume, VolumeMount)>,
+    /// The ServiceAccount that its Pod needs.
+    account: Option<String>,
 }
 
 impl Given {
@@ -85,6 +87,11 @@ impl Given {
         self.set("S3_KEY", s3.key.clone().unwrap_or_default());
         self.set("S3_REGION", s3.region.clone().unwrap_or_default());
         self.set("S3_FORCE_PATH_STYLE", s3.force_path_style.to_string());
+        if secret.is_empty() {
+            // The platform's webhook adds the token and its variables.
+            self.account = Some(names::BACKUP_ACCOUNT.to_owned());
+            return;
+        }
         self.secret("AWS_ACCESS_KEY_ID", secret, "AWS_ACCESS_KEY_ID", false);
         self.secret("AWS_SECRET_ACCESS_KEY", secret, "AWS_SECRET_ACCESS_KEY", false);
         self.secret("AWS_SESSION_TOKEN", secret, "AWS_SESSION_TOKEN", true);
@@ -250,6 +257,7 @@ fn agent_pod(
     cluster: &EtcdCluster,
     image: &str,
 ) -> Pod {
+    let service_account_name = given.account.clone();
     let (container, volumes) = given.container(names::SNAPSHOT_CONTAINER, image, &[AGENT, command]);
     let own = [(labels::NAME, "etcd-snapshot"), (labels::MANAGED_BY, labels::MANAGED_BY_VALUE)];
     let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -263,6 +271,7 @@ fn agent_pod(
         spec: Some(PodSpec {
             restart_policy: Some("OnFailure".to_owned()),
             termination_grace_period_seconds: Some(10),
+            service_account_name,
             automount_service_account_token: Some(false),
             enable_service_links: Some(false),
             security_context: Some(security()),
@@ -319,6 +328,7 @@ pub(super) fn restoring(
     given.secret("ETCD_USERNAME", &own, credentials::USERNAME, true);
     given.mount(tools(), TOOLS, true);
     given.place(&restore.source, SOURCE, true);
+    let account = given.account.clone();
     let agent = format!("{TOOLS}/agent");
     let (mut container, volumes) =
         given.container(names::RESTORE_CONTAINER, "", &[agent.as_str(), "restore-agent"]);
@@ -337,6 +347,7 @@ pub(super) fn restoring(
             had.into_iter().filter(|volume| Some(volume.name.as_str()) == data).chain(volumes).collect()
         });
         spec.restart_policy = Some("OnFailure".to_owned());
+        spec.service_account_name = account;
         spec.init_containers = Some(vec![install]);
         spec.containers = vec![container];
     }

@@ -80,6 +80,28 @@ fn golden_services() {
 }
 
 #[test]
+fn only_a_pod_that_reaches_s3_without_a_secret_has_the_backup_account() {
+    for (secret, account) in [("", Some("etcd-operator-backup")), ("s3", None)] {
+        let place = json!({"s3": {"endpoint": "https://s3", "bucket": "b", "key": "k", "credentialsSecretRef": {"name": secret}}});
+        let snapshot: etcd_operator_api::EtcdSnapshot = serde_json::from_value(json!({
+            "metadata": {"name": "s", "namespace": "tenant", "uid": "u"},
+            "spec": {"clusterRef": {"name": "db"}, "destination": place}}))
+        .unwrap();
+        let saves = snapshot_pod(&snapshot, &cluster(json!({"version": "3.6.16"})), &[], "operator").unwrap();
+        let mut seed = plain();
+        assert_eq!(build_pod(&seed).spec.unwrap().service_account_name, None);
+        seed.spec.restore = serde_json::from_value(json!({ "source": place })).unwrap();
+        let settings = PodSettings { operator_image: Some("operator".into()), ..PodSettings::default() };
+        for built in [saves, pod(&seed, &settings, &join(&seed)).unwrap()] {
+            let spec = built.spec.unwrap();
+            assert_eq!(spec.service_account_name.as_deref(), account);
+            assert_eq!(spec.automount_service_account_token, Some(false));
+            assert_eq!(json!(spec).to_string().contains("AWS_ACCESS_KEY_ID"), account.is_none());
+        }
+    }
+}
+
+#[test]
 fn golden_budgets() {
     let cluster = cluster(full_spec());
     insta::assert_yaml_snapshot!("budget_plain", disruption_budget(&cluster, 2, None).unwrap());

@@ -3,6 +3,8 @@
   spec: {clusterRef: {name: db}, destination: {s3: {endpoint: "https://s3.example.com", bucket: b, credentialsSecretRef: {name: c}}}}
 - case: into S3 with everything
   spec: {clusterRef: {name: db}, destination: {s3: {endpoint: "https://s3.example.com", bucket: b, key: prefix, credentialsSecretRef: {name: c}, region: eu-1, forcePathStyle: true}}}
+- case: into S3 by workload identity
+  spec: {clusterRef: {name: db}, destination: {s3: {endpoint: "https://s3.example.com", bucket: b, credentialsSecretRef: {}}}}
 - case: into a volume
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}}}
 - case: into a directory of a volume

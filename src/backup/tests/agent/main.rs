@@ -6,6 +6,8 @@ mod bucket;
 #[cfg(test)]
 mod damage;
 #[cfg(test)]
+mod identity;
+#[cfg(test)]
 #[allow(dead_code, reason = "it serves other tests too")]
 #[path = "../../../../tests/etcd_servers/server.rs"]
 mod server;
