@@ -278,6 +278,9 @@ impl Standing {
         if let Some(bytes) = self.db_size {
             shown.cluster_db_size_bytes(namespace, name).set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
+        if let Some(bytes) = figures.quota {
+            shown.cluster_db_quota_bytes(namespace, name).set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        }
         for (port, expires) in &self.certificates {
             let port = match port {
                 Port::Client => "client",

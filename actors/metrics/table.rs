@@ -194,6 +194,8 @@ metrics! {
         Gauge cluster_waiting_since_timestamp_seconds(namespace, etcd_cluster, reason) 1;
         /// Size of the leader's database file
         Gauge cluster_db_size_bytes(namespace, etcd_cluster) 1;
+        /// Size of a database file at which etcd stops taking writes
+        Gauge cluster_db_quota_bytes(namespace, etcd_cluster) 1;
         /// When the certificate that a cluster's members have expires
         Gauge cluster_certificate_expiry_timestamp_seconds(namespace, etcd_cluster, port) 2;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 use etcd_operator_core::{
-    etcd::{EtcdFailure, Hashed},
+    etcd::{EtcdFailure, Hashed, Refusal},
     ids::MemberId,
     seen::Endpoint,
 };
@@ -137,8 +137,14 @@ impl EtcdUpkeep for Etcd {
             let call = |wire: Wire| async move {
                 wire.client().await?.compact(-1, Some(CompactionOptions::new().with_physical())).await
             };
-            let answer = self.look_after(target, self.deadlines().read, call).await.map(drop);
-            tracing::debug!(member = %target.member, ?answer, "asked a member to count its free pages");
+            match self.look_after(target, self.deadlines().read, call).await.map(drop) {
+                Ok(()) | Err(EtcdFailure::Refused(Refusal::LearnerAsked)) => {}
+                Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("compacted") => {}
+                Err(failure) => tracing::warn!(
+                    member = %target.member, %failure,
+                    "a member did not count its free pages, so its database may look fuller than it is. The operator asks again"
+                ),
+            }
         };
         Box::pin(async move { drop(join_all(members.iter().map(recount)).await) })
     }

@@ -111,6 +111,8 @@ async fn free_space_is_given_back_and_the_alarm_ended_once_in_ten_minutes() {
     assert_eq!(world.degraded("c"), "NoSpaceAlarm");
     let recounts = world.done().iter().filter(|done| done.verb == "Recount").count();
     assert!((2..=5).contains(&recounts), "{recounts} in two minutes");
+    let quota = r#"cluster_db_quota_bytes{namespace="ns",etcd_cluster="c"} 10000"#;
+    assert!(world.metrics().contains(quota), "{}", world.metrics());
     // Keys were deleted and their history compacted.
     fill(&world, 10_000, 4_000);
     world.until("the alarm is over", secs(120), |w| !w.at(|s| s.etcd.no_space)).await;

@@ -150,6 +150,9 @@ reasons! {
     /// With authentication, only clients with the role root may compact, and etcd does not compact by itself. Set
     /// options.autoCompactionRetention. Set it to 0 if such a client compacts.
     Warning CompactionNeedsRoot,
+    /// A database takes more than 80 % of its quota. At the quota etcd takes no writes. Raise options.quotaBackendBytes, or
+    /// [make room](alerts.md#etcddatabasenearquota).
+    Warning DatabaseNearQuota,
 
     // Snapshots.
 

@@ -20,6 +20,8 @@ pub struct Figures {
     /// Voters that may still be lost before the quorum is. -1 if it is lost. None if the cluster has not formed or is to be paused,
     /// or if some voter has not been checked.
     pub quorum_margin: Option<i64>,
+    /// The smallest quota of a member's database, in bytes.
+    pub quota: Option<u64>,
     /// Members that are on their way.
     pub moves: BTreeMap<Move, usize>,
     /// What the cluster waits for. None if it acts, or has nothing to do.
@@ -86,6 +88,7 @@ pub(super) fn figures(case: &Case<'_>) -> Figures {
             *figures.moves.entry(way).or_default() += 1;
         }
     }
+    figures.quota = case.s.members.iter().map(|m| m.member.blueprint.quota).min();
     figures.waits_for = match case.next {
         ClusterDecision::Wait(wait) => Some(wait.reason()),
         ClusterDecision::HandsOff { reason, .. } => Some(reason),

@@ -30,6 +30,7 @@ use crate::{
     recovery,
     running::{Running, known, ready},
     situation::{ClusterSituation, MemberFacts},
+    space,
     stops::hands_off,
     time::Time,
     tls,
@@ -134,7 +135,9 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     let warnings = s.cluster.warnings.iter().map(|w| (w.reason, w.words.as_str()));
     let certificates: Vec<Told> = tls::warnings(s);
     let certificates = certificates.iter().map(|(reason, words)| (*reason, words.as_str()));
-    let all: Vec<(Reason, &str)> = certificates.chain(refused).chain(warnings).collect();
+    let pressure = space::pressure(s);
+    let pressure = pressure.iter().map(|(reason, words)| (*reason, words.as_str()));
+    let all: Vec<(Reason, &str)> = certificates.chain(refused).chain(pressure).chain(warnings).collect();
     let words: Vec<&str> = all.iter().map(|(_, words)| *words).collect();
     Some(Condition { verdict: Verdict::True, reason: all.first()?.0, message: words.join(". ") })
 }

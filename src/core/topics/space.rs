@@ -6,7 +6,9 @@
 //! etcd's own compaction goes on under the alarm.
 
 use crate::{
+    condition::Told,
     etcd::MemberStatus,
+    reason::Reason,
     rollout,
     situation::{ClusterSituation, MemberFacts},
 };
@@ -53,13 +55,25 @@ pub fn relief(s: &ClusterSituation) -> Option<Relief<'_>> {
     Some(next.map_or(Relief::EndAlarm, |(m, _)| Relief::Defragment(m)))
 }
 
+/// The warning before the alarm. It names no member and no size, which change all the time.
+pub(crate) fn pressure(s: &ClusterSituation) -> Option<Told> {
+    let sizes = s.members.iter().filter_map(|m| Some((m.member.blueprint.quota, m.look.status()?.db_size)));
+    let (quota, _) = sizes.filter(|&(quota, size)| quota > 0 && size / 4 > quota / 5).min()?;
+    let words = format!(
+        "a database takes more than 80 % of its quota of {} MiB. At the quota etcd takes no writes. Raise \
+         options.quotaBackendBytes, or delete keys, compact and defragment",
+        quota >> 20
+    );
+    (!s.has_alarm(ALARM)).then_some((Reason::DatabaseNearQuota, words))
+}
+
 /// What is reported about the alarm. None if there is none.
 pub(crate) fn words(s: &ClusterSituation) -> Option<String> {
     let answers = s.members.iter().filter_map(|m| Some((m, m.look.status()?)));
     let (m, status) = answers.max_by_key(|(_, status)| status.db_size).filter(|_| s.has_alarm(ALARM))?;
     let mib = |bytes: u64| bytes >> 20;
     let waits = match (&s.snapshot, relief(s)) {
-        (Some(name), Some(Relief::Defragment(_))) => {
+        (Some(name), Some(Relief::Defragment(_) | Relief::Recount)) => {
             format!(". It starts when EtcdSnapshot {name} has been taken or is deleted")
         }
         _ => String::new(),

@@ -97,7 +97,7 @@ pub(super) fn data(seen: &Seen, picture: &Picture) -> Vec<Finding> {
         )
         .covering(&[Reason::NoSpaceAlarm]));
     } else if let Some(finding) = nearly_full(seen, picture) {
-        findings.push(finding);
+        findings.push(finding.covering(&[Reason::DatabaseNearQuota]));
     }
     if alarm("CORRUPT") {
         findings.push(Finding::new(

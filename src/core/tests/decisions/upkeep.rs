@@ -225,6 +225,20 @@ fn a_larger_quota_counts_when_every_member_has_it() {
 }
 
 #[test]
+fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write() {
+    let warning =
+        |m| etcd_operator_core::status::report(&cluster(3, vec![voter(0), m, voter(2)])).spec_warnings;
+    let takes = |mib: u64| {
+        let status = MemberStatus { db_size: mib * MIB, ..status(1) };
+        warning(MemberFacts { look: Look::Answered { at: NOW, status, linearizable: true }, ..voter(1) })
+    };
+    assert_eq!(takes(1_638), None);
+    assert_eq!(takes(1_639).unwrap().reason, Reason::DatabaseNearQuota);
+    assert_eq!(takes(1_639), takes(2_000));
+    assert_eq!(warning(full(1, 2_048, 2_000)), None, "the alarm says more");
+}
+
+#[test]
 fn a_full_database_is_told_with_its_numbers_and_both_ways_out() {
     let s = cluster(3, vec![full(0, 1_000, 900), full(1, 2_047, 1_950), full(2, 1_000, 900)]);
     let told = etcd_operator_core::status::report(&s).degraded;
@@ -242,7 +256,7 @@ fn a_full_database_is_told_with_the_snapshot_that_it_waits_for() {
         etcd_operator_core::status::report(&s).degraded.message
     };
     assert!(told(900).contains("EtcdSnapshot nightly"), "{}", told(900));
-    assert!(!told(1_950).contains("nightly"), "only a person can make room: {}", told(1_950));
+    assert!(told(1_950).contains("EtcdSnapshot nightly"), "the recount waits for it too: {}", told(1_950));
 }
 
 #[test]
