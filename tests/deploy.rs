@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use etcd_operator_api::{EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdSnapshot, EtcdSnapshotSchedule};
+use etcd_operator_api::{
+    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotSchedule,
+};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret, Service, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding};
@@ -64,6 +66,8 @@ const EVERYWHERE: Rights = &[
         ],
     ),
     (GROUP, "etcdsnapshots/status", &[("patch", "how far each is, and what was stored")]),
+    (GROUP, "etcdprefixrestores", &[LIST, WATCH]),
+    (GROUP, "etcdprefixrestores/status", &[("patch", "how far each is, and which file was restored")]),
     (GROUP, "etcdsnapshotschedules", &[LIST, WATCH]),
     (GROUP, "etcdsnapshotschedules/status", &[("patch", "when the next one is due, and how they get on")]),
     (
@@ -380,6 +384,7 @@ fn every_manifest_in_a_page_is_one_that_the_api_knows() {
                 Some("PersistentVolumeClaim") => drop(typed::<PersistentVolumeClaim>(&what, &raw)),
                 Some("Secret") => drop(typed::<Secret>(&what, &raw)),
                 Some("EtcdSnapshot") => drop(typed::<EtcdSnapshot>(&what, &raw)),
+                Some("EtcdPrefixRestore") => drop(typed::<EtcdPrefixRestore>(&what, &raw)),
                 Some("EtcdDefrag") => drop(typed::<EtcdDefrag>(&what, &raw)),
                 Some("EtcdSnapshotSchedule") => drop(typed::<EtcdSnapshotSchedule>(&what, &raw)),
                 Some("EtcdDefragPolicy") => drop(typed::<EtcdDefragPolicy>(&what, &raw)),

@@ -4,7 +4,8 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt as _;
 
 use crate::{
-    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, schema,
+    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
+    EtcdSnapshotSchedule, schema,
 };
 
 /// A definition that could not be turned into JSON and back. Means that a type here and the definition's
@@ -17,7 +18,7 @@ pub struct CrdError {
     source: serde_json::Error,
 }
 
-/// All definitions, in the order cluster, member, snapshot, defrag, schedule, defrag policy.
+/// All definitions, in the order cluster, member, snapshot, defrag, schedule, prefix restore, defrag policy.
 ///
 /// # Errors
 /// [`CrdError`] if a definition does not survive JSON, which the tests rule out.
@@ -28,6 +29,7 @@ pub fn crds() -> Result<Vec<CustomResourceDefinition>, CrdError> {
         EtcdSnapshot::crd(),
         EtcdDefrag::crd(),
         EtcdSnapshotSchedule::crd(),
+        EtcdPrefixRestore::crd(),
         EtcdDefragPolicy::crd(),
     ];
     all.into_iter().map(finish).collect()

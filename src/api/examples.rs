@@ -117,6 +117,7 @@ fn snapshot(cluster: &str) -> EtcdSnapshot {
         &format!("{cluster}-1"),
         EtcdSnapshotSpec {
             cluster_ref: LocalObjectReference { name: cluster.to_owned() },
+            prefix: None,
             destination: on_volume(cluster),
         },
     )

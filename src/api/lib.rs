@@ -32,11 +32,13 @@ mod member;
 pub mod names;
 #[allow(unreachable_pub, reason = "see above")]
 mod options;
+#[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
+mod prefix_restore;
 mod quantity;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod schedule;
 mod schema;
-#[allow(clippy::duplicated_attributes, reason = "see above")]
+#[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod snapshot;
 #[allow(unreachable_pub, reason = "see above")]
 mod storage;
@@ -65,6 +67,7 @@ pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdMemberTls};
 pub use options::{
     AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, LogLevel, MetricsDetail,
 };
+pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use quantity::{bytes, canonical};
 pub use schedule::{
     EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,

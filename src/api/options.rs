@@ -189,7 +189,7 @@ impl EtcdOptions {
     }
 
     /// Bytes that the write-ahead logs may take: those that are kept, and one that is made before it is needed.
-    pub(crate) fn logs(options: Option<&Self>) -> u64 {
+    pub fn logs(options: Option<&Self>) -> u64 {
         let kept = options.and_then(|options| u64::try_from(options.max_wals?).ok());
         (kept.unwrap_or(5) + 1) * (64 << 20)
     }

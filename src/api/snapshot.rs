@@ -2,14 +2,14 @@
 
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::CustomResource;
+use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::SnapshotLocation;
 
 /// Which cluster, and where to.
-#[derive(CustomResource, JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 #[kube(
     group = "etcd-operator.cozystack.io",
@@ -34,10 +34,22 @@ use crate::SnapshotLocation;
     printcolumn(name = "Size", type_ = "integer", priority = 1, json_path = ".status.artifact.sizeBytes"),
     printcolumn(name = "URI", type_ = "string", priority = 1, json_path = ".status.artifact.uri")
 )]
+#[x_kube(
+    validation = Rule::new("!has(self.prefix) || (size(self.prefix) > 1 && self.prefix.endsWith('/'))")
+        .message("prefix must be a name that ends with a slash: /a would include the keys of /ab"),
+    validation = Rule::new("has(self.prefix) ? (has(oldSelf.prefix) && self.prefix == oldSelf.prefix) : !has(oldSelf.prefix)")
+        .message("prefix cannot be changed. Create another EtcdSnapshot")
+)]
 pub struct EtcdSnapshotSpec {
     /// The EtcdCluster, in the same namespace.
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub cluster_ref: LocalObjectReference,
+
+    /// Save only the keys that begin with this. It ends with a slash. An EtcdPrefixRestore puts them back. Absent means the
+    /// whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256), regex(pattern = "^[ -~]*$"))]
+    pub prefix: Option<String>,
 
     /// Where the snapshot is stored.
     pub destination: SnapshotLocation,
@@ -75,6 +87,10 @@ pub struct SnapshotArtifact {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 
+    /// Number of keys in the file of a prefix. Absent for a snapshot of a whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<i64>,
+
     /// Version of the member that the snapshot was read from. It can be restored into this minor version or a newer one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_version: Option<String>,
@@ -96,7 +112,7 @@ pub enum SnapshotReport {
     Refused(String),
 }
 
-/// Status of the snapshot.
+/// Status of a snapshot, or of the restore of a prefix.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdSnapshotStatus {
@@ -104,7 +120,7 @@ pub struct EtcdSnapshotStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<SnapshotPhase>,
 
-    /// The stored snapshot, once there is one.
+    /// The file, once it is stored or restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub artifact: Option<SnapshotArtifact>,
 
@@ -112,7 +128,7 @@ pub struct EtcdSnapshotStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
 
-    /// When the snapshot was stored.
+    /// When that try ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
 

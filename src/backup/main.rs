@@ -7,6 +7,7 @@
 mod bolt;
 mod bucket;
 mod place;
+mod prefix;
 mod restore;
 mod save;
 mod seal;
@@ -48,6 +49,8 @@ fn main() -> ExitCode {
     };
     match std::env::args().nth(1).as_deref() {
         Some("snapshot-agent") => told(runtime.block_on(save::save(ended()))),
+        Some("save-prefix") => runtime.block_on(prefix::save()),
+        Some("restore-prefix") => runtime.block_on(prefix::restore()),
         Some("delete-snapshot") => match runtime.block_on(save::delete()) {
             Ok(words) => done(Ok(words)),
             Err(failure) => failed(failure),
@@ -64,7 +67,7 @@ fn main() -> ExitCode {
             }
         })),
         other => fail(&format!(
-            "{other:?} is not one of snapshot-agent, delete-snapshot, verify-snapshot, install-tools and restore-agent"
+            "{other:?} is not one of snapshot-agent, save-prefix, restore-prefix, delete-snapshot, verify-snapshot, install-tools and restore-agent"
         )),
     }
 }

@@ -77,7 +77,7 @@ pub(crate) async fn save(asked: impl Future<Output = ()>) -> Result<Stored, Fail
     }
 }
 
-fn taken(place: &dyn Place) -> Failure {
+pub(crate) fn taken(place: &dyn Place) -> Failure {
     Failure::Final(format!(
         "{} exists and does not belong to this EtcdSnapshot. It was left as it is. Create the EtcdSnapshot under another \
          name or with another key",

@@ -11,6 +11,8 @@ const HASH: usize = 32;
 const PAGE: u64 = 512;
 /// The first four bytes of the first page's content, which follows a header of 16.
 const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+/// The first 20 bytes of the file of a prefix.
+pub(crate) const PREFIX_MAGIC: &[u8] = b"etcd-prefix-keys v1\n";
 
 /// What is wrong with a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -21,6 +23,8 @@ pub(crate) enum Damage {
     WebPage,
     #[error("it is not an etcd database")]
     Foreign,
+    #[error("it holds the keys of one prefix, not a whole cluster. Restore it with an EtcdPrefixRestore")]
+    Prefix,
     #[error("it does not end with etcd's hash, so it was cut short or copied from a member's data directory")]
     NoHash,
     #[error("its content does not match the hash at its end, so it was damaged")]
@@ -52,6 +56,9 @@ impl Seal {
     pub(crate) fn finish(self) -> Result<(u64, String), Damage> {
         if self.length == 0 {
             return Err(Damage::Empty);
+        }
+        if self.head == PREFIX_MAGIC {
+            return Err(Damage::Prefix);
         }
         if self.head.get(16..20) != Some(&MAGIC) {
             let text = self.head.trim_ascii_start().starts_with(b"<");

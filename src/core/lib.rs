@@ -10,7 +10,7 @@
 //! | 3 | whether a change of etcd's membership is safe now | `guard/` |
 //! | 4 | what can be done | [`action`] |
 //! | 5 | one file for each thing that a cluster goes through | `topics/` |
-//! | 6 | what comes next, and what the status says | [`cluster`], [`member`], [`snapshot`], [`schedule`], [`verification`], [`policy`], [`upkeep`], [`status`] |
+//! | 6 | what comes next, and what the status says | [`cluster`], [`member`], [`snapshot`], [`prefix`], [`schedule`], [`verification`], [`policy`], [`upkeep`], [`status`] |
 //! | 7 | what one life of the operator remembers | [`memory`] |
 
 pub mod action;
@@ -21,6 +21,7 @@ pub mod guard;
 pub mod member;
 pub mod memory;
 pub mod policy;
+pub mod prefix;
 pub mod schedule;
 pub mod snapshot;
 pub mod status;

@@ -66,7 +66,7 @@ impl Database {
 }
 
 /// One member's connection, logged in.
-struct Connection {
+pub(crate) struct Connection {
     channel: Channel,
     token: Option<Token>,
 }
@@ -105,7 +105,7 @@ impl Connection {
             .map_err(|status| EtcdFailure::Auth(status.message().to_owned()))
     }
 
-    async fn call<T, F>(&self, call: impl FnOnce(Wire) -> F) -> Result<T, EtcdFailure>
+    pub(crate) async fn call<T, F>(&self, call: impl FnOnce(Wire) -> F) -> Result<T, EtcdFailure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
@@ -116,12 +116,12 @@ impl Connection {
     }
 }
 
+/// A voter's name, its connection, and what it said of itself.
+pub(crate) type Voter = (String, Connection, MemberStatus);
+
 impl Access {
-    /// Chooses a member and begins to read its database.
-    ///
-    /// # Errors
-    /// What the last member said, if none can be read.
-    pub async fn database(&self) -> Result<Database, EtcdFailure> {
+    /// The voters that answer, by name and with the leader last, and the failure to report if none is of use.
+    pub(crate) async fn answering(&self) -> Result<(Vec<Voter>, EtcdFailure), EtcdFailure> {
         let mut voters = Vec::new();
         let mut last = EtcdFailure::Unreachable("etcd lists no voter with a client URL".to_owned());
         for (url, listed) in self.voters().await? {
@@ -140,6 +140,15 @@ impl Access {
             }
         }
         voters.sort_by_key(|(_, _, status)| status.leader == Some(status.member_id));
+        Ok((voters, last))
+    }
+
+    /// Chooses a member and begins to read its database.
+    ///
+    /// # Errors
+    /// What the last member said, if none can be read.
+    pub async fn database(&self) -> Result<Database, EtcdFailure> {
+        let (voters, mut last) = self.answering().await?;
         for (member, connection, status) in voters {
             match connection.call(Wire::revision).await {
                 Ok(revision) => {

@@ -18,6 +18,7 @@ mod database;
 mod dial;
 mod etcd;
 mod handover;
+mod keys;
 mod ports;
 mod reads;
 mod session;
@@ -37,6 +38,7 @@ pub use etcd::{Clock, Etcd};
 pub use ports::{
     Added, EtcdReads, EtcdUpkeep, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,
 };
+pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan};
 pub use session::{Root, Session};
 pub use timing::Tell;
 pub use tunnel::{Stream, Tunnel};

@@ -8,6 +8,7 @@
 //! - [`snapshots`], [`schedules`], [`defrags`], [`policies`]: what is done for each object of these kinds, by [`per_object`]'s tasks.
 //!   [`calendar`]: when a schedule's times come. [`upgrades`]: the snapshot before a change of version.
 //!   [`adoption`]: an owner for EtcdMembers that have none.
+//!   [`prefix_restores`]: the keys of one prefix are put back.
 //! - [`stores`], [`reads`]: what is known without asking, and what the API server itself says. [`secrets`]: the Secrets that
 //!   clusters name.
 //! - [`events`]: Kubernetes Events.
@@ -38,6 +39,7 @@ pub mod patch;
 pub mod per_object;
 pub mod policies;
 pub mod ports;
+pub mod prefix_restores;
 pub mod reads;
 mod recovery;
 pub mod requests;

@@ -95,6 +95,8 @@ impl Schedule {
             self.0.stores.of_cluster::<EtcdSnapshot>(&namespace, &schedule.spec.cluster_ref.name);
         snapshots.retain(|snapshot| {
             snapshot.labels().get(labels::SCHEDULE) == Some(&name)
+                // With a copied label, one tenant's keys must not count as the newest backup.
+                && snapshot.spec.prefix.is_none()
                 && snapshot.metadata.deletion_timestamp.is_none()
         });
         snapshots.sort_by_key(|snapshot| {

@@ -1,14 +1,17 @@
 //! What is done for an EtcdSnapshot. Does I/O: makes and deletes its Pod, writes its status. Core decides, and the Pod itself
 //! reads the data.
 
+use std::sync::Arc;
+
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotStatus, SnapshotArtifact, SnapshotPhase,
-    SnapshotReport, conditions,
+    EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotStatus, SnapshotArtifact, SnapshotLocation,
+    SnapshotPhase, SnapshotReport, conditions,
 };
 use etcd_operator_core::{
     ids::Uid,
     reason::Reason,
     snapshot::{AgentView, ClusterState, LastWords, Next, Phase, SnapshotView, next},
+    time,
     view::SnapshotState,
 };
 use etcd_operator_failpoints::Effect;
@@ -23,10 +26,10 @@ use crate::{
     calendar::from,
     failure::ApiFailure,
     gate::{Created, Target},
-    objects,
+    objects::{self, BuildError},
     patch::diff_of,
     per_object::{After, PerObject, Steps, Tools, was_refused},
-    stores::Stores,
+    stores::{Stored, Stores},
     view,
 };
 
@@ -45,62 +48,103 @@ impl Steps for Snapshot {
     }
 
     async fn step(&self, snapshot: &EtcdSnapshot) -> Result<After, ApiFailure> {
-        let tools = &self.0;
+        self.0.step_with_agent(snapshot).await
+    }
+}
+
+/// A kind for which the agent runs once in a Pod, between a cluster and a file.
+pub(crate) trait AgentTask: Stored {
+    /// Core's decision.
+    const NEXT: fn(&SnapshotView, time::Time) -> Next;
+
+    fn cluster(&self) -> &str {
+        self.cluster_name().unwrap_or_default()
+    }
+
+    /// Its status.
+    fn reported(&self) -> Option<&EtcdSnapshotStatus>;
+
+    /// Where the file is or will be.
+    fn place(&self) -> &SnapshotLocation;
+
+    fn pod(&self, cluster: &EtcdCluster, members: &[Arc<EtcdMember>], image: &str)
+    -> Result<Pod, BuildError>;
+}
+
+impl AgentTask for EtcdSnapshot {
+    const NEXT: fn(&SnapshotView, time::Time) -> Next = next;
+
+    fn reported(&self) -> Option<&EtcdSnapshotStatus> {
+        self.status.as_ref()
+    }
+
+    fn place(&self) -> &SnapshotLocation {
+        &self.spec.destination
+    }
+
+    fn pod(
+        &self,
+        cluster: &EtcdCluster,
+        members: &[Arc<EtcdMember>],
+        image: &str,
+    ) -> Result<Pod, BuildError> {
+        objects::snapshot_pod(self, cluster, members, image)
+    }
+}
+
+impl Tools {
+    pub(crate) async fn step_with_agent<K: AgentTask>(&self, snapshot: &K) -> Result<After, ApiFailure> {
         // Also one that is being deleted: until it is gone, its agent may write.
         let uid = snapshot.uid().map(Uid::from);
-        let pod = uid.and_then(|uid| tools.stores.owned_by::<Pod>(&uid).into_iter().next());
-        let (now, seen) = (from(Timestamp::now()), tools.look(snapshot, pod.as_deref()));
-        match next(&seen, now) {
+        let pod = uid.and_then(|uid| self.stores.owned_by::<Pod>(&uid).into_iter().next());
+        let (now, seen) = (from(Timestamp::now()), self.look(snapshot, pod.as_deref()));
+        match (K::NEXT)(&seen, now) {
             Next::Done => Ok(After::End),
             Next::Say(phase, reason, words) => {
-                let after = tools.say(snapshot, pod.as_deref(), phase, reason, words).await?;
+                let after = self.say(snapshot, pod.as_deref(), phase, reason, words).await?;
                 let due = seen.pod.as_ref().and_then(AgentView::given_up);
                 Ok(if after == After::Wait && due.is_some() { After::rest_until(due, now) } else { after })
             }
-            Next::CreatePod => match tools.create_pod(snapshot).await {
+            Next::CreatePod => match self.create_pod(snapshot).await {
                 Err(ApiFailure::Forbidden(why) | ApiFailure::Invalid(why)) => {
-                    let words = format!(
-                        "the API server refuses the Pod that takes the snapshot: {why}. The operator tries again"
-                    );
-                    tools.say(snapshot, None, Phase::Pending, Reason::ObjectRefused, words).await?;
+                    let words = format!("the API server refuses its Pod: {why}. The operator tries again");
+                    self.say(snapshot, None, Phase::Pending, Reason::ObjectRefused, words).await?;
                     Ok(After::Pause)
                 }
                 other => other,
             },
             Next::DeletePod => match &pod {
-                Some(pod) if pod.metadata.deletion_timestamp.is_none() => tools.delete_pod(pod).await,
+                Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete_pod(pod).await,
                 _ => Ok(After::Wait),
             },
         }
     }
-}
 
-impl Tools {
-    fn look(&self, snapshot: &EtcdSnapshot, pod: Option<&Pod>) -> SnapshotView {
+    fn look(&self, snapshot: &impl AgentTask, pod: Option<&Pod>) -> SnapshotView {
         let namespace = snapshot.namespace().unwrap_or_default();
-        let cluster = self.stores.get::<EtcdCluster>(&namespace, &snapshot.spec.cluster_ref.name);
-        let phase = snapshot.status.as_ref().and_then(|status| status.phase);
+        let cluster = self.stores.get::<EtcdCluster>(&namespace, snapshot.cluster());
+        let phase = snapshot.reported().and_then(|status| status.phase);
         SnapshotView {
             ended: matches!(phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed))
-                || snapshot.status.as_ref().is_some_and(|status| was_refused(&status.conditions)),
+                || snapshot.reported().is_some_and(|status| was_refused(&status.conditions)),
             cluster: cluster.map_or(ClusterState::Absent, |cluster| state(&cluster)),
             pod: pod.map(agent),
             image_known: self.image.is_some(),
             // The store has no claims but those of members.
-            into_member: snapshot.spec.destination.pvc.as_ref().is_some_and(|pvc| {
+            into_member: snapshot.place().pvc.as_ref().is_some_and(|pvc| {
                 self.stores.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).is_some()
             }),
         }
     }
 
-    async fn create_pod(&self, snapshot: &EtcdSnapshot) -> Result<After, ApiFailure> {
+    async fn create_pod(&self, snapshot: &impl AgentTask) -> Result<After, ApiFailure> {
         let namespace = snapshot.namespace().unwrap_or_default();
-        let cluster = self.stores.get::<EtcdCluster>(&namespace, &snapshot.spec.cluster_ref.name);
+        let cluster = self.stores.get::<EtcdCluster>(&namespace, snapshot.cluster());
         // It may be another one since the decision, and the agent must know its cluster's ID.
         let cluster = cluster.filter(|cluster| state(cluster) == ClusterState::Formed);
         let (Some(cluster), Some(image)) = (cluster, &self.image) else { return Ok(After::Look) };
         let members = self.stores.owned_by::<EtcdMember>(&cluster.uid().unwrap_or_default().into());
-        let pod = objects::snapshot_pod(snapshot, &cluster, &members, image);
+        let pod = snapshot.pod(&cluster, &members, image);
         let pod = pod.map_err(|error| ApiFailure::Other(error.to_string()))?;
         Ok(match self.writer.create(Effect::CreatePod, &pod).await? {
             Created::New(_) => After::Look,
@@ -113,9 +157,9 @@ impl Tools {
         self.writer.delete::<Pod>(Effect::DeletePod, &Target::of(pod)?).await.map(|_| After::Pause)
     }
 
-    async fn say(
+    async fn say<K: AgentTask>(
         &self,
-        snapshot: &EtcdSnapshot,
+        snapshot: &K,
         pod: Option<&Pod>,
         phase: Phase,
         reason: Reason,
@@ -124,16 +168,16 @@ impl Tools {
         let namespace = snapshot.namespace().unwrap_or_default();
         // It is final, and the store may be behind.
         if reason == Reason::ClusterNotFound
-            && self.reader.get::<EtcdCluster>(&namespace, &snapshot.spec.cluster_ref.name).await?.is_some()
+            && self.reader.get::<EtcdCluster>(&namespace, snapshot.cluster()).await?.is_some()
         {
             return Ok(After::Pause);
         }
         let status = status(snapshot, pod.and_then(ended), phase, reason, &words, &Time(Timestamp::now()));
-        let patch = diff_of(snapshot.status.as_ref(), &status);
+        let patch = diff_of(snapshot.reported(), &status);
         let Some(patch) = patch.map_err(|error| ApiFailure::Other(error.to_string()))? else {
             return Ok(After::Wait);
         };
-        self.writer.patch_status::<EtcdSnapshot>(Effect::OtherStatus, &Target::of(snapshot)?, patch).await?;
+        self.writer.patch_status::<K>(Effect::OtherStatus, &Target::of(snapshot)?, patch).await?;
         tracing::info!(namespace, snapshot = snapshot.name_any(), %reason, "{words}");
         if !matches!(reason, Reason::SnapshotStarting | Reason::SnapshotRunning) {
             self.events.tell(snapshot, reason, words);
@@ -204,14 +248,14 @@ pub(crate) fn report(end: &ContainerStateTerminated) -> SnapshotReport {
 }
 
 fn status(
-    snapshot: &EtcdSnapshot,
+    snapshot: &impl AgentTask,
     end: Option<&ContainerStateTerminated>,
     phase: Phase,
     reason: Reason,
     words: &str,
     now: &Time,
 ) -> EtcdSnapshotStatus {
-    let mut status = snapshot.status.clone().unwrap_or_default();
+    let mut status = snapshot.reported().cloned().unwrap_or_default();
     status.phase = Some(match phase {
         Phase::Pending => SnapshotPhase::Pending,
         Phase::Started => SnapshotPhase::Started,
@@ -227,7 +271,7 @@ fn status(
         status.completed_at = end.finished_at.clone();
     }
     let ready = (phase == Phase::Complete).into();
-    let generation = snapshot.metadata.generation;
+    let generation = snapshot.meta().generation;
     conditions::upsert(&mut status.conditions, conditions::READY, ready, reason, words, generation, now);
     status
 }

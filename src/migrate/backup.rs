@@ -86,7 +86,7 @@ async fn there(
     let image = image(api, options).await?;
     let namespace = found.namespace();
     let cluster_ref = LocalObjectReference { name: found.name().to_owned() };
-    let spec = EtcdSnapshotSpec { cluster_ref, destination: location.clone() };
+    let spec = EtcdSnapshotSpec { cluster_ref, prefix: None, destination: location.clone() };
     let doing = |failure: ApiFailure| Failure::Api {
         doing: "making the backup".to_owned(),
         why: failure.to_string(),

@@ -21,6 +21,7 @@ use etcd_operator_kubernetes::{
     objects::PodSettings,
     per_object::Tools,
     policies::{Policies, Policy},
+    prefix_restores::{PrefixRestore, PrefixRestores},
     reads::Reader,
     schedules::{Schedule, Schedules},
     scope::Scope,
@@ -73,6 +74,7 @@ pub(super) enum Halt {
 pub(super) struct Listeners {
     actors: News,
     snapshots: Snapshots,
+    prefix_restores: PrefixRestores,
     schedules: Schedules,
     defrags: Defrags,
     policies: Policies,
@@ -182,6 +184,7 @@ impl Work {
         let mut listeners = Listeners {
             actors: running.news(),
             snapshots: Snapshots::new(Snapshot(tools.clone()), scope.clone()),
+            prefix_restores: PrefixRestores::new(PrefixRestore(tools.clone()), scope.clone()),
             schedules: Schedules::new(Schedule(tools.clone(), settings.clone()), scope.clone()),
             defrags: Defrags::new(Defrag(tools.clone()), scope.clone()),
             policies: Policies::new(Policy(tools.clone()), scope.clone()),
@@ -209,6 +212,7 @@ impl Work {
 
     fn tell(&self, shard: u32, listeners: &mut Listeners, touched: &Touched) {
         listeners.snapshots.touched(touched);
+        listeners.prefix_restores.touched(touched);
         listeners.schedules.touched(touched);
         listeners.defrags.touched(touched);
         listeners.policies.touched(touched);

@@ -13,9 +13,9 @@ use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, VERSION, etcd, tls};
 
 /// The machine's own address in the testbed, which Pods reach.
-const HERE: [u8; 4] = [10, 99, 0, 1];
+pub(crate) const HERE: [u8; 4] = [10, 99, 0, 1];
 
-async fn create<K>(scene: &Scene, manifest: Value)
+pub(crate) async fn create<K>(scene: &Scene, manifest: Value)
 where
     K: kube::Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
         + Clone

@@ -149,7 +149,7 @@ async fn every_kind_is_described_in_the_servers_openapi() {
         let kinds = ["EtcdCluster", "EtcdMember", "EtcdSnapshot", "EtcdDefrag", "EtcdSnapshotSchedule"];
         missing = kinds
             .into_iter()
-            .chain(["EtcdDefragPolicy"])
+            .chain(["EtcdDefragPolicy", "EtcdPrefixRestore"])
             .filter(|kind| !text.contains(&format!("io.cozystack.etcd-operator.v1alpha2.{kind}")))
             .collect();
         if missing.is_empty() {

@@ -5,6 +5,7 @@ mod kube_apiserver;
 mod tls_cost;
 mod year;
 mod users;
+mod prefixes;
 mod verification;
 
 use std::time::Duration;

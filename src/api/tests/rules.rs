@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use apiserver::{ApiServer, rules_of};
 use cases::{cases, golden};
 use etcd_operator_api::{
-    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, crds,
+    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
+    EtcdSnapshotSchedule, crds,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -93,6 +94,7 @@ fn an_object_with_every_field_survives_the_types_and_the_schema() {
             "EtcdCluster" => round_trip::<EtcdCluster>(&object),
             "EtcdMember" => round_trip::<EtcdMember>(&object),
             "EtcdSnapshot" => round_trip::<EtcdSnapshot>(&object),
+            "EtcdPrefixRestore" => round_trip::<EtcdPrefixRestore>(&object),
             "EtcdDefrag" => round_trip::<EtcdDefrag>(&object),
             "EtcdSnapshotSchedule" => round_trip::<EtcdSnapshotSchedule>(&object),
             "EtcdDefragPolicy" => round_trip::<EtcdDefragPolicy>(&object),

@@ -186,6 +186,18 @@ reasons! {
     /// Start it with --operator-image.
     Warning OperatorImageUnknown,
 
+    // Restores of one prefix.
+
+    /// The keys of a prefix are being restored. Keep its clients stopped.
+    Normal PrefixRestoring,
+    /// The keys of the prefix are restored and were read back. Start its clients.
+    Normal PrefixRestored,
+    /// An attempt to restore the keys failed. The next one goes on where it stopped. The message says what went wrong.
+    Warning PrefixRestoreRetried,
+    /// The keys were not restored. The message says why, and whether the prefix may hold a part of them. Correct the cause and
+    /// [create another EtcdPrefixRestore](prefixes.md#if-a-restore-is-interrupted).
+    Warning PrefixRestoreFailed,
+
     // Defragmentation.
 
     /// A member is being defragmented and answers nothing until that is done. All other changes wait. Nothing to do.

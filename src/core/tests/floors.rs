@@ -18,7 +18,7 @@ const FLOORS: [&[&str]; 7] = [
     &["guard"],
     &["action"],
     &["topics"],
-    &["cluster", "member", "snapshot", "schedule", "verification", "policy", "status", "upkeep"],
+    &["cluster", "member", "snapshot", "prefix", "schedule", "verification", "policy", "status", "upkeep"],
     &["memory"],
 ];
 

@@ -7,8 +7,9 @@ pub(super) mod sample;
 use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, PvcSnapshotLocation, RestoreSpec,
-    S3SnapshotLocation, SnapshotLocation, labels, names,
+    EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotSchedule,
+    ExistingKeys, PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation, SnapshotLocation, bytes, labels,
+    names,
 };
 use k8s_openapi::{
     api::core::v1::{
@@ -129,6 +130,28 @@ impl Given {
         self.place(destination, SNAPSHOTS, false);
     }
 
+    fn prefix(&mut self, prefix: &str) {
+        // The kubelet expands $(NAME) and $$ in a value.
+        self.set("KEY_PREFIX", prefix.replace('$', "$$"));
+    }
+
+    /// What every member allows, also while a changed spec rolls out.
+    fn limits(&mut self, cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) {
+        let specs = members.iter().map(|member| (member.spec.options.as_ref(), &member.spec.storage));
+        let (mut database, mut request, mut operations) = (u64::MAX, i64::MAX, i32::MAX);
+        for (options, storage) in specs.chain([(cluster.spec.options.as_ref(), &cluster.spec.storage)]) {
+            let volume = bytes(&storage.size).and_then(|size| u64::try_from(size).ok()).unwrap_or(u64::MAX);
+            let room = volume.saturating_sub(EtcdOptions::logs(options));
+            database = database.min(room).min(EtcdOptions::quota(options));
+            // The numbers are etcd's defaults.
+            request = request.min(options.and_then(|o| o.max_request_bytes).unwrap_or(1_572_864));
+            operations = operations.min(options.and_then(|o| o.max_txn_ops).unwrap_or(128));
+        }
+        self.set("MAX_DATABASE_BYTES", database.to_string());
+        self.set("MAX_REQUEST_BYTES", request.to_string());
+        self.set("MAX_TXN_OPS", operations.to_string());
+    }
+
     /// How the cluster's members are reached and logged in to.
     fn etcd(&mut self, cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) {
         let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
@@ -211,7 +234,36 @@ pub fn snapshot_pod(
     given.etcd(cluster, members);
     given.snapshot(snapshot, owner.uid);
     let name = names::snapshot_pod(owner.name, owner.uid);
-    Ok(agent_pod(&owner, name, given, names::SNAPSHOT_CONTAINER, cluster, image))
+    if let Some(prefix) = &snapshot.spec.prefix {
+        given.prefix(prefix);
+    }
+    // A command of its own: an older agent would ignore the variable and save all tenants.
+    let command = if snapshot.spec.prefix.is_some() { "save-prefix" } else { names::SNAPSHOT_CONTAINER };
+    Ok(agent_pod(&owner, name, given, command, cluster, image))
+}
+
+/// The Pod that puts the keys of a prefix back.
+///
+/// # Errors
+/// If the EtcdPrefixRestore was not read from the API server.
+pub fn prefix_restore_pod(
+    restore: &EtcdPrefixRestore,
+    cluster: &EtcdCluster,
+    members: &[Arc<EtcdMember>],
+    image: &str,
+) -> Result<Pod, BuildError> {
+    let owner = Owner::of(restore)?;
+    let mut given = Given::default();
+    given.etcd(cluster, members);
+    given.limits(cluster, members);
+    given.place(&restore.spec.source, SOURCE, true);
+    given.prefix(&restore.spec.prefix);
+    given.set("RESTORE_UID", owner.uid);
+    if restore.spec.existing_keys == Some(ExistingKeys::Replace) {
+        given.set("EXISTING_KEYS", "Replace");
+    }
+    let name = names::snapshot_pod(owner.name, owner.uid);
+    Ok(agent_pod(&owner, name, given, "restore-prefix", cluster, image))
 }
 
 /// The Pod that deletes what is stored of `snapshot`, which its schedule no longer keeps. It does so only if `newest` is

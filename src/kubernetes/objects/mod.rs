@@ -23,7 +23,7 @@ use kube::Resource;
 
 pub(crate) use address::{DATA_DIR_FLAG, data_dir};
 pub use address::{client_url, dns_name, founds, peer_url};
-pub use agent::{deletion_pod, sample::verification_pod, snapshot_pod};
+pub use agent::{deletion_pod, prefix_restore_pod, sample::verification_pod, snapshot_pod};
 pub use member::{NewMember, member, updated};
 pub(crate) use pod::resources;
 pub use pod::{PodSettings, instruction_annotations, pod, read_instruction, recovery_pod};

@@ -26,6 +26,7 @@ pub fn scheduled_snapshot(
     let owner = Owner::of(schedule)?;
     let spec = EtcdSnapshotSpec {
         cluster_ref: schedule.spec.cluster_ref.clone(),
+        prefix: None,
         destination: schedule.spec.destination.clone(),
     };
     let annotations =
@@ -59,6 +60,7 @@ pub fn upgrade_snapshot(
         metadata: owner.meta(name.to_owned(), BTreeMap::new(), BTreeMap::new(), extra),
         spec: EtcdSnapshotSpec {
             cluster_ref: LocalObjectReference { name: owner.name.to_owned() },
+            prefix: None,
             destination: before.destination.clone(),
         },
         status: None,

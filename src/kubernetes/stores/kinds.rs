@@ -6,7 +6,8 @@
 use std::fmt::Debug;
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, labels, names,
+    EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
+    EtcdSnapshotSchedule, labels, names,
 };
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -116,6 +117,7 @@ kinds! {
     services: Service as Service,
     budgets: PodDisruptionBudget as Budget,
     snapshots: EtcdSnapshot as Snapshot,
+    prefix_restores: EtcdPrefixRestore as PrefixRestore,
     defrags: EtcdDefrag as Defrag,
     schedules: EtcdSnapshotSchedule as Schedule,
     certificates: Certificate as Certificate,
@@ -149,6 +151,15 @@ impl Watched for EtcdMember {
 impl Watched for EtcdSnapshot {
     const OWN: bool = true;
     // Clusters need none.
+    const OPTIONAL: bool = true;
+
+    fn cluster_name(&self) -> Option<&str> {
+        Some(&self.spec.cluster_ref.name)
+    }
+}
+
+impl Watched for EtcdPrefixRestore {
+    const OWN: bool = true;
     const OPTIONAL: bool = true;
 
     fn cluster_name(&self) -> Option<&str> {

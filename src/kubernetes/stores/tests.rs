@@ -334,8 +334,8 @@ async fn refused_lists_are_repeated_ever_more_slowly_and_recover_by_themselves()
     api.take_log();
     sleep(Duration::from_secs(60)).await;
     let requests = api.take_log().len();
-    assert!(requests <= 11 * 6, "{requests} requests of 11 watches in a minute");
-    assert_eq!(stores.troubles().len(), 11);
+    assert!(requests <= 12 * 6, "{requests} requests of 12 watches in a minute");
+    assert_eq!(stores.troubles().len(), 12);
     api.faults(|_| Fault::None);
     tokio::time::timeout(Duration::from_secs(120), stores.ready()).await.unwrap();
     // Kinds that the work does not need come later.
@@ -364,8 +364,14 @@ async fn a_crd_that_is_missing_is_named_with_its_remedy_and_the_work_begins_once
 #[tokio::test(start_paused = true)]
 async fn a_kind_that_is_not_acted_on_keeps_no_work_from_beginning() {
     let api = FakeApi::default();
-    let unused =
-        ["/etcdsnapshots", "/etcddefrags", "/etcdsnapshotschedules", "/certificates", "/etcddefragpolicies"];
+    let unused = [
+        "/etcdsnapshots",
+        "/etcdprefixrestores",
+        "/etcddefrags",
+        "/etcdsnapshotschedules",
+        "/certificates",
+        "/etcddefragpolicies",
+    ];
     api.faults(move |seen| match unused.iter().any(|kind| seen.path.ends_with(kind)) {
         true => Fault::Refuse(404),
         false => Fault::None,
@@ -446,7 +452,7 @@ async fn ten_minutes_in_which_nothing_happens_cost_a_dozen_requests_for_each_kin
     sleep(Duration::from_secs(600)).await;
     let requests = api.take_log();
     assert!(requests.iter().all(|seen| seen.query.contains("watch=true")), "{requests:?}");
-    assert!((9 * 11..=12 * 11).contains(&requests.len()), "{} requests for 11 kinds", requests.len());
+    assert!((9 * 12..=12 * 12).contains(&requests.len()), "{} requests for 12 kinds", requests.len());
 }
 
 #[test]

@@ -40,6 +40,7 @@ const IN_RESERVE: &[(&str, &str)] = &[
     ("create etcdsnapshots", "only when a schedule's time has come, or before an upgrade"),
     ("create etcddefrags", "only when a policy's time has come"),
     ("delete etcdsnapshots", "only when a schedule no longer keeps one"),
+    ("patch etcdprefixrestores/status", "only when a prefix is restored"),
     ("watch certificates", "only where cert-manager is installed, and the testbed has none"),
     ("create certificates", "the same"),
     ("get certificates", "the same"),

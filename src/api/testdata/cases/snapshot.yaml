@@ -9,6 +9,25 @@
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}}}
 - case: into a directory of a volume
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c, subPath: a/b}}}
+- case: of a prefix
+  spec: {clusterRef: {name: db}, prefix: /a/, destination: {pvc: {claimName: c}}}
+- case: of a prefix without its slash
+  spec: {clusterRef: {name: db}, prefix: /a, destination: {pvc: {claimName: c}}}
+  refused: ends with a slash
+- case: of an empty prefix
+  spec: {clusterRef: {name: db}, prefix: "", destination: {pvc: {claimName: c}}}
+  refused: ends with a slash
+- case: a prefix that stays
+  was: {clusterRef: {name: db}, prefix: /a/, destination: {pvc: {claimName: c}}}
+  spec: {clusterRef: {name: db}, prefix: /a/, destination: {pvc: {claimName: c}}}
+- case: a prefix that is added
+  was: {clusterRef: {name: db}, destination: {pvc: {claimName: c}}}
+  spec: {clusterRef: {name: db}, prefix: /a/, destination: {pvc: {claimName: c}}}
+  refused: prefix cannot be changed
+- case: a prefix that is removed
+  was: {clusterRef: {name: db}, prefix: /a/, destination: {pvc: {claimName: c}}}
+  spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}}}
+  refused: prefix cannot be changed
 - case: into two places
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}, s3: {endpoint: "https://s3.example.com", bucket: b, credentialsSecretRef: {name: c}}}}
   refused: exactly one of s3 and pvc

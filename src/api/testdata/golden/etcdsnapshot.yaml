@@ -4,6 +4,7 @@ metadata:
   name: golden
 spec:
   clusterRef: {name: db}
+  prefix: /a/
   destination:
     s3:
       endpoint: https://s3.example.com
@@ -19,6 +20,7 @@ status:
     sizeBytes: 8589934592
     checksum: sha256:00
     revision: 5000
+    keys: 40
     etcdVersion: 3.6.16
     clusterID: 00000000000000ab
   startedAt: "2026-01-01T00:00:00Z"

@@ -8,6 +8,8 @@ mod damage;
 #[cfg(test)]
 mod identity;
 #[cfg(test)]
+mod prefix;
+#[cfg(test)]
 #[allow(dead_code, reason = "it serves other tests too")]
 #[path = "../../../../tests/etcd_servers/server.rs"]
 mod server;

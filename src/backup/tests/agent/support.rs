@@ -37,7 +37,7 @@ pub(crate) fn volume(folder: &Path, path: &str) -> Env {
     vec![("PVC_MOUNT_PATH", folder.display().to_string()), ("PVC_SUBPATH", path.to_owned())]
 }
 
-fn agent(command: &str, env: &[Env]) -> Output {
+pub(crate) fn agent(command: &str, env: &[Env]) -> Output {
     // LIMIT is the size in KiB at which a file is full.
     let limited = "trap '' XFSZ; ulimit -f ${LIMIT:-unlimited}; exec \"$0\" \"$@\"";
     let output = Command::new("/bin/bash")

@@ -1,0 +1,33 @@
+# As in cluster.yaml, for EtcdPrefixRestore.
+- case: from a volume
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
+- case: in place of existing keys
+  spec: {clusterRef: {name: db}, prefix: /a/, existingKeys: Replace, source: {pvc: {claimName: c, subPath: a.db}}}
+- case: an unknown word for existing keys
+  spec: {clusterRef: {name: db}, prefix: /a/, existingKeys: Merge, source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: existingKeys
+- case: a prefix without its slash
+  spec: {clusterRef: {name: db}, prefix: /a, source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: ends with a slash
+- case: the prefix of all tenants
+  spec: {clusterRef: {name: db}, prefix: /, source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: ends with a slash
+- case: a cluster without a name
+  spec: {clusterRef: {name: ""}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: must name the EtcdCluster
+- case: from nowhere
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {}}
+  refused: exactly one of s3 and pvc
+- case: a volume without a path
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}}}
+  refused: exact path
+- case: a bucket without a key
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {s3: {endpoint: "https://s3.example.com", bucket: b, credentialsSecretRef: {name: c}}}}
+  refused: exact key
+- case: a spec that stays
+  was: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
+  spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
+- case: a spec that changes
+  was: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c, subPath: a.db}}}
+  spec: {clusterRef: {name: db}, prefix: /b/, source: {pvc: {claimName: c, subPath: a.db}}}
+  refused: cannot be changed

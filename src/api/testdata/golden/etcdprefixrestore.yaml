@@ -1,0 +1,35 @@
+apiVersion: etcd-operator.cozystack.io/v1alpha2
+kind: EtcdPrefixRestore
+metadata:
+  name: golden
+spec:
+  clusterRef: {name: db}
+  prefix: /a/
+  existingKeys: Replace
+  source:
+    s3:
+      endpoint: https://s3.example.com
+      bucket: backups
+      key: db/golden.db
+      credentialsSecretRef: {name: s3}
+      region: eu-1
+      forcePathStyle: true
+status:
+  phase: Complete
+  artifact:
+    uri: s3://backups/db/golden.db
+    sizeBytes: 8589934592
+    checksum: sha256:00
+    revision: 5000
+    keys: 40
+    etcdVersion: 3.6.16
+    clusterID: 00000000000000ab
+  startedAt: "2026-01-01T00:00:00Z"
+  completedAt: "2026-01-01T00:01:00Z"
+  conditions:
+    - type: Ready
+      status: "True"
+      reason: Reconciled
+      message: restored
+      observedGeneration: 1
+      lastTransitionTime: "2026-01-01T00:00:00Z"

@@ -1,0 +1,177 @@
+//! Owns the format of the file of a prefix, which docs/prefixes.md describes. Does I/O: reads one from its place.
+
+use bytes::{BufMut, Bytes};
+use etcd_operator_etcd::{Entry, LARGEST_ENTRY};
+use futures::{StreamExt, stream::BoxStream};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    Failure,
+    place::Place,
+    seal::{Damage, PREFIX_MAGIC, Seal},
+};
+
+/// What a file says before its entries.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Head {
+    pub(super) revision: i64,
+    pub(super) count: u64,
+    pub(super) prefix: Vec<u8>,
+}
+
+impl Head {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = PREFIX_MAGIC.to_vec();
+        out.put_i64(self.revision);
+        out.put_u64(self.count);
+        put_string(&mut out, &self.prefix);
+        out
+    }
+}
+
+fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    out.put_u64(string.len() as u64);
+    out.put_slice(string);
+}
+
+pub(super) fn encode(entries: &[Entry]) -> Vec<u8> {
+    let mut out = Vec::<u8>::with_capacity(entries.iter().map(|e| 32 + e.key.len() + e.value.len()).sum());
+    for entry in entries {
+        out.put_i64(entry.lease);
+        out.put_i64(entry.ttl);
+        put_string(&mut out, &entry.key);
+        put_string(&mut out, &entry.value);
+    }
+    out
+}
+
+/// Size and hash of the bytes so far.
+#[derive(Default)]
+pub(super) struct Sum {
+    hash: Sha256,
+    size: u64,
+}
+
+impl Sum {
+    pub(super) fn add(&mut self, piece: Vec<u8>) -> Vec<u8> {
+        self.hash.update(&piece);
+        self.size += piece.len() as u64;
+        piece
+    }
+
+    pub(super) fn hash(&self) -> Vec<u8> {
+        self.hash.clone().finalize().to_vec()
+    }
+
+    pub(super) fn checksum(&self) -> String {
+        format!("sha256:{:x}", self.hash.clone().finalize())
+    }
+
+    /// In the form of `SnapshotArtifact` in src/api/snapshot.rs.
+    pub(super) fn artifact(&self, uri: &str, head: &Head) -> Value {
+        json!({ "uri": uri, "sizeBytes": self.size, "checksum": self.checksum(), "revision": head.revision,
+            "keys": head.count })
+    }
+}
+
+/// A file that is being read. Nothing of it is verified before [`Reader::finish`].
+pub(super) struct Reader {
+    pub(super) head: Head,
+    uri: String,
+    pieces: BoxStream<'static, Result<Bytes, Failure>>,
+    piece: Bytes,
+    sum: Sum,
+    read: u64,
+    last: Vec<u8>,
+}
+
+impl Reader {
+    pub(super) async fn open(place: &dyn Place) -> Result<Self, Failure> {
+        let mut reader = Self {
+            head: Head::default(),
+            uri: place.uri(),
+            pieces: place.read().await?.fuse().boxed(),
+            piece: Bytes::new(),
+            sum: Sum::default(),
+            read: 0,
+            last: Vec::new(),
+        };
+        let magic = reader.up_to(PREFIX_MAGIC.len()).await?;
+        if magic != PREFIX_MAGIC {
+            let mut seal = Seal::default();
+            seal.update(&magic);
+            return Err(match seal.finish() {
+                Err(damage @ (Damage::Empty | Damage::WebPage)) => reader.refusal(&damage.to_string()),
+                Err(Damage::NoHash) => reader.refusal(
+                    "it is a snapshot of a whole cluster. Restore it into a new EtcdCluster, and save the prefix from there",
+                ),
+                _ => reader.refusal("it is not the file of an EtcdSnapshot with a prefix"),
+            });
+        }
+        reader.head.revision = reader.number().await? as i64;
+        reader.head.count = reader.number().await?;
+        reader.head.prefix = reader.string().await?;
+        Ok(reader)
+    }
+
+    /// The next entry, with `prefix` in place of the one that it was saved from. None after the last.
+    pub(super) async fn entry(&mut self, prefix: &str) -> Result<Option<Entry>, Failure> {
+        if self.read == self.head.count {
+            return Ok(None);
+        }
+        let (lease, ttl) = (self.number().await? as i64, self.number().await? as i64);
+        let (saved, value) = (self.string().await?, self.string().await?);
+        let Some(rest) = saved.strip_prefix(self.head.prefix.as_slice()).filter(|_| saved > self.last) else {
+            return Err(self.refusal("a key is out of order or outside of its prefix, so it was damaged"));
+        };
+        let key = [prefix.as_bytes(), rest].concat();
+        self.last = saved;
+        self.read += 1;
+        Ok(Some(Entry { key, value, lease, ttl }))
+    }
+
+    /// Reads the rest and checks the hash. Returns what the status says of the file.
+    pub(super) async fn finish(&mut self) -> Result<Value, Failure> {
+        while self.entry("").await?.is_some() {}
+        let hash = self.sum.hash();
+        if self.exactly(hash.len()).await? != hash || !self.up_to(1).await?.is_empty() {
+            return Err(self.refusal(&Damage::WrongHash.to_string()));
+        }
+        Ok(self.sum.artifact(&self.uri, &self.head))
+    }
+
+    fn refusal(&self, why: &str) -> Failure {
+        Failure::Final(format!("{} cannot be restored: {why}", self.uri))
+    }
+
+    async fn up_to(&mut self, length: usize) -> Result<Vec<u8>, Failure> {
+        let mut out = Vec::<u8>::with_capacity(length);
+        while out.len() < length {
+            if self.piece.is_empty() {
+                let Some(piece) = self.pieces.next().await else { break };
+                self.piece = piece?;
+            }
+            let some = self.piece.len().min(length - out.len());
+            out.extend_from_slice(&self.piece.split_to(some));
+        }
+        Ok(self.sum.add(out))
+    }
+
+    async fn exactly(&mut self, length: usize) -> Result<Vec<u8>, Failure> {
+        let out = self.up_to(length).await?;
+        if out.len() < length { Err(self.refusal("it was cut short or damaged")) } else { Ok(out) }
+    }
+
+    async fn number(&mut self) -> Result<u64, Failure> {
+        Ok(self.exactly(8).await?.into_iter().fold(0_u64, |number, byte| (number << 8) | u64::from(byte)))
+    }
+
+    async fn string(&mut self) -> Result<Vec<u8>, Failure> {
+        let length = self.number().await?;
+        if length > LARGEST_ENTRY as u64 {
+            return Err(self.refusal("an entry is larger than etcd allows, so it was damaged"));
+        }
+        self.exactly(length as usize).await
+    }
+}

@@ -1,0 +1,126 @@
+//! Owns the key in etcd that says how far a restore is. Does I/O.
+//!
+//! It is in etcd because only there can it change in one step with the restored keys. Each transaction needs it unchanged, which
+//! also stops a Pod on a lost node. It stays after the end: the Pod may be lost before the status says Complete.
+
+use etcd_operator_core::prefix::overlap;
+use etcd_operator_etcd::{Edit, Entry, Keys};
+use serde_json::{Value, json};
+
+use super::of_etcd;
+use crate::Failure;
+
+/// What the key begins with, before the UID. It has no slash, so it is under no prefix.
+const RECORDS: &str = "etcd-operator.prefix-restore.";
+
+/// How far a restore is.
+#[derive(PartialEq, Eq)]
+pub(super) enum Stage {
+    /// There is no record.
+    New,
+    /// The keys that were there are being deleted.
+    Clearing,
+    /// This number of the file's entries is written.
+    Written(u64),
+    /// Finished, with this result.
+    Done(Value),
+    /// A later restore has taken over the prefix.
+    Superseded,
+}
+
+pub(super) struct Record {
+    key: Vec<u8>,
+    revision: i64,
+    prefix: String,
+    /// Of the file that it began with.
+    pub(super) checksum: Value,
+    pub(super) stage: Stage,
+}
+
+impl Record {
+    pub(super) async fn read(etcd: &Keys, uid: &str, prefix: &str) -> Result<Self, Failure> {
+        let key = format!("{RECORDS}{uid}").into_bytes();
+        Ok(match etcd.get(&key).await.map_err(of_etcd)? {
+            Some((value, revision)) => Self::decode(key, &value, revision),
+            None => {
+                Self { key, revision: 0, prefix: prefix.to_owned(), checksum: Value::Null, stage: Stage::New }
+            }
+        })
+    }
+
+    fn decode(key: Vec<u8>, value: &[u8], revision: i64) -> Self {
+        let all: Value = serde_json::from_slice(value).unwrap_or_default();
+        let stage = match (all["stage"].as_str(), all["written"].as_u64()) {
+            (Some("clearing"), _) => Stage::Clearing,
+            (Some("writing"), Some(written)) => Stage::Written(written),
+            (Some("done"), _) => Stage::Done(all["artifact"].clone()),
+            // Also one that cannot be read: nothing is written on a guess.
+            _ => Stage::Superseded,
+        };
+        let prefix = all["prefix"].as_str().unwrap_or_default().to_owned();
+        Self { key, revision, prefix, checksum: all["checksum"].clone(), stage }
+    }
+
+    fn encode(&self, stage: &Stage) -> Entry {
+        let mut all = match stage {
+            Stage::New | Stage::Clearing => json!({ "stage": "clearing" }),
+            Stage::Written(written) => json!({ "stage": "writing", "written": written }),
+            Stage::Done(artifact) => json!({ "stage": "done", "artifact": artifact }),
+            Stage::Superseded => json!({ "stage": "superseded" }),
+        };
+        all["prefix"] = json!(self.prefix);
+        all["checksum"] = self.checksum.clone();
+        Entry { key: self.key.clone(), value: all.to_string().into_bytes(), ..Entry::default() }
+    }
+
+    /// Number of the file's entries that are written.
+    pub(super) fn written(&self) -> u64 {
+        if let Stage::Written(written) = self.stage { written } else { 0 }
+    }
+
+    pub(super) async fn reach(&mut self, etcd: &Keys, stage: Stage) -> Result<(), Failure> {
+        self.commit(etcd, stage, Edit::Put, &[]).await
+    }
+
+    /// Edits `entries` and reaches `stage`, both or neither.
+    pub(super) async fn commit(
+        &mut self,
+        etcd: &Keys,
+        stage: Stage,
+        edit: Edit,
+        entries: &[Entry],
+    ) -> Result<(), Failure> {
+        let fence = self.encode(&stage);
+        if let Some(revision) = etcd.commit(&fence, self.revision, edit, entries).await.map_err(of_etcd)? {
+            self.revision = revision;
+            self.stage = stage;
+            return Ok(());
+        }
+        Err(match etcd.get(&self.key).await.map_err(of_etcd)? {
+            Some((_, revision)) if revision == self.revision => self.disturbed(),
+            _ => Failure::Passing(format!("another Pod has taken over the restore of {}", self.prefix)),
+        })
+    }
+
+    pub(super) fn disturbed(&self) -> Failure {
+        Failure::Final(format!("a client changed keys under {} during the restore", self.prefix))
+    }
+
+    /// Writes the record, and ends every unfinished restore that has keys in common with this one. Of two that do so at the
+    /// same time, one wins.
+    pub(super) async fn claim(&mut self, etcd: &Keys) -> Result<(), Failure> {
+        self.reach(etcd, Stage::Clearing).await?;
+        let mut scan = etcd.scan(RECORDS).await.map_err(of_etcd)?;
+        while let Some(page) = etcd.page(&mut scan).await.map_err(of_etcd)? {
+            for entry in page {
+                let other = Self::decode(entry.key, &entry.value, 0);
+                let unfinished = matches!(other.stage, Stage::Clearing | Stage::Written(_));
+                if unfinished && other.key != self.key && overlap(&other.prefix, &self.prefix) {
+                    self.commit(etcd, Stage::Clearing, Edit::Put, &[other.encode(&Stage::Superseded)])
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,252 @@
+//! Puts the keys of a file back into a cluster that runs. Does I/O.
+//!
+//! The file is read twice, to verify it and to write it, so the Pod needs no disk. Each try goes on where its [`Record`] stands.
+
+use std::{slice, str::FromStr};
+
+use etcd_operator_core::prefix::{Limits, Load, TOMBSTONE, unfinished};
+use etcd_operator_etcd::{Edit, Entry, Keys};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use super::{
+    file::{Head, Reader, Sum, encode},
+    of_etcd,
+    record::{Record, Stage},
+    wanted,
+};
+use crate::{
+    Failure,
+    place::{self, Place},
+    settings::{access, needed, optional},
+};
+
+/// Seconds of the shortest lease. It must outlast the grants of all other leases of its transaction.
+const SHORTEST_LEASE: i64 = 30;
+
+/// What the variables ask for.
+struct Restore {
+    uid: String,
+    prefix: String,
+    replace: bool,
+    limits: Limits,
+    place: Box<dyn Place>,
+}
+
+/// What the first reading of the file found.
+struct Verified {
+    head: Head,
+    artifact: Value,
+    /// Hash of the entries without a lease. The others may expire before they are read back.
+    lasting: Vec<u8>,
+    /// The entries that are not written yet.
+    rest: Load,
+}
+
+fn number<T: FromStr>(name: &str) -> Result<T, Failure> {
+    needed(name)?.parse().map_err(|_| Failure::Final(format!("the variable {name} is not a number")))
+}
+
+fn with(load: Load, entry: &Entry) -> Load {
+    load.and(entry.key.len(), entry.value.len())
+}
+
+async fn connect() -> Result<Keys, Failure> {
+    access()?.keys().await.map_err(of_etcd)
+}
+
+/// Restores once, and says which file.
+pub(super) async fn restore() -> Result<Value, Failure> {
+    let restore = Restore {
+        uid: needed("RESTORE_UID")?,
+        prefix: wanted()?,
+        replace: optional("EXISTING_KEYS").is_some_and(|word| word == "Replace"),
+        limits: Limits {
+            database: number("MAX_DATABASE_BYTES")?,
+            request: number("MAX_REQUEST_BYTES")?,
+            operations: number("MAX_TXN_OPS")?,
+        },
+        place: place::source()?,
+    };
+    let mut record = Record::read(&connect().await?, &restore.uid, &restore.prefix).await?;
+    match record.stage {
+        Stage::Done(artifact) => Ok(artifact),
+        Stage::Superseded => Err(Failure::Final(format!(
+            "another EtcdPrefixRestore has taken over keys under {}, so this one was left unfinished",
+            restore.prefix
+        ))),
+        _ => {
+            let outcome = restore.run(&mut record).await;
+            outcome.map_err(|failure| match failure {
+                Failure::Final(why) if record.stage == Stage::New => {
+                    Failure::Final(format!("{why}. Nothing was changed"))
+                }
+                Failure::Final(why) => Failure::Final(unfinished(&why)),
+                passing => passing,
+            })
+        }
+    }
+}
+
+impl Restore {
+    async fn run(&self, record: &mut Record) -> Result<Value, Failure> {
+        let file = self.verify(record.written()).await?;
+        // A login from before that may have expired.
+        let etcd = connect().await?;
+        if record.stage == Stage::New {
+            self.admit(&etcd, file.rest).await?;
+            record.checksum = file.artifact["checksum"].clone();
+        } else if record.checksum == file.artifact["checksum"] {
+            self.room(&etcd, file.rest.growth(), Failure::Passing).await?;
+        } else {
+            return Err(self.changed());
+        }
+        if matches!(record.stage, Stage::New | Stage::Clearing) {
+            record.claim(&etcd).await?;
+            if self.replace {
+                self.clear(&etcd, record).await?;
+            }
+            record.reach(&etcd, Stage::Written(0)).await?;
+        }
+        self.write(&etcd, record, &file).await?;
+        if self.read_back(&etcd).await? != file.lasting {
+            return Err(record.disturbed());
+        }
+        record.reach(&etcd, Stage::Done(file.artifact.clone())).await?;
+        Ok(file.artifact)
+    }
+
+    fn changed(&self) -> Failure {
+        Failure::Final(format!("{} has changed since the restore began", self.place.uri()))
+    }
+
+    async fn verify(&self, written: u64) -> Result<Verified, Failure> {
+        let mut reader = Reader::open(&*self.place).await?;
+        let (mut lasting, mut rest, mut read, mut too_large) =
+            (Sum::default(), Load::default(), 0_u64, 0_usize);
+        while let Some(entry) = reader.entry(&self.prefix).await? {
+            read += 1;
+            if read > written {
+                rest = with(rest, &entry);
+            }
+            if !self.limits.fits_put(with(Load::default(), &entry)) {
+                too_large = too_large.max(entry.key.len() + entry.value.len());
+            }
+            if entry.lease == 0 {
+                lasting.add(encode(slice::from_ref(&entry)));
+            }
+        }
+        let artifact = reader.finish().await?;
+        if too_large > 0 {
+            return Err(Failure::Final(format!(
+                "a key with its value has {too_large} bytes and does not fit into a request of {} bytes. Raise \
+                 options.maxRequestBytes",
+                self.limits.request
+            )));
+        }
+        Ok(Verified { head: reader.head, artifact, lasting: lasting.hash(), rest })
+    }
+
+    /// Refuses to begin what is not allowed or cannot end.
+    async fn admit(&self, etcd: &Keys, all: Load) -> Result<(), Failure> {
+        if self.limits.operations < 2 {
+            return Err(Failure::Final("a restore needs options.maxTxnOps of 2 or more".to_owned()));
+        }
+        let existing = etcd.scan(&self.prefix).await.map_err(of_etcd)?.count;
+        if existing > 0 && !self.replace {
+            return Err(Failure::Final(format!(
+                "there are {existing} keys under {}. Create the EtcdPrefixRestore again with another prefix, or with \
+                 existingKeys: Replace to delete them",
+                self.prefix
+            )));
+        }
+        self.room(etcd, all.growth() + existing * TOMBSTONE, Failure::Final).await
+    }
+
+    async fn room(&self, etcd: &Keys, growth: u64, failure: fn(String) -> Failure) -> Result<(), Failure> {
+        let size = etcd.largest_file().await.map_err(of_etcd)?;
+        self.limits.lacks_room(size, growth).map_or(Ok(()), |why| Err(failure(why)))
+    }
+
+    /// Deletes page by page. In one request, etcd would hold up all other writes until the last key is gone.
+    async fn clear(&self, etcd: &Keys, record: &mut Record) -> Result<(), Failure> {
+        let mut scan = etcd.scan(&self.prefix).await.map_err(of_etcd)?;
+        while let Some(page) = etcd.page(&mut scan).await.map_err(of_etcd)? {
+            self.room(etcd, page.len() as u64 * TOMBSTONE, Failure::Passing).await?;
+            record.commit(etcd, Stage::Clearing, Edit::Delete, &page).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, etcd: &Keys, record: &mut Record, file: &Verified) -> Result<(), Failure> {
+        let mut reader = Reader::open(&*self.place).await?;
+        if reader.head != file.head {
+            return Err(self.changed());
+        }
+        for _ in 0..record.written() {
+            reader.entry(&self.prefix).await?;
+        }
+        let (mut batch, mut load) = (Vec::<Entry>::new(), Load::default());
+        while let Some(mut entry) = reader.entry(&self.prefix).await? {
+            if entry.lease != 0 {
+                entry.lease = self.lease(entry.lease);
+                entry.ttl = entry.ttl.max(SHORTEST_LEASE);
+            }
+            if !self.limits.fits_transaction(with(load, &entry)) {
+                self.send(etcd, record, &batch, load).await?;
+                batch.clear();
+                load = Load::default();
+            }
+            load = with(load, &entry);
+            batch.push(entry);
+        }
+        if reader.finish().await? != file.artifact {
+            return Err(self.changed());
+        }
+        self.send(etcd, record, &batch, load).await
+    }
+
+    /// The ID that stands for a saved lease, the same in every try. The saved one may still hold the keys of another prefix.
+    fn lease(&self, saved: i64) -> i64 {
+        let hash = Sha256::digest(format!("{}/{saved}", self.uid));
+        let id = hash.iter().take(8).fold(0_i64, |id, byte| (id << 8) | i64::from(*byte));
+        (id & i64::MAX).max(1)
+    }
+
+    async fn send(
+        &self,
+        etcd: &Keys,
+        record: &mut Record,
+        batch: &[Entry],
+        load: Load,
+    ) -> Result<(), Failure> {
+        // Other clients fill the database too.
+        self.room(etcd, load.growth(), Failure::Passing).await?;
+        let before = record.written();
+        let after = Stage::Written(before + batch.len() as u64);
+        match batch {
+            [] => Ok(()),
+            // A plain put has no conditions, so they are checked just before it.
+            [entry] if !self.limits.fits_transaction(load) => {
+                let there = etcd.get(&entry.key).await.map_err(of_etcd)?;
+                if there.is_some_and(|(value, _)| value != entry.value) && !self.replace {
+                    return Err(record.disturbed());
+                }
+                record.reach(etcd, Stage::Written(before)).await?;
+                etcd.put(entry).await.map_err(of_etcd)?;
+                record.reach(etcd, after).await
+            }
+            _ => record.commit(etcd, after, if self.replace { Edit::Put } else { Edit::Create }, batch).await,
+        }
+    }
+
+    /// Hash of the keys under the prefix that have no lease.
+    async fn read_back(&self, etcd: &Keys) -> Result<Vec<u8>, Failure> {
+        let (mut sum, mut scan) = (Sum::default(), etcd.scan(&self.prefix).await.map_err(of_etcd)?);
+        while let Some(mut page) = etcd.page(&mut scan).await.map_err(of_etcd)? {
+            page.retain(|entry| entry.lease == 0);
+            sum.add(encode(&page));
+        }
+        Ok(sum.hash())
+    }
+}

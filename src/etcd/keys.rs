@@ -1,0 +1,269 @@
+//! Owns how the keys of one prefix are read and written, in requests that stay small for the agent and for etcd. Does I/O.
+
+use std::collections::BTreeMap;
+
+use etcd_client::{
+    Compare, CompareOp, DeleteOptions, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, PutOptions,
+    ResponseHeader, Txn, TxnOp,
+};
+use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
+
+use crate::{
+    database::{Access, Connection},
+    wire::Wire,
+};
+
+/// Most bytes of a key with its value, and of an answer. `options.maxRequestBytes` ends at 10 MiB.
+pub const LARGEST_ENTRY: usize = 11 << 20;
+/// Most keys of a page. etcd has no limit in bytes and builds the whole answer in its memory, also if only keys are asked for.
+const PAGE_KEYS: usize = 32;
+/// Bytes that a page should have, going by the page before it.
+const PAGE_BYTES: usize = 2 << 20;
+/// Keys in a range above which a narrower one is asked for. etcd counts the whole range for each page.
+const WIDE: i64 = 1_000;
+
+/// A key with its value.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Entry {
+    /// The whole key.
+    pub key: Vec<u8>,
+    /// Its value.
+    pub value: Vec<u8>,
+    /// ID of its lease. 0 if it has none.
+    pub lease: i64,
+    /// Seconds for which a write grants that lease if it is missing. A read leaves it 0.
+    pub ttl: i64,
+}
+
+impl Entry {
+    fn of(pair: KeyValue) -> Self {
+        let lease = pair.lease();
+        let (key, value) = pair.into_key_value();
+        Self { key, value, lease, ttl: 0 }
+    }
+
+    fn options(&self) -> Option<PutOptions> {
+        Some(PutOptions::new().with_lease(self.lease))
+    }
+
+    fn put(&self) -> TxnOp {
+        TxnOp::put(self.key.clone(), self.value.clone(), self.options())
+    }
+
+    /// The smallest key after this one.
+    fn after(&self) -> Vec<u8> {
+        let mut key = self.key.clone();
+        key.push(0);
+        key
+    }
+}
+
+/// What a transaction does with entries, which are in the order of their keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Edit {
+    /// Writes them.
+    Put,
+    /// Writes them if there is no key from the first to the last.
+    Create,
+    /// Deletes all keys from the first to the last.
+    Delete,
+}
+
+/// How far the keys of a prefix have been read.
+pub struct Scan {
+    /// The revision at which all are read.
+    pub revision: i64,
+    /// How many there are.
+    pub count: u64,
+    /// What all keys of the next page begin with: the prefix, and more bytes where it has many keys.
+    stem: Vec<u8>,
+    prefix_length: usize,
+    from: Vec<u8>,
+    limit: usize,
+}
+
+/// The keys of a cluster, through one of its voters.
+pub struct Keys {
+    /// What that voter said of itself.
+    pub status: MemberStatus,
+    connection: Connection,
+    others: Vec<Connection>,
+}
+
+impl Access {
+    /// Chooses a voter that reaches a quorum.
+    ///
+    /// # Errors
+    /// What the last member said, if there is none.
+    pub async fn keys(&self) -> Result<Keys, EtcdFailure> {
+        let (mut voters, mut last) = self.answering().await?;
+        while !voters.is_empty() {
+            let (_, connection, status) = voters.remove(0);
+            match connection.call(Wire::revision).await {
+                Ok(_) => {
+                    let others = voters.into_iter().map(|(_, other, _)| other).collect();
+                    return Ok(Keys { status, connection, others });
+                }
+                Err(failure) => last = failure,
+            }
+        }
+        Err(last)
+    }
+}
+
+/// Whether etcd or tonic said these words. Neither has another sign for them.
+fn says(failure: &EtcdFailure, words: &str) -> bool {
+    failure.to_string().contains(words)
+}
+
+impl Keys {
+    async fn range(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, EtcdFailure> {
+        let call = |wire: Wire| async move {
+            let mut client = wire.client().await?.kv_client().max_decoding_message_size(LARGEST_ENTRY);
+            client.get(key, Some(options)).await
+        };
+        let answer = self.connection.call(call).await?;
+        // A channel connects again by itself, to whatever has the address by then.
+        if answer.header().map(ResponseHeader::cluster_id) != Some(self.status.cluster_id.0) {
+            return Err(EtcdFailure::WrongPeer(
+                "the member's address now leads to another cluster".to_owned(),
+            ));
+        }
+        Ok(answer)
+    }
+
+    /// The value of a key and the revision of its last change, by a linearizable read.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<(Vec<u8>, i64)>, EtcdFailure> {
+        let answer = self.range(key, GetOptions::new()).await?;
+        Ok(answer.kvs().first().map(|pair| (pair.value().to_vec(), pair.mod_revision())))
+    }
+
+    /// Begins to read all keys that begin with `prefix`, with every write that has been acknowledged.
+    pub async fn scan(&self, prefix: &str) -> Result<Scan, EtcdFailure> {
+        let answer = self.range(prefix.as_bytes(), GetOptions::new().with_prefix().with_count_only()).await?;
+        Ok(Scan {
+            revision: answer.header().map_or(0, ResponseHeader::revision),
+            count: answer.count().unsigned_abs(),
+            stem: prefix.into(),
+            prefix_length: prefix.len(),
+            from: prefix.into(),
+            limit: 1,
+        })
+    }
+
+    /// The next entries, in the order of their keys. None at the end.
+    ///
+    /// # Errors
+    /// A refusal if the scan's revision has been compacted.
+    pub async fn page(&self, scan: &mut Scan) -> Result<Option<Vec<Entry>>, EtcdFailure> {
+        while scan.stem.len() >= scan.prefix_length {
+            let mut end = scan.stem.clone();
+            let Some(byte) = end.last_mut() else { break };
+            // It is never 0xFF: text has no such byte, and none is added below.
+            *byte += 1;
+            // The member has this revision, so it need not ask the leader.
+            let options = GetOptions::new().with_revision(scan.revision).with_serializable();
+            let options = options.with_range(end.clone()).with_limit(scan.limit as i64);
+            let mut answer = match self.range(&scan.from, options).await {
+                Err(failure) if scan.limit > 1 && says(&failure, "message length too large") => {
+                    scan.limit = 1;
+                    continue;
+                }
+                answer => answer?,
+            };
+            let entries: Vec<Entry> = answer.take_kvs().into_iter().map(Entry::of).collect();
+            if let Some(last) = entries.last().filter(|_| answer.more()) {
+                scan.from = last.after();
+                let next = last.key.get(scan.stem.len()).copied();
+                scan.stem.extend(next.filter(|byte| *byte < u8::MAX && answer.count() > WIDE));
+            } else {
+                scan.from = end;
+                scan.stem.pop();
+            }
+            if let Some(largest) = entries.iter().map(|entry| entry.key.len() + entry.value.len()).max() {
+                scan.limit = (PAGE_BYTES / largest.max(1)).min(scan.limit * 2).clamp(1, PAGE_KEYS);
+                return Ok(Some(entries));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Seconds for which a lease was granted. 0 if it has ended.
+    pub async fn ttl(&self, lease: i64) -> Result<i64, EtcdFailure> {
+        let call = |wire: Wire| async move { wire.client().await?.lease_time_to_live(lease, None).await };
+        Ok(self.connection.call(call).await?.granted_ttl())
+    }
+
+    /// Bytes of the largest database file among the voters. One at its quota stops the writes of all.
+    pub async fn largest_file(&self) -> Result<u64, EtcdFailure> {
+        let all = self.others.iter().chain([&self.connection]).map(|voter| voter.call(Wire::status));
+        let all = futures::future::try_join_all(all).await?;
+        Ok(all.iter().map(|status| status.db_size).max().unwrap_or_default())
+    }
+
+    /// Edits `entries` and writes `fence` in one transaction, if the key of `fence` was last changed at `revision` (0 if it
+    /// does not exist). Returns the new revision. None if a condition did not hold.
+    pub async fn commit(
+        &self,
+        fence: &Entry,
+        revision: i64,
+        edit: Edit,
+        entries: &[Entry],
+    ) -> Result<Option<i64>, EtcdFailure> {
+        let written: &[Entry] = if edit == Edit::Delete { &[] } else { entries };
+        let call = |wire: Wire| async move {
+            let mut conditions = vec![Compare::mod_revision(fence.key.clone(), CompareOp::Equal, revision)];
+            let mut operations: Vec<TxnOp> = written.iter().chain([fence]).map(Entry::put).collect();
+            if let Some((first, last)) = entries.first().zip(entries.last()) {
+                let (from, end) = (first.key.clone(), last.after());
+                match edit {
+                    Edit::Put => {}
+                    Edit::Create => {
+                        conditions.push(Compare::version(from, CompareOp::Equal, 0).with_range(end))
+                    }
+                    Edit::Delete => {
+                        operations.push(TxnOp::delete(from, Some(DeleteOptions::new().with_range(end))))
+                    }
+                }
+            }
+            wire.client().await?.txn(Txn::new().when(conditions).and_then(operations)).await
+        };
+        let answer = self.with_leases(written, call).await?;
+        Ok(answer.header().map(ResponseHeader::revision).filter(|_| answer.succeeded()))
+    }
+
+    /// Writes an entry that is too large for a transaction.
+    pub async fn put(&self, entry: &Entry) -> Result<(), EtcdFailure> {
+        let call = |wire: Wire| async move {
+            wire.client().await?.put(entry.key.clone(), entry.value.clone(), entry.options()).await
+        };
+        self.with_leases(std::slice::from_ref(entry), call).await.map(drop)
+    }
+
+    /// Makes a write, and grants the leases of `entries` if etcd misses one. etcd applies nothing of such a write.
+    async fn with_leases<T, F>(&self, entries: &[Entry], write: impl Fn(Wire) -> F) -> Result<T, EtcdFailure>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>>,
+    {
+        let leased = entries.iter().filter(|entry| entry.lease != 0);
+        let leases: BTreeMap<i64, i64> = leased.map(|entry| (entry.lease, entry.ttl)).collect();
+        // An older lease may end while the others are granted.
+        for _ in 0..3 {
+            match self.connection.call(&write).await {
+                Err(failure) if says(&failure, "lease not found") => {}
+                answer => return answer,
+            }
+            for (&id, &ttl) in &leases {
+                let options = LeaseGrantOptions::new().with_id(id);
+                let grant =
+                    |wire: Wire| async move { wire.client().await?.lease_grant(ttl, Some(options)).await };
+                if let Err(failure) = self.connection.call(grant).await
+                    && !says(&failure, "lease already exists")
+                {
+                    return Err(failure);
+                }
+            }
+        }
+        self.connection.call(write).await
+    }
+}

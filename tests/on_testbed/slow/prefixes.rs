@@ -1,0 +1,115 @@
+//! One tenant of a shared cluster is saved into a bucket and put back, with TLS and authentication on.
+
+use std::path::Path;
+
+use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase};
+use etcd_operator_testbed::{ObjectStore, eventually, object};
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::{Value, json};
+
+use crate::auth::{wish, with_root};
+use crate::backup::{HERE, complete, create};
+use crate::support::converged::{converged, words};
+use crate::support::{LIMIT, Scene, etcd, spec, tls};
+
+async fn as_root(scene: &Scene, args: &[&str]) -> Value {
+    let mut all = vec!["--user=root:passw0rd", "--dial-timeout=20s", "--command-timeout=20s"];
+    all.extend_from_slice(args);
+    eventually("etcd answers", LIMIT, async || etcd::ask(scene, "db", &all).await).await.unwrap()
+}
+
+/// One field of each key under a prefix.
+async fn under(scene: &Scene, prefix: &str, field: &str) -> Vec<Value> {
+    let all = as_root(scene, &["get", "--prefix", prefix]).await;
+    all["kvs"].as_array().into_iter().flatten().map(|pair| pair[field].clone()).collect()
+}
+
+/// Waits until the restore gives this reason.
+async fn says(scene: &Scene, name: &str, reason: &str) -> EtcdSnapshotStatus {
+    let said = |restore: Option<&EtcdPrefixRestore>| {
+        let status = restore.and_then(|restore| restore.status.clone()).unwrap_or_default();
+        if status.conditions.iter().any(|condition| condition.reason == reason) {
+            eprintln!("{name}: {status:?}");
+            return Ok(status);
+        }
+        let ended = matches!(status.phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed));
+        assert!(!ended, "{name}: {status:?}");
+        Err(format!("{status:?}"))
+    };
+    object(scene.api::<EtcdPrefixRestore>(), name, reason, LIMIT, said).await.unwrap()
+}
+
+#[tokio::test]
+async fn one_tenant_is_saved_and_put_back_and_its_neighbour_is_not_touched() {
+    tls::on();
+    let mut scene = Scene::without_operator("prefixes").await;
+    let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
+    assert!(image.is_file(), "{} is missing: run make image", image.display());
+    scene.testbed.load_image(&image).await.unwrap();
+    let env = [("OPERATOR_IMAGE", "etcd-operator:dev")];
+    scene.start(&env).await;
+    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
+    let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
+    let keys = json!({"AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET});
+    create::<Secret>(&scene, json!({"metadata": {"name": "s3"}, "stringData": keys})).await;
+    let s3 = |key: &str| {
+        json!({"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": key,
+            "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}})
+    };
+    wish(&scene, "passw0rd").await;
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    eventually("authentication is on", LIMIT, async || {
+        let db = scene.get("db").await;
+        if db.status_or_default().auth_enabled { Ok(()) } else { Err(words(&db)) }
+    })
+    .await
+    .unwrap();
+
+    for key in ["/a/1", "/a/2", "/ab/1"] {
+        as_root(&scene, &["put", key, key]).await;
+    }
+    let lease = as_root(&scene, &["lease", "grant", "3600"]).await["ID"].as_i64().unwrap();
+    as_root(&scene, &["put", "/a/3", "leased", &format!("--lease={lease:x}")]).await;
+    let (saved, neighbour) =
+        (under(&scene, "/a/", "value").await, under(&scene, "/ab/", "mod_revision").await);
+    let snapshot = json!({"clusterRef": {"name": "db"}, "prefix": "/a/", "destination": s3("")});
+    create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "a"}, "spec": snapshot})).await;
+    let artifact = complete(&scene, "a").await.artifact.unwrap();
+    eprintln!("saved: {artifact:?}");
+    assert_eq!(artifact.keys, Some(3));
+    as_root(&scene, &["del", "/a/1"]).await;
+    as_root(&scene, &["put", "/a/4", "later"]).await;
+
+    // The kubelet would make one dollar sign of two.
+    for (name, file, prefix, existing) in [
+        ("refused", "a.db", "/ab/", "Refuse"),
+        ("copy", "a.db", "/$$copy/", "Refuse"),
+        ("back", "late.db", "/a/", "Replace"),
+    ] {
+        let restore = json!({"clusterRef": {"name": "db"}, "source": s3(file), "prefix": prefix, "existingKeys": existing});
+        create::<EtcdPrefixRestore>(&scene, json!({"metadata": {"name": name}, "spec": restore})).await;
+    }
+    // Its file comes late, and another operator process sees the end.
+    says(&scene, "back", "PrefixRestoreRetried").await;
+    scene.stop().await;
+    std::fs::hard_link(store.file("a.db"), store.file("late.db")).unwrap();
+    scene.start(&env).await;
+    let refused = says(&scene, "refused", "PrefixRestoreFailed").await;
+    assert!(refused.conditions[0].message.contains("keys under /ab/"), "{refused:?}");
+    for (name, prefix) in [("copy", "/$$copy/"), ("back", "/a/")] {
+        let status = says(&scene, name, "PrefixRestored").await;
+        assert_eq!(status.phase, Some(SnapshotPhase::Complete));
+        assert_eq!(status.artifact.unwrap().checksum, artifact.checksum);
+        assert_eq!(under(&scene, prefix, "value").await, saved, "{name}");
+        assert!(under(&scene, prefix, "lease").await[2].as_i64().is_some_and(|own| own != lease), "{name}");
+    }
+    assert_eq!(under(&scene, "/ab/", "mod_revision").await, neighbour);
+    eventually("only the members' Pods are left", LIMIT, async || {
+        let pods = scene.pods().await.len();
+        if pods == 3 { Ok(()) } else { Err(format!("{pods} Pods")) }
+    })
+    .await
+    .unwrap();
+    scene.finish().await;
+}
