@@ -48,15 +48,15 @@ pub(crate) async fn restore_from(
 ) -> Result<String, Failure> {
     let data = PathBuf::from(needed("ETCD_DATA_DIR")?);
     let member = data.join("member");
+    let (file, stage) = (data.join(".snapshot.db"), data.join(".restore"));
+    // Of an earlier try, which may have been killed with the data in place already.
+    remove(&file)?;
+    remove(&stage)?;
     if exists(&member)? {
         return Ok(format!("{} exists, so nothing is restored", member.display()));
     }
     let place = source()?;
     let tool = Tool::find().await?;
-    let (file, stage) = (data.join(".snapshot.db"), data.join(".restore"));
-    // Of an earlier try.
-    remove(&file)?;
-    remove(&stage)?;
     let restored = async {
         fetch(&*place, &file, &data).await?;
         tool.accepts(&file, &place.uri())?;

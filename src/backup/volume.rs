@@ -118,6 +118,9 @@ impl Place for File {
         if owner(&mark).await.is_none_or(|owner| owner != uid) {
             return Ok(());
         }
+        // A try that was killed in `publish` has left a second name, which would keep the space.
+        let folder = self.path.parent().unwrap_or(&self.path);
+        remove_parts(folder, uid).await.map_err(|error| failure("clean up", folder, &error))?;
         // The mark last: it says whose the file is.
         for path in [&self.path, &mark] {
             match fs::remove_file(path).await {

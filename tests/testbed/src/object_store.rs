@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::error::{Context, Result};
+use crate::error::{Context, Error, Result};
 use crate::eventually::eventually;
 use crate::layout;
 
@@ -19,7 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// An object store with the bucket [`ObjectStore::BUCKET`]. Killed when dropped; its folder stays.
 #[derive(Debug)]
 pub struct ObjectStore {
-    _process: Child,
+    command: Command,
+    process: Child,
     address: SocketAddr,
     folder: PathBuf,
     tls: bool,
@@ -65,12 +67,42 @@ impl ObjectStore {
             .kill_on_drop(true)
             .spawn()
             .context("starting versitygw")?;
-        let store = Self { _process: process, address, folder: folder.to_owned(), tls: tls.is_some() };
-        eventually("the object store listens", PATIENCE, async || {
-            TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
-        })
-        .await?;
-        Ok(store)
+        listens(address).await?;
+        Ok(Self { command, process, address, folder: folder.to_owned(), tls: tls.is_some() })
+    }
+
+    /// Ends it without warning, if it runs.
+    ///
+    /// # Errors
+    /// When it cannot be waited for.
+    pub async fn kill(&mut self) -> Result<()> {
+        self.process.kill().await.context("killing versitygw")
+    }
+
+    /// Kills it, and starts it again at the same address with the same objects.
+    ///
+    /// # Errors
+    /// When it does not listen within a minute.
+    pub async fn restart(&mut self) -> Result<()> {
+        self.kill().await?;
+        self.process = self.command.spawn().context("starting versitygw")?;
+        listens(self.address).await
+    }
+
+    /// Until its next start, its writes fail after the first 4 KiB of a file, as on a full disk.
+    ///
+    /// # Errors
+    /// When it does not run.
+    pub fn fill_up(&self) -> Result<()> {
+        let pid = self.process.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        let pid = pid.ok_or_else(|| Error::new("versitygw does not run"))?;
+        let limit = Rlimit { current: Some(4096), maximum: Some(4096) };
+        prlimit(Some(pid), Resource::Fsize, limit).map(drop).context("limiting the files of versitygw")
+    }
+
+    /// Where it listens.
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// Its URL.
@@ -82,6 +114,13 @@ impl ObjectStore {
     pub fn file(&self, key: &str) -> PathBuf {
         self.folder.join("data").join(Self::BUCKET).join(key)
     }
+}
+
+async fn listens(address: SocketAddr) -> Result<()> {
+    eventually("the object store listens", PATIENCE, async || {
+        TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
+    })
+    .await
 }
 
 fn program() -> PathBuf {

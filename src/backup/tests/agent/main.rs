@@ -10,6 +10,10 @@ mod identity;
 #[cfg(test)]
 mod prefix;
 #[cfg(test)]
+mod faults;
+#[cfg(test)]
+mod proxy;
+#[cfg(test)]
 #[allow(dead_code, reason = "it serves other tests too")]
 #[path = "../../../../tests/etcd_servers/server.rs"]
 mod server;
@@ -19,3 +23,5 @@ mod support;
 mod verify;
 #[cfg(test)]
 mod volume;
+#[cfg(test)]
+mod watcher;
