@@ -1,8 +1,11 @@
-//! What etcd says of its free space under the alarm NOSPACE.
+//! What etcd says of its free space under the alarm NOSPACE, and how it gets the space back.
 
-use etcd_client::{DeleteOptions, GetOptions};
-use etcd_operator_core::etcd::Look;
-use etcd_operator_etcd::EtcdUpkeep as _;
+use std::time::Duration;
+
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, DeleteOptions, GetOptions};
+use etcd_operator_core::etcd::{EtcdFailure, Look};
+use etcd_operator_etcd::EtcdUpkeep;
+use etcd_operator_testbed::eventually;
 
 use crate::server::{Server, etcd, version};
 
@@ -33,5 +36,56 @@ async fn a_recount_shows_what_a_compaction_has_freed_and_drops_no_history_itself
         client.compact(deleted.header().unwrap().revision(), None).await.unwrap();
         server.until_logged("finished scheduled compaction").await;
         assert!(recounted(&mut server).await < 1 << 18, "{minor}");
+    }
+}
+
+#[tokio::test]
+async fn the_alarm_of_a_member_that_is_gone_is_seen_and_ended() {
+    let mut server = Server::seed(version("3.6"), &[]).await;
+    let voters = [server.in_list(&etcd().into_reader().list(&[server.target()]).await.unwrap())];
+    let (mut client, mut gone) = (server.raw().await, AlarmOptions::new());
+    gone.with_member(42);
+    client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(gone)).await.unwrap();
+    client.put("a", "1", None).await.unwrap_err();
+    server
+        .until("shows the alarm", |look: &Look| look.status().is_some_and(|s| s.has_alarm("NOSPACE")))
+        .await;
+    etcd().end_no_space(&voters).await.unwrap();
+    client.put("a", "1", None).await.unwrap();
+}
+
+/// Whether the file is there that a defragmentation copies the database into.
+fn has_copy(server: &Server) -> bool {
+    let mut files = std::fs::read_dir(server.data().join("member/snap")).unwrap();
+    files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with("db.tmp"))
+}
+
+#[tokio::test]
+async fn a_member_that_is_killed_during_its_defragmentation_keeps_every_key_and_the_next_one_succeeds() {
+    let limit = Duration::from_secs(60);
+    for minor in ["3.5", "3.6", "3.7"] {
+        let mut server = Server::seed(version(minor), &[]).await;
+        let target = server.in_list(&etcd().into_reader().list(&[server.target()]).await.unwrap());
+        let (mut client, adapter) = (server.raw().await, etcd());
+        for n in 0..16 {
+            client.put(format!("key-{n}"), vec![0; 1_000_000], None).await.unwrap();
+        }
+        // etcd cannot replace its file while a snapshot is read, and this one is larger than all buffers on its way.
+        let mut unread = client.snapshot().await.unwrap();
+        unread.message().await.unwrap();
+        let killed = async {
+            let copies = async || if has_copy(&server) { Ok(()) } else { Err("no copy".to_owned()) };
+            eventually("the defragmentation has begun", limit, copies).await.unwrap();
+            server.kill();
+        };
+        let (answer, ()) = tokio::join!(EtcdUpkeep::defragment(&adapter, &target, limit), killed);
+        assert!(matches!(answer, Err(EtcdFailure::Ambiguous(_))), "{minor}: {answer:?}");
+
+        server.restart_as(version(minor));
+        server.until("serves", Look::serves).await;
+        assert_eq!(has_copy(&server), minor == "3.7", "docs/operations.md says which etcd keeps the copy");
+        EtcdUpkeep::defragment(&adapter, &target, limit).await.unwrap();
+        let all = GetOptions::new().with_prefix().with_count_only();
+        assert_eq!(server.raw().await.get("key", Some(all)).await.unwrap().count(), 16, "{minor}");
     }
 }

@@ -7,6 +7,7 @@ mod year;
 mod users;
 mod prefixes;
 mod verification;
+mod interrupted;
 
 use std::time::Duration;
 

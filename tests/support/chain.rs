@@ -6,7 +6,7 @@ use super::Scene;
 use super::converged::converged;
 
 /// The identity that a restarted container keeps, so that it need not wait for its own Lease to expire.
-const IDENTITY: (&str, &str) = ("POD_UID", "00000000-0000-4000-8000-000000000001");
+pub const IDENTITY: (&str, &str) = ("POD_UID", "00000000-0000-4000-8000-000000000001");
 /// From the start of one life to its end or to the wanted state. After each restart a formed cluster is only looked at
 /// until no call of the former life can be applied any more.
 const LIFE: Duration = Duration::from_secs(180);

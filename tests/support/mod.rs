@@ -21,6 +21,7 @@ pub mod link;
 pub mod reached;
 pub mod roll;
 pub mod rotation;
+pub mod saving;
 pub mod shell;
 pub mod spec;
 pub mod tls;

@@ -98,6 +98,66 @@ async fn an_operator_that_starts_anew_goes_on_where_the_former_one_was() {
     assert_eq!((order.len(), &order[2]), (4, &order[3]), "only the one that was under way is done again");
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outage {
+    Operator,
+    Member,
+    Network,
+}
+
+/// Lets an outage of a minute begin while the `nth` call of `verb` is under way.
+async fn interrupt(verb: &'static str, nth: u8, outage: Outage) {
+    let case = format!("{outage:?} at {verb} {nth}");
+    let mut world = World::with_formed(3).await;
+    let members = world.members("c");
+    fill(&world, 5_000, 1_000);
+    world.fault(&[verb], u32::from(nth - 1), Fault::Slow(secs(1)));
+    let end = match outage {
+        Outage::Operator => Fault::Slow(secs(5)),
+        Outage::Member => Fault::LostRequest(secs(5)),
+        Outage::Network => Fault::LostAnswer(secs(5)),
+    };
+    world.fault(&[verb], 1, end);
+    ask(&world, "first");
+    let call = |w: &World| w.calls().into_iter().filter(|call| call.verb == verb).nth(usize::from(nth - 1));
+    world.until(&case, secs(120), |w| call(w).is_some()).await;
+    let (member, begun) = (call(&world).map(|call| call.member).unwrap(), defragmented(&world));
+    match outage {
+        Outage::Operator => world.kill_operator().await,
+        Outage::Member => world.hold(&member),
+        Outage::Network => world.cut_off("c", true),
+    }
+    world.run_for(secs(60)).await;
+    assert_eq!(defragmented(&world), begun, "{case}: it went on");
+    match outage {
+        Outage::Operator => world.start_operator().await,
+        Outage::Member => world.release(&member),
+        Outage::Network => world.cut_off("c", false),
+    }
+
+    // Without etcd's answer it must not be Complete.
+    let fails = verb == "Defragment" && outage != Outage::Operator;
+    let expected = if fails { Phase::Failed } else { Phase::Complete };
+    world.until(&case, secs(300), |w| phase(w, "first") == expected).await;
+    if fails {
+        ask(&world, "second");
+        world.until(&case, secs(300), |w| phase(w, "second") == Phase::Complete).await;
+    }
+    assert!(world.at(|s| s.etcd.sizes.values().all(|(size, _)| *size == 1_000)), "{case}: one was left out");
+    world.until_settled("c", 3, secs(120)).await;
+    assert_eq!(world.members("c"), members, "{case}");
+    world.kill_operator().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_at_any_step_of_a_defragmentation_loses_no_member_and_is_never_taken_for_success() {
+    for (verb, nth) in [("Defragment", 1), ("Defragment", 2), ("MoveLeader", 1), ("Defragment", 3)] {
+        for outage in [Outage::Operator, Outage::Member, Outage::Network] {
+            interrupt(verb, nth, outage).await;
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn free_space_is_given_back_and_the_alarm_ended_once_in_ten_minutes() {
     let world = World::with_formed(3).await;

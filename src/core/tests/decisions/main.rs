@@ -17,6 +17,7 @@ mod departure;
 mod disruption;
 mod figures;
 mod fixtures;
+mod from_snapshot;
 mod healing;
 mod issuing;
 mod judge;

@@ -1,0 +1,51 @@
+//! The first member of a cluster that begins with a snapshot. The decision rests on objects alone, so an operator that was
+//! killed at any step decides the same.
+
+use etcd_operator_core::{
+    action::{MemberAction, MemberDecision},
+    member::decide,
+    reason::Reason,
+    situation::{ListFact, MemberFacts, Owner},
+    time::Time,
+    view::{PodTrouble, PodView, Presence, Restore},
+};
+
+use crate::fixtures::*;
+
+fn next(restores: bool, pod: Option<PodView>) -> MemberDecision {
+    let pod = pod.map_or(Presence::Absent, Presence::Present);
+    let mut seed = MemberFacts { pod, pvc: Presence::Present(pvc(0)), ..newcomer(0) };
+    (seed.member.seed, seed.member.restores) = (true, restores);
+    seed.member.recorded.pvc_uid = Some(pvc(0).uid);
+    let mut s = situation(seed);
+    s.owner = Owner::Present { cluster_id: None, hands_off: None };
+    s.list = ListFact::Unknown { since: Time(0) };
+    decide(&s)
+}
+
+#[test]
+fn a_restore_is_recorded_only_when_its_pod_has_succeeded_and_before_that_pod_goes() {
+    let at = |restore, ended| PodView { restore, ended, voter_label: false, ..idle_pod(0) };
+    let running = || at(Some(Restore::Running), false);
+    let trouble = Some(PodTrouble::Restore("the store does not answer".into()));
+    let failing = PodView { trouble, restarts: 99, ..at(Some(Restore::Waiting), false) };
+    for (step, restores, pod, expected) in [
+        ("no Pod yet, or it was lost", true, None, "create"),
+        ("it runs", true, Some(running()), "wait"),
+        ("its tries fail", true, Some(failing), "wait"),
+        ("it is deleted midway", true, Some(PodView { deleting: true, ..running() }), "wait"),
+        ("its node has thrown it out", true, Some(at(None, true)), "delete"),
+        ("it has succeeded", true, Some(at(Some(Restore::Done), true)), "record"),
+        ("that is recorded", false, Some(at(Some(Restore::Done), true)), "delete"),
+        ("it is gone", false, None, "create"),
+    ] {
+        let decided = match next(restores, pod) {
+            MemberDecision::Act(MemberAction::CreatePod { .. }) => "create",
+            MemberDecision::Act(MemberAction::DeletePod { .. }) => "delete",
+            MemberDecision::Act(MemberAction::RecordRestore) => "record",
+            MemberDecision::Wait { reason: Reason::Restoring | Reason::PodTerminating, .. } => "wait",
+            other => panic!("{step}: {other:?}"),
+        };
+        assert_eq!(decided, expected, "{step}");
+    }
+}

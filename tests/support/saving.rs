@@ -1,0 +1,57 @@
+//! What it takes to save and to defragment a cluster: the agent's image, an object store, and the objects that ask for it.
+
+use std::path::{Path, PathBuf};
+
+use etcd_operator_api::{EtcdDefrag, EtcdSnapshot};
+use etcd_operator_testbed::ObjectStore;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::PostParams;
+use serde_json::{Value, json};
+
+use super::Scene;
+
+/// The variable that names the agent's image to an operator.
+pub const IMAGE: (&str, &str) = ("OPERATOR_IMAGE", "etcd-operator:dev");
+
+/// Puts the agent's image on the nodes, and starts an object store that Pods reach, with its Secret.
+pub async fn prepare(scene: &Scene) -> ObjectStore {
+    let built = || Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
+    let image = std::env::var_os("ETCD_OPERATOR_IMAGE_ARCHIVE").map_or_else(built, PathBuf::from);
+    assert!(image.is_file(), "{} is missing: run make image", image.display());
+    scene.testbed.load_image(&image).await.unwrap();
+    let secret = json!({"metadata": {"name": "s3"}, "stringData": {
+        "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
+    let secret: Secret = serde_json::from_value(secret).unwrap();
+    scene.api::<Secret>().create(&PostParams::default(), &secret).await.unwrap();
+    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
+    ObjectStore::start([10, 99, 0, 1].into(), &folder, None).await.unwrap()
+}
+
+fn location(store: &ObjectStore, key: &str) -> Value {
+    json!({"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": key,
+        "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}})
+}
+
+/// Where the snapshot `name` is, as the source of a restore.
+pub fn source(store: &ObjectStore, name: &str) -> Value {
+    location(store, &format!("saved/{name}.db"))
+}
+
+/// The file that holds the snapshot `name`.
+pub fn file(store: &ObjectStore, name: &str) -> PathBuf {
+    store.file(&format!("saved/{name}.db"))
+}
+
+/// Creates the EtcdSnapshot `name`.
+pub async fn snapshot(scene: &Scene, store: &ObjectStore, cluster: &str, name: &str) {
+    let spec = json!({"clusterRef": {"name": cluster}, "destination": location(store, "saved")});
+    let snapshot = EtcdSnapshot::new(name, serde_json::from_value(spec).unwrap());
+    scene.api::<EtcdSnapshot>().create(&PostParams::default(), &snapshot).await.unwrap();
+}
+
+/// Creates the EtcdDefrag `name`, for every member.
+pub async fn defrag(scene: &Scene, cluster: &str, name: &str) {
+    let spec = json!({"clusterRef": {"name": cluster}, "rule": {"all": true}});
+    let defrag = EtcdDefrag::new(name, serde_json::from_value(spec).unwrap());
+    scene.api::<EtcdDefrag>().create(&PostParams::default(), &defrag).await.unwrap();
+}
