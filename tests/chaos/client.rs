@@ -23,9 +23,9 @@ const READ_EVERY: u64 = 3;
 
 /// A write that etcd acknowledged: of key `number`, at this revision.
 #[derive(Debug, Clone, Copy)]
-struct Acknowledged {
-    number: u64,
-    revision: i64,
+pub(crate) struct Acknowledged {
+    pub(crate) number: u64,
+    pub(crate) revision: i64,
 }
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ fn open(book: &Mutex<Book>) -> MutexGuard<'_, Book> {
     book.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn key(number: u64) -> String {
+pub(crate) fn key(number: u64) -> String {
     format!("written/{number:010}")
 }
 
@@ -82,6 +82,11 @@ impl Client {
             failures: book.failures,
             longest_gap: book.longest_gap,
         }
+    }
+
+    /// The writes that etcd has acknowledged so far, oldest first.
+    pub(crate) fn acknowledged(&self) -> Vec<Acknowledged> {
+        open(&self.book).acknowledged.clone()
     }
 
     /// Checks in passing: no answer was wrong, etcd holds no fewer keys than it acknowledged, and it still takes writes.

@@ -26,12 +26,14 @@ mod post_mortem;
 mod spec;
 #[path = "../support/mod.rs"]
 mod support;
+mod upkeep;
 mod world;
 
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use blows::{Fault, Lasting};
 use faults::Outcome;
 use figures::{Figures, say};
 use futures::FutureExt as _;
@@ -74,6 +76,7 @@ async fn run(seed: u64, time: Duration) -> ExitCode {
     );
     let done: Vec<_> = world.clients.iter().map(client::Client::done).collect();
     print!("{}", figures::clients(&done));
+    println!("{}", world.upkeep.summary());
     world.operators.end().await;
     match outcome {
         Ok(summary) => {
@@ -100,13 +103,15 @@ async fn rounds(
     figures: &mut Figures,
     end: Instant,
 ) -> Result<String, String> {
-    while Instant::now() < end {
+    // On a busy machine a short run is over before the clusters have formed.
+    while figures.rounds == 0 || Instant::now() < end {
         let round = plan.round();
         let kinds: Vec<_> = round.iter().map(|(_, fault)| fault.kind()).collect();
         say(&format!("round {}: {}", figures.rounds + 1, kinds.join(", ")));
         world.wanted = plan.wanted.clone();
         let kinds = disturb(world, round).await?;
         let after = world.heal().await?;
+        world.settle().await?;
         world.check().await?;
         let members = world.wanted.each_ref().map(|wanted| (wanted.replicas, wanted.version()));
         say(&format!("whole again after {:.1} s, with {members:?}", after.as_secs_f32()));
@@ -115,6 +120,11 @@ async fn rounds(
             world.trace()?;
         }
     }
+    say("a last snapshot and defragmentation of each cluster");
+    for cluster in 0..plan::CLUSTERS.len() {
+        world.upkeep.ask(&world.scene, &world.clients, Some(cluster), true).await;
+    }
+    world.settle().await?;
     world.finish().await?;
     let mut summary = String::new();
     for (cluster, counts) in world.trace()? {
@@ -123,7 +133,19 @@ async fn rounds(
     Ok(summary
         + "checked: nothing acknowledged is missing and every read was right; HashKV is equal on all members; members,\n\
            EtcdMembers, Pods and volumes match one to one; the wanted voters and no learner; version, resources, options,\n\
-           labels and annotations as the specs say; never two changes in flight; no actor failed")
+           labels and annotations as the specs say; never two changes in flight; no actor failed; every Complete\n\
+           snapshot is whole and has the writes that were acknowledged before it")
+}
+
+/// The cluster that a fault is aimed at. None if it concerns all.
+fn target(fault: &Fault) -> Option<usize> {
+    match fault {
+        Fault::Blow(n, _)
+        | Fault::Lasting(Lasting::CutOff(n, _) | Lasting::StandsStill(n, _) | Lasting::Paused(n), _) => {
+            Some(*n)
+        }
+        _ => None,
+    }
 }
 
 /// Lets everything of a round happen, and ends what lasts. Returns the kinds of what happened: somebody who was to be
@@ -132,6 +154,7 @@ async fn disturb(world: &mut World, round: Round) -> Result<Vec<&'static str>, S
     let (mut kinds, mut begun) = (Vec::new(), Vec::new());
     for (pause, fault) in round {
         world.pass(pause).await?;
+        world.upkeep.ask(&world.scene, &world.clients, target(&fault), false).await;
         match faults::begin(world, &fault).await? {
             Outcome::Nothing => {
                 say(&format!("there was nobody to hit: {}", fault.kind()));

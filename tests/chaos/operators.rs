@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::path::Path;
 use std::time::Duration;
 
 use etcd_operator_testbed::{CutOff, OperatorProcess};
@@ -14,6 +15,7 @@ use crate::figures::say;
 use crate::support::Scene;
 use crate::support::frozen::Frozen;
 use crate::support::link::Link;
+use crate::support::saving::IMAGE;
 
 /// The Lease lasts 15 s from its last renewal; the rest is for the second one's next look at it on a busy machine.
 const TAKEOVER: Duration = Duration::from_secs(40);
@@ -23,6 +25,9 @@ const NOTICES: Duration = Duration::from_secs(20);
 const RESTART: Duration = Duration::from_secs(1);
 /// How much of a log's end tells why a process ended.
 const TAIL: u64 = 16 * 1024;
+/// What an operator logs when it ends at a failpoint. A point stays armed until it is reached, and a snapshot or a
+/// defragmentation can reach it rounds later, in the middle of another fault.
+const AT_FAILPOINT: &str = " reached, aborting";
 
 /// One operator process.
 struct Operator {
@@ -64,7 +69,7 @@ impl Operators {
         loop {
             let Ok(status) = self.active.process.wait(Duration::from_secs(3600)).await else { continue };
             let tail = self.active.tail();
-            if tail.contains(" reached, aborting") {
+            if tail.contains(AT_FAILPOINT) {
                 let point = self.armed.pop_front().unwrap_or_default();
                 self.at_failpoints += 1;
                 say(&format!("the operator ended at {point}"));
@@ -137,8 +142,13 @@ impl Operators {
         let second = self.another(scene).await;
         sleep(RESTART).await;
         let first = std::mem::replace(&mut self.active, second);
+        let (log, life) = (first.process.log_path().to_owned(), first.life);
         let status = first.process.stop().await.map_err(|e| e.to_string())?;
-        if status.success() { Ok(()) } else { Err(format!("asked to end, the operator ended with {status}")) }
+        if status.success() || tail(&log, life).contains(AT_FAILPOINT) {
+            Ok(())
+        } else {
+            Err(format!("asked to end, the operator ended with {status}"))
+        }
     }
 
     /// Cuts it off from the API server, or ends that.
@@ -185,7 +195,7 @@ impl Asleep {
             return Err("an operator that slept through the end of its Lease goes on".to_owned());
         };
         let tail = operator.tail();
-        if tail.contains("the Lease is lost") {
+        if tail.contains("the Lease is lost") || tail.contains(AT_FAILPOINT) {
             return Ok(());
         }
         Err(format!("an operator that slept through the end of its Lease ended with {status}: {tail}"))
@@ -194,29 +204,34 @@ impl Asleep {
 
 impl Operator {
     async fn restart(&mut self, failpoints: &str) -> Result<(), String> {
-        let env = [self.link.variable(), ("POD_UID", &*self.uid), ("ETCD_OPERATOR_FAILPOINTS", failpoints)];
+        let env =
+            [self.link.variable(), ("POD_UID", &*self.uid), ("ETCD_OPERATOR_FAILPOINTS", failpoints), IMAGE];
         self.life = std::fs::metadata(self.process.log_path()).map_or(0, |m| m.len());
         self.process.restart_with(&env).await.map_err(|e| e.to_string())
     }
 
     /// The end of its log, as far as it is of the present life.
     fn tail(&self) -> String {
-        let read = || {
-            let mut file = File::open(self.process.log_path())?;
-            let length = file.metadata()?.len();
-            file.seek(SeekFrom::Start(length.saturating_sub(TAIL).max(self.life)))?;
-            let mut bytes = Vec::new();
-            file.read_to_end(&mut bytes)?;
-            Ok::<_, std::io::Error>(bytes)
-        };
-        String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
+        tail(self.process.log_path(), self.life)
     }
+}
+
+fn tail(log: &Path, life: u64) -> String {
+    let read = || {
+        let mut file = File::open(log)?;
+        let length = file.metadata()?.len();
+        file.seek(SeekFrom::Start(length.saturating_sub(TAIL).max(life)))?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        Ok::<_, std::io::Error>(bytes)
+    };
+    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
 }
 
 async fn start(scene: &mut Scene, number: u8) -> Operator {
     let link = Link::open(&scene.testbed, scene.namespace.name(), number).await;
     let uid = format!("00000000-0000-4000-8000-{number:012x}");
-    let process = scene.another(&[link.variable(), ("POD_UID", &uid)]);
+    let process = scene.another(&[link.variable(), ("POD_UID", &uid), IMAGE]);
     Operator { process, link, uid, life: 0 }
 }
 

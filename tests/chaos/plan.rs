@@ -60,7 +60,8 @@ const THEMES: [Theme; 11] = [
     Theme::Paused,
 ];
 
-/// Effects that no cluster here needs: there is no EtcdSnapshot or EtcdDefrag, and no TLS.
+/// Effects that get no failpoint. No cluster here has a schedule, a policy or TLS, and a defragmentation must be able to
+/// succeed between two rounds.
 const NEVER: [Effect; 7] = [
     Effect::OtherStatus,
     Effect::CreateDefrag,

@@ -16,6 +16,7 @@ use crate::plan::CLUSTERS;
 use crate::spec::Spec;
 use crate::support::converged::check;
 use crate::support::{Scene, etcd, reached, spec, trace};
+use crate::upkeep::{Upkeep, is_agent};
 
 /// Five members that come and go one by one, Pods whose kubelet starts them again after longer and longer pauses,
 /// and a machine that has other things to do: whatever is not whole after this long does not become so by itself.
@@ -32,6 +33,7 @@ pub(crate) struct World {
     pub(crate) scene: Scene,
     pub(crate) operators: Operators,
     pub(crate) clients: Vec<Client>,
+    pub(crate) upkeep: Upkeep,
     /// What the spec of each cluster should say when what has begun is over.
     pub(crate) wanted: [Spec; 3],
     cluster_ids: Vec<Option<String>>,
@@ -46,6 +48,7 @@ impl World {
     /// They do not form.
     pub(crate) async fn form(wanted: [Spec; 3]) -> Result<Self, String> {
         let mut scene = Scene::without_operator("chaos").await;
+        let upkeep = Upkeep::start(&scene).await;
         let operators = Operators::start(&mut scene).await;
         for (cluster, wanted) in CLUSTERS.into_iter().zip(&wanted) {
             let version = wanted.version().to_owned();
@@ -53,7 +56,7 @@ impl World {
             scene.create(&cluster).await;
         }
         let mut world =
-            Self { scene, operators, clients: Vec::new(), wanted, cluster_ids: Vec::new(), read: 0 };
+            Self { scene, operators, clients: Vec::new(), upkeep, wanted, cluster_ids: Vec::new(), read: 0 };
         world.heal().await?;
         for cluster in CLUSTERS {
             world.cluster_ids.push(world.scene.get(cluster).await.status_or_default().cluster_id);
@@ -83,6 +86,20 @@ impl World {
             error = operators.tend() => Err(error),
             healed = healed(scene, wanted) => healed,
         }
+    }
+
+    /// After [`World::heal`]: waits for the snapshots and defragmentations, checks them, and lets the clusters come to rest.
+    ///
+    /// # Errors
+    /// What is not right.
+    pub(crate) async fn settle(&mut self) -> Result<(), String> {
+        let Self { scene, operators, clients, upkeep, .. } = self;
+        let settled = tokio::select! {
+            error = operators.tend() => Err(error),
+            settled = upkeep.settle(scene, clients) => settled,
+        };
+        settled?;
+        self.heal().await.map(drop)
     }
 
     /// Checks what must be true whenever nothing is broken, beyond what [`World::heal`] has waited for.
@@ -201,7 +218,9 @@ async fn look(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
     // Nobody who is on the way out, and nobody without an owner.
     let all = ListParams::default();
     let members = scene.api::<EtcdMember>().list(&all).await.map_err(|e| e.to_string())?;
-    let pods = scene.api::<Pod>().list(&all).await.map_err(|e| e.to_string())?;
+    let mut pods = scene.api::<Pod>().list(&all).await.map_err(|e| e.to_string())?.items;
+    // `Upkeep::settle` checks that these go.
+    pods.retain(|pod| !is_agent(pod));
     let leaving = members.iter().filter(|m| m.metadata.deletion_timestamp.is_some()).map(|m| m.name_any());
     let ending = pods.iter().filter(|p| p.metadata.deletion_timestamp.is_some()).map(|p| p.name_any());
     let going: Vec<String> = leaving.chain(ending).collect();
@@ -209,7 +228,8 @@ async fn look(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
         return Err(format!("on the way out: {going:?}"));
     }
     let total = usize::try_from(wanted.iter().map(|w| w.replicas).sum::<i32>()).unwrap_or_default();
-    let count = scene.count().await;
+    let mut count = scene.count().await;
+    count[1] = pods.len();
     let right = [total, total, total, 2 * CLUSTERS.len()];
     if count == right {
         Ok(())
