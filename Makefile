@@ -4,7 +4,7 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-testbed testbed testbed-down on-testbed lint crds chaos image plugin bench bench-bringup bench-life bench-fleet
+.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-testbed testbed testbed-down on-testbed lint crds chaos image plugin bench bench-bringup bench-life bench-data bench-fleet
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
@@ -73,6 +73,9 @@ bench-bringup: ## Measure bring-ups on a testbed of its own: time, requests, CPU
 
 bench-life: ## Measure growing, shrinking and ten minutes at rest, likewise (root, 30 min)
 	@.ci/bench life
+
+bench-data: ## Measure snapshots, a restore and a defragmentation of GIB (8) GiB (root, disk for three copies)
+	@GIB="$(GIB)" .ci/bench data
 
 bench-fleet: ## Measure a fleet of CLUSTERS (1000) on simulated members, or OPERATOR=path on the same (root, 2 h)
 	@CLUSTERS="$(CLUSTERS)" OPERATOR="$(OPERATOR)" .ci/bench fleet

@@ -77,7 +77,8 @@ impl Stage {
         let binary = shipped.map_or_else(|| env!("CARGO_BIN_EXE_etcd-operator").into(), PathBuf::from);
         let args =
             ["--leader-elect-namespace=default", "--metrics-bind-address=0", "--health-probe-bind-address=0"];
-        let operator = OperatorProcess::start(&testbed, &binary, &args, &[])?;
+        let operator =
+            OperatorProcess::start(&testbed, &binary, &args, &[("OPERATOR_IMAGE", "etcd-operator:dev")])?;
         eventually("the operator at work", LIMIT, async || {
             let log = operator.log().map_err(|e| e.to_string())?;
             if log.contains("The operator starts its work") { Ok(()) } else { Err(log) }
