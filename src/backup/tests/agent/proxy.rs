@@ -29,6 +29,8 @@ pub(crate) type Held = oneshot::Sender<()>;
 #[derive(Default)]
 struct State {
     trap: Option<(Step, oneshot::Sender<Held>)>,
+    /// Traps so far. The last bytes of an earlier agent must not spring a new one.
+    traps: usize,
     cut: bool,
     heads: Vec<String>,
 }
@@ -49,10 +51,12 @@ impl Proxy {
         proxy
     }
 
-    /// Holds the next connection that reaches `step`.
+    /// Holds the first new connection that reaches `step`.
     pub(crate) fn hold_at(&self, step: Step) -> oneshot::Receiver<Held> {
         let (tell, reached) = oneshot::channel();
-        self.0.lock().unwrap().trap = Some((step, tell));
+        let mut state = self.0.lock().unwrap();
+        state.trap = Some((step, tell));
+        state.traps += 1;
         reached
     }
 
@@ -67,6 +71,7 @@ impl Proxy {
     }
 
     async fn relay(self, mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
+        let traps = self.0.lock().unwrap().traps;
         let mut server = TcpStream::connect(server).await?;
         let (mut up, mut down) = (vec![0_u8; 16 << 10], vec![0_u8; 16 << 10]);
         let (mut passed, mut request) = (0, String::new());
@@ -79,7 +84,7 @@ impl Proxy {
             passed += read;
             let trap = {
                 let mut state = self.0.lock().unwrap();
-                if read == 0 || state.cut {
+                if read == 0 || state.cut || state.traps != traps {
                     return Ok(());
                 }
                 let text = String::from_utf8_lossy(piece);
