@@ -17,6 +17,10 @@ use crate::dial::{Dialer, TlsConfig};
 /// How often the table is searched for unused channels, at most.
 const SWEEP: Duration = Duration::from_secs(30);
 
+/// How long a TLS channel is used. Only a handshake shows which certificate a member presents, and nothing tells when the
+/// kubelet has renewed its files.
+const REDIAL: Duration = Duration::from_secs(300);
+
 /// The read channels, by Pod UID: Pod IPs are reused, and so are member DNS names when a Pod is
 /// re-created, so neither says whose connection it is.
 ///
@@ -41,6 +45,7 @@ struct Entry {
     server_name: String,
     tls: Option<Arc<TlsConfig>>,
     channel: Channel,
+    made: Instant,
     used: Instant,
 }
 
@@ -72,6 +77,13 @@ impl Channels {
             // Certificates that are gone for a while end no connection that works.
             && !tls.as_ref().is_ok_and(|tls| entry.tls != *tls)
         {
+            if let Ok(Some(tls)) = &tls
+                && now.duration_since(entry.made) >= REDIAL
+            {
+                // Calls under way keep the old connection until they end.
+                entry.channel = dialer.lazy(target, Some(tls.as_ref()))?;
+                entry.made = now;
+            }
             entry.used = now;
             return Ok(entry.channel.clone());
         }
@@ -86,6 +98,7 @@ impl Channels {
                 server_name: target.server_name.clone(),
                 tls,
                 channel: channel.clone(),
+                made: now,
                 used: now,
             },
         );

@@ -232,12 +232,15 @@ fn cut_off(case: &Case<'_>) -> Option<Told> {
     };
     let all: Vec<_> = case.voters().filter(|m| m.running() == Running::Unknown && lasts(m)).collect();
     let names: Vec<&str> = all.iter().map(|m| m.member.name.as_str()).collect();
+    // A failed handshake looks the same, and the Pod stays Ready although clients cannot connect.
+    let tls = case.s.cluster.tls.client.is_some();
     let ready = all.iter().all(|m| m.pod.present().is_some_and(|pod| pod.ready));
     let words = || {
         format!(
-            "the operator cannot reach members {}{}. The operator leaves them alone. Check NetworkPolicies (port 2379) and the Pod network of the operator's node",
+            "the operator cannot reach members {}{}. The operator leaves them alone. Check NetworkPolicies (port 2379) and the Pod network of the operator's node{}",
             names.join(" "),
-            if ready { ". Their Pods are Ready, so they probably serve clients" } else { "" },
+            if ready && !tls { ". Their Pods are Ready, so they probably serve clients" } else { "" },
+            if tls { ". Also check whether they present an expired certificate" } else { "" },
         )
     };
     (!names.is_empty()).then(|| (Reason::OperatorCutOff, words()))

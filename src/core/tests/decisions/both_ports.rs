@@ -1,8 +1,8 @@
 //! A cluster with mutual TLS on both ports.
 
 use etcd_operator_core::{
-    action::ClusterDecision, certificates::*, cluster::decide, reason::Reason, situation::ClusterSituation,
-    status::report,
+    action::ClusterDecision, certificates::*, cluster::decide, etcd::Look, reason::Reason,
+    situation::ClusterSituation, status::report, time::Time,
 };
 
 use crate::{fixtures::*, tls::by};
@@ -64,4 +64,15 @@ fn a_certificate_of_the_operator_that_members_refuse_is_reported_and_holds_nothi
         let warning = report(&s).spec_warnings.unwrap();
         assert!(warning.message.contains(words), "{}", warning.message);
     }
+}
+
+#[test]
+fn a_member_whose_handshakes_fail_is_named_and_not_said_to_serve_clients() {
+    let mut s = secured(by("o", "o"));
+    s.members[2].look = Look::Unknown { since: NOW };
+    s.now = Time(NOW.0 + 60_000);
+    let said = report(&s).degraded;
+    assert_eq!(said.reason, Reason::OperatorCutOff);
+    assert!(said.message.contains("m2") && said.message.contains("expired certificate"), "{said:?}");
+    assert!(!said.message.contains("serve clients"), "{said:?}");
 }

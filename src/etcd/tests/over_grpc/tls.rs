@@ -1,6 +1,9 @@
 //! TLS: each member's own name on an IP that no certificate names.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use etcd_operator_core::{
     etcd::{EtcdFailure, Look},
@@ -94,6 +97,24 @@ async fn a_missing_client_certificate_is_told_from_an_outage() {
 async fn a_member_that_speaks_tls_where_we_do_not_is_not_taken_for_a_dead_one() {
     let fake = Pki::new().member(1, false).await;
     assert!(matches!(etcd(None).into_reader().look(&fake.target()).await, Look::Unknown { .. }));
+}
+
+#[tokio::test]
+async fn a_connection_that_works_is_made_again_after_five_minutes_to_verify_the_certificate() {
+    let pki = Pki::new();
+    let fake = pki.member(1, false).await;
+    // Nothing else ends the connection while the clock jumps.
+    let hour = Duration::from_secs(3600);
+    let deadlines = Deadlines { idle: hour, keep_alive: hour, ..Deadlines::default() };
+    let dialer = Dialer::new(deadlines, Arc::new(pki.client(false).map(Arc::new)));
+    let reader = Etcd::new(Arc::new(Channels::new()), dialer, Arc::new(|| Time(7))).into_reader();
+    for connections in [1, 1, 2, 2] {
+        assert!(reader.look(&fake.target()).await.serves());
+        assert_eq!(fake.connections(), connections);
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(160)).await;
+        tokio::time::resume();
+    }
 }
 
 /// Certificates that change while the operator runs. None while their Secret is gone.
