@@ -76,17 +76,20 @@ pub(crate) fn managed_users(found: &Found) -> Vec<String> {
     found.users.keys().filter(|name| found.roles.contains_key(&mark(USER, name))).cloned().collect()
 }
 
-/// The changes in their order. All that gives access comes first, so a client keeps what both the old and the new spec allow.
+/// The changes in their order. Removed users go first, or they would gain what their roles gain. Then access is given before
+/// any is taken, so a client keeps what both the old and the new spec allow.
 pub fn plan(spec: &UsersView, found: &Found) -> Vec<UserChange> {
     let mut plan = Plan { spec, found, give: Vec::new(), take: Vec::new() };
-    plan.delete();
+    let removed = found.users.keys().filter(|name| plan.goes(USER, name));
+    let removed: Vec<_> = removed.cloned().map(UserChange::DeleteUser).collect();
+    plan.delete_roles();
     for (name, permissions) in spec.roles.iter().filter(|(name, _)| !is_reserved(name)) {
         plan.role(name, permissions);
     }
     for (name, user) in spec.users.iter().filter(|(name, _)| !is_reserved(name)) {
         plan.user(name, user);
     }
-    plan.give.into_iter().chain(plan.take).collect()
+    removed.into_iter().chain(plan.give).chain(plan.take).collect()
 }
 
 struct Plan<'a> {
@@ -117,13 +120,11 @@ impl Plan<'_> {
         !stays && !is_reserved(name) && (self.spec.prune || self.is_marked(kind, name))
     }
 
-    fn delete(&mut self) {
-        let users = self.found.users.keys().filter(|name| self.goes(USER, name)).cloned();
+    fn delete_roles(&mut self) {
         let roles = self.found.roles.keys().filter(|name| self.goes(ROLE, name)).cloned();
         let marks = marked(self.found).filter(|(kind, name)| self.goes(kind, name));
         let roles = roles.chain(marks.map(|(kind, name)| mark(kind, name)));
-        let all: Vec<_> =
-            users.map(UserChange::DeleteUser).chain(roles.map(UserChange::DeleteRole)).collect();
+        let all: Vec<_> = roles.map(UserChange::DeleteRole).collect();
         self.take.extend(all);
     }
 

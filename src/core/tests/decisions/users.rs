@@ -115,6 +115,14 @@ fn access_that_both_specs_give_is_never_interrupted() {
 }
 
 #[test]
+fn a_removed_user_is_deleted_before_its_role_is_widened() {
+    let etcd = applied(UserStore::default(), &reader());
+    let mut spec = app(Some(A), &[("r", Access::ReadWrite)]);
+    spec.users.clear();
+    assert_eq!(changes(&etcd, &spec)[0], UserChange::DeleteUser("app".into()));
+}
+
+#[test]
 fn a_permission_that_etcd_does_not_replace_is_narrowed_all_the_same() {
     let spec = |access| {
         let mut spec = app(Some(A), &[("r", access)]);
