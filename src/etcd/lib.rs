@@ -35,10 +35,10 @@ pub use credentials::{Credentials, NoCredentials, Token};
 pub use database::{Access, Database};
 pub use dial::{Certificates, Deadlines, Dialer, TlsConfig};
 pub use etcd::{Clock, Etcd};
+pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan};
 pub use ports::{
     Added, EtcdReads, EtcdUpkeep, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,
 };
-pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan};
 pub use session::{Root, Session};
 pub use timing::Tell;
 pub use tunnel::{Stream, Tunnel};

@@ -1,13 +1,13 @@
 //! Clusters that are left alone for minutes: what is parked or settled writes nothing. And the long variants of other tests.
 
 mod dashboards;
-mod kube_apiserver;
-mod tls_cost;
-mod year;
-mod users;
-mod prefixes;
-mod verification;
 mod interrupted;
+mod kube_apiserver;
+mod prefixes;
+mod tls_cost;
+mod users;
+mod verification;
+mod year;
 
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ mod bucket;
 #[cfg(test)]
 mod damage;
 #[cfg(test)]
+mod faults;
+#[cfg(test)]
 mod identity;
 #[cfg(test)]
 mod prefix;
-#[cfg(test)]
-mod faults;
 #[cfg(test)]
 mod proxy;
 #[cfg(test)]
