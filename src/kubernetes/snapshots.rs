@@ -107,7 +107,7 @@ impl Tools {
             }
             Next::CreatePod => match self.create_pod(snapshot).await {
                 Err(ApiFailure::Forbidden(why) | ApiFailure::Invalid(why)) => {
-                    let words = format!("the API server refuses its Pod: {why}. The operator tries again");
+                    let words = format!("the API server refuses the Pod: {why}. The operator tries again");
                     self.say(snapshot, None, Phase::Pending, Reason::ObjectRefused, words).await?;
                     Ok(After::Pause)
                 }
