@@ -54,6 +54,21 @@ fn has_identity() -> Result<(), Failure> {
     ))
 }
 
+/// The region. With web identity, object_store sends the Pod's token to `https://sts.<region>.amazonaws.com`, so the author of
+/// a spec must not be able to make another host of that.
+fn region() -> Result<String, Failure> {
+    let region = optional("S3_REGION").unwrap_or_else(|| "us-east-1".to_owned());
+    // sts.s3-us-west-2.amazonaws.com would be somebody's bucket.
+    let plain = !region.starts_with("s3")
+        && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    if plain || optional("AWS_ACCESS_KEY_ID").is_some() {
+        return Ok(region);
+    }
+    Err(Failure::Final(format!(
+        "s3.region {region:?} is not a region of AWS, which workload identity needs. Use a name such as eu-west-1"
+    )))
+}
+
 impl Bucket {
     /// The object `key` in the bucket that the variables name.
     pub(crate) fn open(key: &str) -> Result<Self, Failure> {
@@ -95,7 +110,7 @@ impl Bucket {
             .with_bucket_name(&name)
             // Not every store has requests for many objects at once.
             .with_disable_bulk_delete(true)
-            .with_region(optional("S3_REGION").unwrap_or_else(|| "us-east-1".to_owned()))
+            .with_region(region()?)
             .build()
             .map_err(|e| bad("the object store's settings", &e))?;
         let key = Path::parse(key).map_err(|e| bad("the object's key", &e))?;

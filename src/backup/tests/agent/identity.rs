@@ -51,3 +51,22 @@ fn without_keys_the_pods_token_buys_a_session_and_without_a_token_nothing_is_tri
     assert!(platform.contains("of-the-pod") && !store.contains("of-the-pod"), "{requests:?}");
     assert!(store.contains("Credential=lent-key/") && store.contains("lent-token"), "{store}");
 }
+
+#[test]
+fn a_region_cannot_send_the_pods_token_to_another_host() {
+    for (region, refused) in
+        [("example.com/", true), ("@example.com#", true), ("s3", true), ("eu-west-1", false)]
+    {
+        let place = [
+            ("S3_ENDPOINT", "https://s3.example.com"),
+            ("S3_BUCKET", "b"),
+            ("S3_REGION", region),
+            ("AWS_ROLE_ARN", "role"),
+            // So no request is made for a good region either.
+            ("AWS_WEB_IDENTITY_TOKEN_FILE", "/no/such/file"),
+        ];
+        let place = place.map(|(name, value)| (name, value.to_owned())).to_vec();
+        let said = delete(&place, "old", "uid-1", "new").unwrap_err();
+        assert_eq!(said.contains("not a region of AWS"), refused, "{said}");
+    }
+}
