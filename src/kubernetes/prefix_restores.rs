@@ -84,6 +84,16 @@ mod tests {
     }
 
     #[test]
+    fn a_spec_cannot_read_the_variables_of_the_pod() {
+        let place = json!({"s3": {"endpoint": "https://s3", "bucket": "b", "key": "$(ETCD_PASSWORD)", "credentialsSecretRef": {"name": "s"}}});
+        let spec =
+            json!({"clusterRef": {"name": "db"}, "prefix": "/a/", "source": place, "destination": place});
+        for all in [given::<EtcdSnapshot>(spec.clone()), given::<EtcdPrefixRestore>(spec)] {
+            assert!(all.iter().any(|one| one == "S3_KEY=$$(ETCD_PASSWORD)"), "{all:?}");
+        }
+    }
+
+    #[test]
     fn the_agent_gets_the_prefix_as_written_the_smallest_limits_and_replace_only_if_asked() {
         let place = json!({"pvc": {"claimName": "c", "subPath": "a.db"}});
         let mut spec =

@@ -46,7 +46,13 @@ struct Given {
 
 impl Given {
     fn set(&mut self, name: &str, value: impl Into<String>) {
-        self.env.push(EnvVar { name: name.to_owned(), value: Some(value.into()), value_from: None });
+        // The kubelet expands $(NAME) and $$. A spec could otherwise put root's password into a URL or a status.
+        let value: String = value.into();
+        self.env.push(EnvVar {
+            name: name.to_owned(),
+            value: Some(value.replace('$', "$$")),
+            value_from: None,
+        });
     }
 
     /// A variable from a key of a Secret. The container waits for it, unless it is optional.
@@ -128,11 +134,6 @@ impl Given {
         self.set("SNAPSHOT_UID", uid);
         self.set("SNAPSHOT_DEST_KIND", if destination.s3.is_some() { "s3" } else { "pvc" });
         self.place(destination, SNAPSHOTS, false);
-    }
-
-    fn prefix(&mut self, prefix: &str) {
-        // The kubelet expands $(NAME) and $$ in a value.
-        self.set("KEY_PREFIX", prefix.replace('$', "$$"));
     }
 
     /// What every member allows, also while a changed spec rolls out.
@@ -235,7 +236,7 @@ pub fn snapshot_pod(
     given.snapshot(snapshot, owner.uid);
     let name = names::snapshot_pod(owner.name, owner.uid);
     if let Some(prefix) = &snapshot.spec.prefix {
-        given.prefix(prefix);
+        given.set("KEY_PREFIX", prefix);
     }
     // A command of its own: an older agent would ignore the variable and save all tenants.
     let command = if snapshot.spec.prefix.is_some() { "save-prefix" } else { names::SNAPSHOT_CONTAINER };
@@ -257,7 +258,7 @@ pub fn prefix_restore_pod(
     given.etcd(cluster, members);
     given.limits(cluster, members);
     given.place(&restore.spec.source, SOURCE, true);
-    given.prefix(&restore.spec.prefix);
+    given.set("KEY_PREFIX", &restore.spec.prefix);
     given.set("RESTORE_UID", owner.uid);
     if restore.spec.existing_keys == Some(ExistingKeys::Replace) {
         given.set("EXISTING_KEYS", "Replace");
