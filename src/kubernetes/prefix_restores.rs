@@ -67,7 +67,8 @@ mod tests {
     use super::*;
 
     fn object<K: DeserializeOwned>(spec: Value) -> K {
-        let metadata = json!({"namespace": "ns", "name": "db", "uid": "u"});
+        let metadata =
+            json!({"namespace": "ns", "name": "db", "uid": "u", "creationTimestamp": "1970-01-01T00:01:00Z"});
         serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
     }
 
@@ -107,6 +108,7 @@ mod tests {
         {
             assert!(has(&restore, word), "{word}: {restore:?}");
         }
+        assert!(has(&restore, "RESTORE_CREATED=60"), "{restore:?}");
         assert!(!has(&restore, "EXISTING_KEYS=Replace"));
         spec["existingKeys"] = json!("Replace");
         assert!(has(&given::<EtcdPrefixRestore>(spec), "EXISTING_KEYS=Replace"));

@@ -32,19 +32,26 @@ pub(super) struct Record {
     key: Vec<u8>,
     revision: i64,
     prefix: String,
+    /// When its EtcdPrefixRestore was created, in seconds.
+    created: i64,
     /// Of the file that it began with.
     pub(super) checksum: Value,
     pub(super) stage: Stage,
 }
 
 impl Record {
-    pub(super) async fn read(etcd: &Keys, uid: &str, prefix: &str) -> Result<Self, Failure> {
+    pub(super) async fn read(etcd: &Keys, uid: &str, prefix: &str, created: i64) -> Result<Self, Failure> {
         let key = format!("{RECORDS}{uid}").into_bytes();
         Ok(match etcd.get(&key).await.map_err(of_etcd)? {
             Some((value, revision)) => Self::decode(key, &value, revision),
-            None => {
-                Self { key, revision: 0, prefix: prefix.to_owned(), checksum: Value::Null, stage: Stage::New }
-            }
+            None => Self {
+                key,
+                revision: 0,
+                prefix: prefix.to_owned(),
+                created,
+                checksum: Value::Null,
+                stage: Stage::New,
+            },
         })
     }
 
@@ -58,7 +65,8 @@ impl Record {
             _ => Stage::Superseded,
         };
         let prefix = all["prefix"].as_str().unwrap_or_default().to_owned();
-        Self { key, revision, prefix, checksum: all["checksum"].clone(), stage }
+        let created = all["created"].as_i64().unwrap_or_default();
+        Self { key, revision, prefix, created, checksum: all["checksum"].clone(), stage }
     }
 
     fn encode(&self, stage: &Stage) -> Entry {
@@ -69,6 +77,7 @@ impl Record {
             Stage::Superseded => json!({ "stage": "superseded" }),
         };
         all["prefix"] = json!(self.prefix);
+        all["created"] = json!(self.created);
         all["checksum"] = self.checksum.clone();
         Entry { key: self.key.clone(), value: all.to_string().into_bytes(), ..Entry::default() }
     }
@@ -106,19 +115,33 @@ impl Record {
         Failure::Final(format!("a client changed keys under {} during the restore", self.prefix))
     }
 
-    /// Writes the record, and ends every unfinished restore that has keys in common with this one. Of two that do so at the
-    /// same time, one wins.
-    pub(super) async fn claim(&mut self, etcd: &Keys) -> Result<(), Failure> {
-        self.reach(etcd, Stage::Clearing).await?;
-        let mut scan = etcd.scan(RECORDS).await.map_err(of_etcd)?;
+    /// The other restores that have keys in common with this one.
+    async fn rivals(&self, etcd: &Keys) -> Result<Vec<Self>, Failure> {
+        let (mut rivals, mut scan) = (Vec::new(), etcd.scan(RECORDS).await.map_err(of_etcd)?);
         while let Some(page) = etcd.page(&mut scan).await.map_err(of_etcd)? {
-            for entry in page {
-                let other = Self::decode(entry.key, &entry.value, 0);
-                let unfinished = matches!(other.stage, Stage::Clearing | Stage::Written(_));
-                if unfinished && other.key != self.key && overlap(&other.prefix, &self.prefix) {
-                    self.commit(etcd, Stage::Clearing, Edit::Put, &[other.encode(&Stage::Superseded)])
-                        .await?;
-                }
+            let all = page.into_iter().map(|entry| Self::decode(entry.key, &entry.value, 0));
+            rivals.extend(all.filter(|other| other.key != self.key && overlap(&other.prefix, &self.prefix)));
+        }
+        Ok(rivals)
+    }
+
+    /// Writes the record, and ends every unfinished rival. Of two that do so at the same time, one wins.
+    ///
+    /// Fails if a rival is newer: its clients may be writing again by now.
+    pub(super) async fn claim(&mut self, etcd: &Keys) -> Result<(), Failure> {
+        let rivals = self.rivals(etcd).await?;
+        if let Some(newer) = rivals.iter().find(|other| other.created > self.created) {
+            return Err(Failure::Final(format!(
+                "a newer EtcdPrefixRestore has written under {}, as the key {} records. Create this one again if you still want it",
+                newer.prefix,
+                String::from_utf8_lossy(&newer.key)
+            )));
+        }
+        self.reach(etcd, Stage::Clearing).await?;
+        let rivals = self.rivals(etcd).await?;
+        for other in rivals {
+            if matches!(other.stage, Stage::Clearing | Stage::Written(_)) {
+                self.commit(etcd, Stage::Clearing, Edit::Put, &[other.encode(&Stage::Superseded)]).await?;
             }
         }
         Ok(())

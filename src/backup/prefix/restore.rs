@@ -68,7 +68,8 @@ pub(super) async fn restore() -> Result<Value, Failure> {
         },
         place: place::source()?,
     };
-    let mut record = Record::read(&connect().await?, &restore.uid, &restore.prefix).await?;
+    let mut record =
+        Record::read(&connect().await?, &restore.uid, &restore.prefix, number("RESTORE_CREATED")?).await?;
     match record.stage {
         Stage::Done(artifact) => Ok(artifact),
         Stage::Superseded => Err(Failure::Final(format!(

@@ -260,6 +260,10 @@ pub fn prefix_restore_pod(
     given.place(&restore.spec.source, SOURCE, true);
     given.set("KEY_PREFIX", &restore.spec.prefix);
     given.set("RESTORE_UID", owner.uid);
+    given.set(
+        "RESTORE_CREATED",
+        restore.creation_timestamp().map_or(0, |time| time.0.as_second()).to_string(),
+    );
     if restore.spec.existing_keys == Some(ExistingKeys::Replace) {
         given.set("EXISTING_KEYS", "Replace");
     }

@@ -77,6 +77,7 @@ impl Shared {
     fn restore(&self, uid: &str, prefix: &str, more: More<'_>) -> Result<Value, String> {
         let own = [
             ("RESTORE_UID", uid),
+            ("RESTORE_CREATED", "100"),
             ("KEY_PREFIX", prefix),
             ("MAX_DATABASE_BYTES", "2147483648"),
             ("MAX_REQUEST_BYTES", "1572864"),
@@ -233,6 +234,21 @@ async fn a_restore_whose_keys_or_file_changed_meanwhile_is_never_complete() {
     fails(etcd.restore("c", "/c/", &[SMALL_REQUESTS]), &["a client changed keys"]);
     etcd.save("/a/", &[("SNAPSHOT_NAME", "two")]).unwrap();
     fails(etcd.restore("d", "/d/", &[SMALL_REQUESTS, ("PVC_SUBPATH", "two.db")]), &["has changed since"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
+    let etcd = Shared::start("3.6", &[]).await;
+    etcd.fill("/a/", 3, 10).await;
+    etcd.save("/a/", &[]).unwrap();
+    etcd.restore("second", "/a/", &[REPLACE]).unwrap();
+    etcd.put("/a/later", "acknowledged").await;
+    let (before, older) = (etcd.revision().await, [REPLACE, ("RESTORE_CREATED", "99")]);
+    fails(etcd.restore("first", "/a/", &older), &["status: 0", "a newer", "Nothing was changed"]);
+    assert_eq!(etcd.revision().await, before);
+    etcd.restore("elsewhere", "/b/", &older).unwrap();
+    etcd.restore("third", "/a/", &[REPLACE, ("RESTORE_CREATED", "101")]).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
