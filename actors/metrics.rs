@@ -160,6 +160,7 @@ impl Metrics {
         let change = match change {
             Change::Add { .. } => "add",
             Change::Promote { .. } => "promote",
+            Change::Update { .. } => "update",
             Change::Remove { .. } => "remove",
             Change::Restart { .. } => "restart",
             Change::Defragment { .. } => "defragment",

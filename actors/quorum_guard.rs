@@ -339,6 +339,7 @@ impl GuardState {
         let result = match &call {
             Call::Add(peer_url) => writer.add_learner(&voters, peer_url).await.map(|added| Some(added.list)),
             Call::Promote(id) => writer.promote(&voters, *id).await.map(Some),
+            Call::Update(id, peer_url) => writer.update(&voters, *id, peer_url).await.map(Some),
             // Not of the member itself: it ends as soon as it has applied its own removal, and its answer
             // then says nothing.
             Call::Remove(id) => {
@@ -433,6 +434,9 @@ impl GuardState {
         let (reason, note) = match change {
             Change::Add { .. } => (Reason::LearnerAdded, format!("member {name} was added as a learner")),
             Change::Promote { .. } => (Reason::MemberPromoted, format!("member {name} is now a voter")),
+            Change::Update { peer_url } => {
+                (Reason::PeerUrlsChanged, format!("etcd lists member {name} at {peer_url}"))
+            }
             Change::Remove { .. } => (Reason::MemberRemoved, format!("member {name} was removed from etcd")),
             Change::Restart { .. } | Change::Defragment { .. } => return,
         };

@@ -182,6 +182,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
                 target: Some(target),
                 progress_deadline: None,
                 drift: Some(Drift::Rolled),
+                tls_pass: None,
                 upgrade_waits_since: None,
                 recovery: None,
                 refused_recovery: None,

@@ -86,10 +86,6 @@ use crate::{
         .message("replicas 0 cannot be combined with storage.medium Memory: pausing would throw the data away. Delete the cluster instead"),
     validation = Rule::new("!(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity('0')))")
         .message("storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs"),
-    validation = Rule::new("has(self.tls) == has(oldSelf.tls)")
-        .message("tls cannot be added to or removed from an existing cluster. Create a new cluster"),
-    validation = Rule::new("!has(self.tls) || !has(oldSelf.tls) || (has(self.tls.client) == has(oldSelf.tls.client) && has(self.tls.peer) == has(oldSelf.tls.peer))")
-        .message("tls.client and tls.peer cannot be added to or removed from an existing cluster. Create a new cluster"),
     validation = Rule::new("has(self.auth) == has(oldSelf.auth)")
         .message("auth cannot be added to or removed from an existing cluster. Create a new cluster"),
     validation = Rule::new("!has(self.auth) || !has(oldSelf.auth) || ((has(self.auth.enabled) && self.auth.enabled) == (has(oldSelf.auth.enabled) && oldSelf.auth.enabled) && has(self.auth.rootCredentialsSecretRef) == has(oldSelf.auth.rootCredentialsSecretRef) && (!has(self.auth.rootCredentialsSecretRef) || self.auth.rootCredentialsSecretRef == oldSelf.auth.rootCredentialsSecretRef))")
@@ -129,7 +125,7 @@ pub struct EtcdClusterSpec {
     #[schemars(range(min = 1))]
     pub progress_deadline_seconds: i32,
 
-    /// TLS. Absent means plain connections. Which ports speak TLS is fixed when the cluster is created.
+    /// TLS. Absent means plain connections. It can be turned on and off while the cluster runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<EtcdClusterTls>,
 

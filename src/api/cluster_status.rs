@@ -71,6 +71,10 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates: Option<CertificatesStatus>,
 
+    /// The rollout that takes members to `observed.tls` while TLS is turned on or off. Absent when none is under way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_pass: Option<TlsPass>,
+
     /// When the change in progress is reported as stuck. Absent when nothing is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_deadline: Option<Time>,
@@ -79,6 +83,17 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
+}
+
+/// One rollout of those that turn TLS on or off.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+pub struct TlsPass {
+    /// What members had before. Absent means that both ports were plain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<EtcdMemberTls>,
+
+    /// When it began, or was last turned round.
+    pub since: Time,
 }
 
 /// When the members' certificates expire. Absent for a plain port.

@@ -46,6 +46,8 @@ pub const DATA_DIR_SUBPATH: &str = "etcd-operator.cozystack.io/data-dir-subpath"
 /// On an EtcdCluster: "true" means that members encrypt among themselves with certificates they make up
 /// (an adopted cluster).
 pub const PEER_AUTO_TLS: &str = "etcd-operator.cozystack.io/peer-auto-tls";
+/// On an EtcdCluster: "tls" or "plain", what all its clients speak. It lets a change of client TLS close the port to the other.
+pub const CLIENTS_USE: &str = "etcd-operator.cozystack.io/clients-use";
 /// On an EtcdCluster: "true" stops every effect on the cluster. Its status stays true.
 pub const RECONCILE_PAUSED: &str = "etcd-operator.cozystack.io/reconcile-paused";
 

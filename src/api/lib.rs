@@ -53,7 +53,7 @@ pub use check::Invalid;
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
     CertificatesStatus, DriftMode, EtcdClusterStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus,
-    RefusedRecovery,
+    RefusedRecovery, TlsPass,
 };
 pub use crd::{CrdError, crd_file_name, crds};
 pub use defrag::{
@@ -63,7 +63,7 @@ pub use defrag::{
 pub use defrag_policy::{DefragRun, EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragPolicyStatus};
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
 pub use location::{BootstrapSpec, PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation, SnapshotLocation};
-pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdMemberTls};
+pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdMemberTls, PeerStage};
 pub use options::{
     AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, LogLevel, MetricsDetail,
 };

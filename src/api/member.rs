@@ -153,6 +153,26 @@ pub struct EtcdMemberTls {
     /// `--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.
     #[serde(default, rename = "peerAutoTLS", skip_serializing_if = "std::ops::Not::not")]
     pub peer_auto_tls: bool,
+
+    /// The client port also takes plain connections. Only while client TLS is turned on or off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub client_also_plain: bool,
+
+    /// How peerSecretRef is used while peer TLS is turned on or off. Absent means mutual TLS and nothing else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_stage: Option<PeerStage>,
+}
+
+/// A stage of the peer port on its way to or from TLS.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerStage {
+    /// The member listens without TLS and can dial with it. It has an http and an https URL.
+    ListensPlain,
+    /// The member listens with TLS. It has an http and an https URL.
+    #[serde(rename = "ListensTLS")]
+    ListensTls,
+    /// The member presents the certificate and verifies no peer, as with `--peer-auto-tls`.
+    Unverified,
 }
 
 /// What the operator knows about the member.

@@ -301,7 +301,7 @@ pub fn host(member: &str, service: &str, namespace: &str) -> String {
     format!("{member}.{service}.{namespace}.svc")
 }
 
-/// Peer URL of a member. Members are matched by it, so it must stay the same for the member's whole life.
+/// Peer URL of a member. Members are matched by it, so its address must stay the same for the member's whole life.
 ///
 /// ```
 /// use etcd_operator_api::names::{Scheme, peer_url};
@@ -323,10 +323,10 @@ pub fn client_url(scheme: Scheme, member: &str, service: &str, namespace: &str) 
     format!("{}://{}:{CLIENT_PORT}", scheme.as_str(), host(member, service, namespace))
 }
 
-/// One entry of `--initial-cluster`: `<member>=<peer URL>`.
+/// A member's part of `--initial-cluster`: `<member>=<peer URL>`, once for each of its schemes.
 #[must_use]
 pub fn initial_cluster_entry(member: &str, peer_url: &str) -> String {
-    format!("{member}={peer_url}")
+    etcd_operator_core::ids::PeerUrl::from(peer_url).entries(member)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     stops::{self, hands_off},
     tls,
-    topics::{auth, bootstrap, growth, issuing, replacement, restart, shrink, signing},
+    topics::{auth, bootstrap, growth, issuing, replacement, restart, shrink, signing, switch},
 };
 
 type Link = fn(&ClusterSituation) -> Option<ClusterDecision>;
@@ -53,6 +53,7 @@ const FORMED: &[Link] = &[
     restart::without_pod,
     pause::pause,
     rollout::broken,
+    switch::take_back,
     members_differ,
     replacement::replace_lost,
     shrink::keep_one,

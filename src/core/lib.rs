@@ -32,7 +32,7 @@ pub mod verification;
 pub use evidence::{endpoint, last_words, lost, lost_node, running, volume};
 pub use facts::{
     accounts, backoff, certificates, condition, etcd, ids, login, reason, record, seen, situation, spec,
-    time, version, view,
+    stage, time, version, view,
 };
 pub use topics::{
     corruption, departure, disruption, grants, joining, objects, padding, pause, recovery, replacement_limit,

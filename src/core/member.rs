@@ -10,7 +10,7 @@ use crate::{
     record::MemberRecord,
     recovery,
     situation::{MemberSituation, Owner},
-    topics::{data, leaving, pod, restore},
+    topics::{data, leaving, pod, restore, switch},
     view::Presence,
 };
 
@@ -38,6 +38,7 @@ const LIVING: &[Link] = &[
     pod::wait_for_start,
     joining::promote,
     pod::wait_for_service,
+    switch::update_urls,
 ];
 
 /// Of a member whose cluster waits for a person: another Pod where its own was lost.

@@ -81,6 +81,14 @@ pub trait EtcdWrites: Send + Sync {
         id: MemberId,
     ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>>;
 
+    /// Replaces the peer URLs of a voter. Never for a learner: etcd before 3.5.31 and 3.6.12 makes a voter of it.
+    fn update<'a>(
+        &'a self,
+        voters: &'a [Endpoint],
+        id: MemberId,
+        peer_url: &'a PeerUrl,
+    ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>>;
+
     /// Removes a member.
     fn remove<'a>(
         &'a self,
@@ -239,6 +247,19 @@ impl MembershipWriter {
     /// See there.
     pub async fn promote(&mut self, voters: &[Endpoint], id: MemberId) -> Result<MemberList, EtcdFailure> {
         self.0.promote(voters, id).await
+    }
+
+    /// See [`EtcdWrites::update`].
+    ///
+    /// # Errors
+    /// See there.
+    pub async fn update(
+        &mut self,
+        voters: &[Endpoint],
+        id: MemberId,
+        peer_url: &PeerUrl,
+    ) -> Result<MemberList, EtcdFailure> {
+        self.0.update(voters, id, peer_url).await
     }
 
     /// See [`EtcdWrites::remove`].

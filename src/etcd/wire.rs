@@ -211,10 +211,23 @@ impl Wire {
         peer_url: &PeerUrl,
     ) -> Result<(Answerer, MemberId, MemberList), etcd_client::Error> {
         let options = MemberAddOptions::new().with_is_learner();
-        let response = self.client().await?.member_add([peer_url.0.clone()], Some(options)).await?;
+        let urls: Vec<String> = peer_url.each().map(str::to_owned).collect();
+        let response = self.client().await?.member_add(urls, Some(options)).await?;
         let who = answerer(response.header());
         let id = response.member().map_or(MemberId(0), |m| MemberId(m.id()));
         Ok((who, id, members(who, response.member_list())))
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "the guard allows it only while there is no learner")]
+    pub(crate) async fn update(
+        self,
+        id: MemberId,
+        peer_url: &PeerUrl,
+    ) -> Result<(Answerer, MemberList), etcd_client::Error> {
+        let urls: Vec<String> = peer_url.each().map(str::to_owned).collect();
+        let response = self.client().await?.member_update(id.0, urls).await?;
+        let who = answerer(response.header());
+        Ok((who, members(who, response.members())))
     }
 
     pub(crate) async fn promote(self, id: MemberId) -> Result<(Answerer, MemberList), etcd_client::Error> {

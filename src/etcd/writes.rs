@@ -56,6 +56,22 @@ impl EtcdWrites for Etcd {
         })
     }
 
+    fn update<'a>(
+        &'a self,
+        voters: &'a [Endpoint],
+        id: MemberId,
+        peer_url: &'a PeerUrl,
+    ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
+        Box::pin(async move {
+            let change = Change { effect: Effect::MemberUpdate, subject: id.to_string() };
+            self.change(voters, &change, move |wire| async move {
+                let (who, list) = wire.update(id, peer_url).await?;
+                Ok((Some(who), list))
+            })
+            .await
+        })
+    }
+
     fn remove<'a>(
         &'a self,
         voters: &'a [Endpoint],

@@ -79,6 +79,8 @@ effects! {
     MemberAdd: "member-add",
     /// etcd's MemberPromote.
     MemberPromote: "member-promote",
+    /// etcd's MemberUpdate.
+    MemberUpdate: "member-update",
     /// etcd's MemberRemove.
     MemberRemove: "member-remove",
     /// etcd's MoveLeader.

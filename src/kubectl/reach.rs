@@ -61,7 +61,7 @@ impl Reach {
         pods: &[Pod],
     ) -> Result<Self, Failure> {
         let namespace = pods.first().and_then(|pod| pod.namespace()).unwrap_or_default();
-        let tls = match pods.iter().find_map(served_by) {
+        let tls = match served_by_all(pods) {
             Some(server) => Some(certificates(&kubernetes.api(&namespace), &server, cluster).await?),
             None => None,
         };
@@ -164,6 +164,19 @@ pub(crate) fn served_by(pod: &Pod) -> Option<ServedBy> {
     let mutual = flag(container, "--client-cert-auth").is_some_and(|value| value != "false")
         || flag(container, "--trusted-ca-file").is_some();
     Some(ServedBy { secret: secret_with(pod, "--cert-file")?, mutual })
+}
+
+/// What reaches all of these Pods. They differ while TLS is turned on or off, or made mutual.
+fn served_by_all(pods: &[Pod]) -> Option<ServedBy> {
+    let also_plain = |pod: &Pod| {
+        let urls = etcd(pod).and_then(|container| flag(container, "--listen-client-urls"));
+        urls.is_some_and(|urls| urls.starts_with("http://0.0.0.0:"))
+    };
+    let (tls, plain): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| served_by(pod).is_some());
+    if !plain.is_empty() && tls.iter().copied().all(also_plain) {
+        return None;
+    }
+    tls.into_iter().filter_map(served_by).min_by_key(|server| !server.mutual)
 }
 
 fn etcd(pod: &Pod) -> Option<&Container> {

@@ -42,6 +42,17 @@ fn how_an_etcd_serves_is_read_off_its_pod() {
 }
 
 #[test]
+fn pods_that_differ_are_reached_in_the_way_that_all_of_them_take() {
+    let both: &[&str] = &[FILE, "--listen-client-urls=http://0.0.0.0:2379,https://0.0.0.0:2379"];
+    let mutual = |one: &[&str], other: &[&str]| served_by_all(&[pod(one), pod(other)]).map(|by| by.mutual);
+    assert_eq!(mutual(both, &[]), None);
+    assert_eq!(mutual(both, both), Some(false));
+    assert_eq!(mutual(both, &[FILE]), Some(false));
+    assert_eq!(mutual(&[FILE], &[FILE, "--client-cert-auth"]), Some(true));
+    assert_eq!(mutual(&[], &[FILE]), Some(false), "one odd Pod is no reason to fall back to plain");
+}
+
+#[test]
 fn a_member_is_verified_by_its_own_name() {
     let target = target(&pod(&[]), None, &[]).unwrap();
     assert_eq!(target.server_name, "db-x7k2p.db.ns.svc");

@@ -9,6 +9,7 @@ use std::{
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
 use etcd_operator_core::{
     certificates::{Authority, CertificateKind, Certificates, Copy, Port, PortView, Source, TlsView},
+    stage::Stage,
     time::Time,
 };
 use etcd_operator_pki::{self as pki, AUTHORITIES, CERTIFICATE, KEY, Leaf, Purpose};
@@ -117,6 +118,11 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> TlsVie
     }
     let auto = cluster.annotations().get(labels::PEER_AUTO_TLS).is_some_and(|value| value == "true");
     view.peer_auto = auto && view.peer.is_none();
+    view.clients_use = match cluster.annotations().get(labels::CLIENTS_USE).map(String::as_str) {
+        Some("tls") => Some(Stage::Tls),
+        Some("plain") => Some(Stage::Plain),
+        _ => None,
+    };
     view
 }
 

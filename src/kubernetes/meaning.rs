@@ -6,10 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use etcd_operator_api::{EtcdMemberTls, EtcdOptions, ObservedClusterSpec, bytes, canonical, labels};
+use etcd_operator_api::{
+    EtcdMemberTls, EtcdOptions, ObservedClusterSpec, PeerStage, bytes, canonical, labels,
+};
 use etcd_operator_core::{
     certificates::Mounts,
     spec::{Blueprint, Target},
+    stage::Stage,
 };
 use k8s_openapi::{
     api::core::v1::{LocalObjectReference, ResourceRequirements},
@@ -52,19 +55,26 @@ fn parts(spec: &ObservedClusterSpec, mut fields: Fields) -> Blueprint {
         size: bytes(&spec.storage.size).and_then(|size| u64::try_from(size).ok()),
         pod: Value::Object(fields).to_string(),
         metadata: metadata.to_string(),
-        tls: spec.tls.as_ref().map(mounts).unwrap_or_default(),
+        tls: mounts(spec.tls.as_ref()),
         quota: EtcdOptions::quota(spec.options.as_ref()),
     }
 }
 
 /// What a member reads its certificates from.
-fn mounts(tls: &EtcdMemberTls) -> Mounts {
+pub(crate) fn mounts(tls: Option<&EtcdMemberTls>) -> Mounts {
+    let Some(tls) = tls else { return Mounts::default() };
     let name = |secret: &Option<LocalObjectReference>| secret.as_ref().map(|secret| secret.name.clone());
     Mounts {
         client: name(&tls.client_server_secret_ref),
         mutual: tls.client_mtls,
         peer: name(&tls.peer_secret_ref),
         peer_auto: tls.peer_auto_tls,
+        also_plain: tls.client_also_plain,
+        peer_stage: tls.peer_stage.map(|stage| match stage {
+            PeerStage::ListensPlain => Stage::ListensPlain,
+            PeerStage::ListensTls => Stage::ListensTls,
+            PeerStage::Unverified => Stage::Unverified,
+        }),
     }
 }
 
@@ -76,6 +86,13 @@ pub(crate) fn member_tls(mounts: &Mounts) -> Option<EtcdMemberTls> {
         client_mtls: mounts.mutual,
         peer_secret_ref: reference(&mounts.peer),
         peer_auto_tls: mounts.peer_auto,
+        client_also_plain: mounts.also_plain,
+        peer_stage: mounts.peer_stage.and_then(|stage| match stage {
+            Stage::ListensPlain => Some(PeerStage::ListensPlain),
+            Stage::ListensTls => Some(PeerStage::ListensTls),
+            Stage::Unverified => Some(PeerStage::Unverified),
+            Stage::Plain | Stage::Both | Stage::Tls | Stage::Auto => None,
+        }),
     })
 }
 

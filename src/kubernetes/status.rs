@@ -3,7 +3,7 @@
 
 use etcd_operator_api::{
     CertificatesStatus, DriftMode, EtcdCluster, EtcdClusterStatus, EtcdMember, EtcdMemberStatus,
-    ObservedClusterSpec,
+    ObservedClusterSpec, TlsPass,
     conditions::{self, Status},
     labels, names,
 };
@@ -65,6 +65,9 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     if let Some(observed) = &mut status.observed {
         observed.tls = tls;
     }
+    let pass = report.record.tls_pass.as_ref();
+    status.tls_pass =
+        pass.map(|pass| TlsPass { from: meaning::member_tls(&pass.from), since: timestamp(pass.since) });
     let expires = |port| report.certificates.get(&port).copied().map(timestamp);
     status.certificates = (!report.certificates.is_empty()).then(|| CertificatesStatus {
         client_expires: expires(Port::Client),

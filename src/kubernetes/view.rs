@@ -8,7 +8,7 @@ use etcd_operator_core::{
     certificates::TlsView,
     ids::ClusterId,
     reason::Reason,
-    record::{ClusterRecord, MemberRecord},
+    record::{ClusterRecord, MemberRecord, Pass},
     recovery::LONGEST_REQUEST,
     spec::{Drift, Permit, RefusedField, SpecWarning, Target},
     time::Time,
@@ -133,6 +133,10 @@ fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
             DriftMode::Accepted => Drift::Accepted,
             DriftMode::Rolled => Drift::Rolled,
         }),
+        tls_pass: status
+            .tls_pass
+            .as_ref()
+            .map(|pass| Pass { from: meaning::mounts(pass.from.as_ref()), since: time(&pass.since) }),
         upgrade_waits_since: status.upgrade_waits_since.as_ref().map(time),
         recovery: status.recovery.as_ref().map(recovery::recorded),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),

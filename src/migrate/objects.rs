@@ -102,6 +102,7 @@ fn member_tls(cluster: &EtcdCluster) -> Option<EtcdMemberTls> {
         client_server_secret_ref: client.server_secret_ref,
         peer_auto_tls: auto && peer_secret_ref.is_none(),
         peer_secret_ref,
+        ..EtcdMemberTls::default()
     };
     (tls != EtcdMemberTls::default()).then_some(tls)
 }

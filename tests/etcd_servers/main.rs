@@ -27,6 +27,8 @@ mod server;
 #[cfg(test)]
 mod space;
 #[cfg(test)]
+mod stages;
+#[cfg(test)]
 mod tls;
 #[cfg(test)]
 mod users;

@@ -91,6 +91,11 @@ impl Server {
         ]);
     }
 
+    /// More flags, from its next start on.
+    pub(crate) fn add_flags(&mut self, flags: impl IntoIterator<Item = String>) {
+        self.extra.extend(flags);
+    }
+
     pub(crate) fn dir(&self) -> &std::path::Path {
         &self.dir
     }

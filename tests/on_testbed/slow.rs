@@ -4,6 +4,7 @@ mod dashboards;
 mod interrupted;
 mod kube_apiserver;
 mod prefixes;
+mod switch;
 mod tls_cost;
 mod users;
 mod verification;

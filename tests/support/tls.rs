@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_client::{Certificate, ConnectOptions, Identity, TlsOptions};
 use etcd_operator_api::EtcdCluster;
@@ -38,8 +39,18 @@ pub fn on() -> &'static Tls {
     TLS.get_or_init(|| Some(Tls::new())).as_ref().expect("the first word decides")
 }
 
+static SUSPENDED: AtomicBool = AtomicBool::new(false);
+
+/// Clusters and clients that begin from now on are plain although it is on, or have TLS again.
+pub fn suspend(suspended: bool) {
+    SUSPENDED.store(suspended, Ordering::Relaxed);
+}
+
 /// What this test has, if it is on.
 fn tls() -> Option<&'static Tls> {
+    if SUSPENDED.load(Ordering::Relaxed) {
+        return None;
+    }
     let asked = || with_auth() || std::env::var_os("ETCD_OPERATOR_TEST_TLS").is_some();
     TLS.get_or_init(|| asked().then(Tls::new)).as_ref()
 }

@@ -44,6 +44,20 @@ async fn a_member_leaves_etcd_before_its_pod_its_pod_before_its_volume_and_its_f
     assert_order(&world, gone, &["DeleteMember", "MemberRemove", "DeletePod", "DeletePvc", "Release"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_member_that_etcd_lists_under_a_scheme_too_many_is_updated_once() {
+    let world = World::with_formed(3).await;
+    let before = world.list("c");
+    world.at(|s| {
+        let urls = &mut s.etcd.instances[0].members[1].peer_urls;
+        let secure = urls[0].as_str().replace("http:", "https:");
+        urls.push(secure.into());
+    });
+    world.run_for(secs(180)).await;
+    assert_eq!(world.list("c"), before);
+    assert_eq!(world.at(|s| s.journal.count("c", "MemberUpdate")), 1);
+}
+
 /// An operator that dies every so often, at another moment each time, gets there all the same.
 #[tokio::test(start_paused = true)]
 async fn an_operator_that_keeps_dying_gets_there_and_makes_nothing_twice() {

@@ -244,6 +244,12 @@ impl Etcd {
         Ok(id)
     }
 
+    pub(crate) fn update(&mut self, instance: usize, id: MemberId, url: &PeerUrl) -> Result<(), Refusal> {
+        let member = self.instances[instance].members.iter_mut().find(|m| m.id == id);
+        member.ok_or(Refusal::MemberNotFound)?.peer_urls = url.each().map(PeerUrl::from).collect();
+        Ok(())
+    }
+
     pub(crate) fn promote(&mut self, instance: usize, id: MemberId, now: Time) -> Result<(), Refusal> {
         let behind = self
             .processes

@@ -226,6 +226,7 @@ struct Writes {
 enum Change {
     Add(PeerUrl),
     Promote(MemberId),
+    Update(MemberId, PeerUrl),
     Remove(MemberId),
     MoveLeader { from: MemberId, to: MemberId },
     Defragment(MemberId),
@@ -236,6 +237,7 @@ impl Change {
         match self {
             Change::Add(_) => "MemberAdd",
             Change::Promote(_) => "MemberPromote",
+            Change::Update(..) => "MemberUpdate",
             Change::Remove(_) => "MemberRemove",
             Change::MoveLeader { .. } => "MoveLeader",
             Change::Defragment(_) => "Defragment",
@@ -245,7 +247,7 @@ impl Change {
     /// The name of the member whose place changes.
     fn member(&self, state: &State, instance: usize) -> String {
         let url = match self {
-            Change::Add(url) => Some(url.clone()),
+            Change::Add(url) | Change::Update(_, url) => Some(url.clone()),
             Change::Promote(id)
             | Change::Remove(id)
             | Change::Defragment(id)
@@ -405,6 +407,7 @@ fn land(shared: &Shared, instance: usize, change: &Change) -> Result<MemberId, R
     let result = match change {
         Change::Add(url) => state.etcd.add_learner(instance, url, now),
         Change::Promote(id) => state.etcd.promote(instance, *id, now).map(|()| *id),
+        Change::Update(id, url) => state.etcd.update(instance, *id, url).map(|()| *id),
         Change::Remove(id) => state.etcd.remove(instance, *id).map(|()| *id),
         Change::MoveLeader { to, .. } => state.etcd.move_leader(instance, *to).map(|()| *to),
         Change::Defragment(id) => {
@@ -455,6 +458,18 @@ impl EtcdWrites for Writes {
     ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
         Box::pin(async move {
             let (n, _) = self.call(voters, Change::Promote(id)).await?;
+            Ok(self.shared.lock().etcd.list(n))
+        })
+    }
+
+    fn update<'a>(
+        &'a self,
+        voters: &'a [Endpoint],
+        id: MemberId,
+        peer_url: &'a PeerUrl,
+    ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
+        Box::pin(async move {
+            let (n, _) = self.call(voters, Change::Update(id, peer_url.clone())).await?;
             Ok(self.shared.lock().etcd.list(n))
         })
     }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::time::Time;
+use crate::{stage::Stage, time::Time};
 
 /// A port of a member that may speak TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -190,6 +190,8 @@ pub struct TlsView {
     pub peer: Option<PortView>,
     /// Whether members make their own certificates for the peer port, as in some clusters of earlier operators.
     pub peer_auto: bool,
+    /// What all clients speak, by a person's word (annotation `clients-use`): plain or TLS.
+    pub clients_use: Option<Stage>,
 }
 
 impl TlsView {
@@ -213,9 +215,46 @@ pub struct Mounts {
     pub peer: Option<String>,
     /// Whether the member makes its own certificate for the peer port.
     pub peer_auto: bool,
+    /// Whether the client port takes plain connections beside TLS.
+    pub also_plain: bool,
+    /// The stage of the peer port, if it has a Secret and is not at [`Stage::Tls`].
+    pub peer_stage: Option<Stage>,
 }
 
 impl Mounts {
+    /// How the member speaks on this port.
+    pub fn stage(&self, port: Port) -> Stage {
+        match (port, self.port(port)) {
+            (Port::Peer, None) if self.peer_auto => Stage::Auto,
+            (_, None) => Stage::Plain,
+            (Port::Client, Some(_)) if self.also_plain => Stage::Both,
+            (Port::Client, Some(_)) => Stage::Tls,
+            (Port::Peer, Some(_)) => self.peer_stage.unwrap_or(Stage::Tls),
+        }
+    }
+
+    /// The same for both ports.
+    pub fn stages(&self) -> [Stage; 2] {
+        Port::ALL.map(|port| self.stage(port))
+    }
+
+    /// Whether a port is on its way to or from TLS.
+    pub fn is_between(&self) -> bool {
+        self.also_plain || self.peer_stage.is_some()
+    }
+
+    /// Puts a port on this stage. `secret` is left out where the stage needs none.
+    pub fn set(&mut self, port: Port, stage: Stage, secret: Option<String>) {
+        let secret = secret.filter(|_| stage.has_certificates());
+        match port {
+            Port::Client => (self.client, self.also_plain) = (secret, stage == Stage::Both),
+            Port::Peer => {
+                self.peer_stage = (secret.is_some() && stage != Stage::Tls).then_some(stage);
+                (self.peer, self.peer_auto) = (secret, stage == Stage::Auto);
+            }
+        }
+    }
+
     /// The Secret for this port.
     pub fn port(&self, port: Port) -> Option<&String> {
         match port {

@@ -13,7 +13,7 @@ pub struct ListedMember {
     pub id: MemberId,
     /// Empty until the member's process has started once and announced itself.
     pub name: String,
-    /// Peer URLs; ours have exactly one.
+    /// Peer URLs; ours have one, or two while peer TLS is turned on or off.
     pub peer_urls: Vec<PeerUrl>,
     /// Client URLs; empty until the member has started once.
     pub client_urls: Vec<String>,
@@ -29,7 +29,13 @@ impl ListedMember {
 
     /// Whether `url` is one of its peer URLs.
     pub fn is_at(&self, url: &PeerUrl) -> bool {
-        self.peer_urls.contains(url)
+        self.peer_urls.iter().any(|own| own.meets(url))
+    }
+
+    /// Whether it is listed under all schemes of `url` and no other. URLs with another address do not count.
+    pub fn has_schemes_of(&self, url: &PeerUrl) -> bool {
+        let here = || self.peer_urls.iter().filter(|own| own.address() == url.address());
+        here().all(|own| own.meets(url)) && url.each().all(|one| here().any(|own| own.as_str() == one))
     }
 }
 
@@ -77,7 +83,7 @@ impl MemberList {
             .iter()
             .flat_map(|m| m.peer_urls.iter().map(move |url| (m, url)))
             .map(|(m, url)| {
-                let name = if url == own_url {
+                let name = if m.is_at(own_url) {
                     own.as_str()
                 } else if m.started() {
                     &m.name
@@ -93,6 +99,28 @@ impl MemberList {
 }
 
 impl PeerUrl {
+    /// The URL under each of its schemes.
+    pub fn each(&self) -> impl Iterator<Item = &str> {
+        self.0.split(',')
+    }
+
+    /// Whether both have a URL in common.
+    pub fn meets(&self, other: &PeerUrl) -> bool {
+        // Every decision matches all members with each other, and the URLs of most are equally long.
+        self == other
+            || (self.0.len() != other.0.len() && self.each().any(|one| other.each().any(|url| url == one)))
+    }
+
+    /// The entries of `--initial-cluster` for the member with this name.
+    pub fn entries(&self, name: &str) -> String {
+        self.each().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+    }
+
+    /// Host and port.
+    fn address(&self) -> &str {
+        self.0.rsplit('/').next().unwrap_or_default()
+    }
+
     /// The host, without the port.
     pub fn host(&self) -> &str {
         let host = self.0.split_once("://").map_or(self.0.as_str(), |(_, rest)| rest);

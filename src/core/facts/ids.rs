@@ -89,6 +89,9 @@ text_id!(
 text_id!(
     /// A member's peer URL as etcd stores it. Members are matched by it, because a member's name is
     /// empty until its process has started once, and etcd allows two members of one name.
+    ///
+    /// While peer TLS is turned on or off, an EtcdMember has its address under both schemes. They are joined by a comma, as in
+    /// etcd's flags. So match with `ListedMember::is_at` or `meets`, not with `==`.
     PeerUrl
 );
 

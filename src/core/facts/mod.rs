@@ -12,6 +12,7 @@ pub mod record;
 pub mod seen;
 pub mod situation;
 pub mod spec;
+pub mod stage;
 pub mod time;
 pub mod version;
 pub mod view;

@@ -138,6 +138,11 @@ reasons! {
     /// Members that get the new certificates one at a time would refuse each other, so none gets them. The message says what
     /// to put into the Secret first.
     Warning CertificatesHeldBack,
+    /// Members run with --peer-auto-tls: they encrypt, but accept any peer. Set tls.peer to give them certificates.
+    Warning PeersUnverified,
+    /// TLS is to be turned on or off, and the next pass cannot begin. The cluster runs on as it is. The message says what is
+    /// missing.
+    Warning TlsChangeHeldBack,
     /// A certificate expires soon, and nothing has renewed it. Renew the Secret that the message names, or look at what should
     /// do that, such as cert-manager.
     Warning CertificateExpires,
@@ -297,6 +302,11 @@ reasons! {
     /// The trusted certificate authorities change, which etcd reads only when it starts. Members are restarted one at a time.
     /// Nothing to do.
     Normal CertificatesChanged,
+    /// TLS is being turned on or off. Members are restarted one at a time, in up to three passes. Nothing to do.
+    Normal TlsChanging,
+    /// The client port takes plain and TLS connections. Move your clients, then set the annotation clients-use as the message
+    /// says.
+    Normal AwaitingClients,
     /// A restart was requested with `kubectl etcd restart` or the annotation restarted-at. Each member is restarted once,
     /// when all others serve. Nothing to do.
     Normal RestartRequested,
@@ -429,6 +439,8 @@ reasons! {
     Normal LearnerAdded,
     /// A learner became a voter.
     Normal MemberPromoted,
+    /// The peer URLs of a member were changed in etcd, because peer TLS is being turned on or off.
+    Normal PeerUrlsChanged,
     /// A member was removed from etcd.
     Normal MemberRemoved,
     /// A paused member is being resumed.

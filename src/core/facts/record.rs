@@ -1,6 +1,7 @@
 //! What the statuses of an EtcdCluster and its EtcdMembers record, and decisions rely on. Decides nothing.
 
 use crate::{
+    certificates::Mounts,
     ids::{ClusterId, MemberId, MemberName, Uid},
     spec::{Drift, Target},
     time::Time,
@@ -18,12 +19,23 @@ pub struct ClusterRecord {
     pub progress_deadline: Option<Time>,
     /// Whether members that differ from the target follow it. None before this operator first saw the cluster.
     pub drift: Option<Drift>,
+    /// The pass that takes members to the target's stages of TLS. None if all are there.
+    pub tls_pass: Option<Pass>,
     /// Since when a change of version waits for its snapshot. None if none waits.
     pub upgrade_waits_since: Option<Time>,
     /// The recovery that was taken up last.
     pub recovery: Option<Recovery>,
     /// The request for a recovery that stands and is refused.
     pub refused_recovery: Option<RefusedRequest>,
+}
+
+/// One rollout of those that turn TLS on or off. On each port, every member is on the stage of `from` or on that of the target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pass {
+    /// What members had before.
+    pub from: Mounts,
+    /// When it began or was turned round, by the operator's clock.
+    pub since: Time,
 }
 
 /// What an EtcdMember's status records and decisions rely on.

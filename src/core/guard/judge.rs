@@ -27,6 +27,11 @@ pub enum Change {
         /// Which.
         peer_url: PeerUrl,
     },
+    /// List the voter at this peer URL under its schemes, and under no other.
+    Update {
+        /// Which.
+        peer_url: PeerUrl,
+    },
     /// Remove the member at this peer URL.
     Remove {
         /// Which.
@@ -76,6 +81,7 @@ impl Change {
         match self {
             Change::Add { peer_url }
             | Change::Promote { peer_url }
+            | Change::Update { peer_url }
             | Change::Remove { peer_url, .. }
             | Change::Restart { peer_url, .. }
             | Change::Defragment { peer_url, .. } => peer_url,
@@ -168,6 +174,8 @@ pub enum Call {
     Add(PeerUrl),
     /// MemberPromote.
     Promote(MemberId),
+    /// MemberUpdate.
+    Update(MemberId, PeerUrl),
     /// MemberRemove.
     Remove(MemberId),
     /// MoveLeader, which must be sent to `from`.
@@ -241,6 +249,9 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             quorum_of_more_not_serving,
             promote,
         ],
+        Change::Update { .. } => {
+            &[not_formed, foreign_cluster, in_doubt, not_listed, learner_present, update]
+        }
         Change::Remove { .. } => &[
             not_formed,
             foreign_cluster,
@@ -376,6 +387,16 @@ fn quorum_of_more_not_serving(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 
 fn promote(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     e.list.at(change.peer_url()).map(|m| Verdict::Allow(Call::Promote(m.id)))
+}
+
+/// [`learner_present`] comes first: older versions of etcd make a voter of a learner that is updated, and a joiner gives up when
+/// the list changes. All voters must serve, so that each learns the new URLs.
+fn update(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    let (member, url) = (target(change, e)?, change.peer_url());
+    if member.has_schemes_of(url) {
+        return Some(Verdict::AlreadyDone);
+    }
+    some_voter_not_serving(change, e).or_else(|| Some(Verdict::Allow(Call::Update(member.id, url.clone()))))
 }
 
 /// An open add of this very member is behind us here: [`in_doubt`] came first.

@@ -109,7 +109,7 @@ fn is_doomed(peer_url: &PeerUrl, seen: &SeenCluster) -> bool {
         let pod_goes = m.pod.present().is_none_or(|pod| pod.deleting || pod.ended);
         if m.member.memory { pod_goes } else { is_volume_doomed(&m.pvc, &m.member.recorded) }
     };
-    seen.members.iter().find(|m| m.member.peer_url == *peer_url).is_some_and(doomed)
+    seen.members.iter().find(|m| m.member.peer_url.meets(peer_url)).is_some_and(doomed)
 }
 
 /// What is known of the listed member `id` after its process was asked: `answer` is none if there was no member to ask.
@@ -133,7 +133,7 @@ pub fn rank(change: &Change, looks: &BTreeMap<MemberId, Look>, list: &MemberList
             if dead { 0 } else { 3 }
         }
         Change::Promote { .. } => 1,
-        Change::Add { .. } => 2,
+        Change::Add { .. } | Change::Update { .. } => 2,
         Change::Restart { .. } => 3,
         Change::Defragment { .. } => 4,
     }

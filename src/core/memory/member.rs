@@ -125,7 +125,10 @@ impl MemberMemory {
         match change {
             Change::Remove { .. } => self.removed = true,
             Change::Restart { pod_uid, .. } => self.granted = Some((pod_uid.clone(), now)),
-            Change::Add { .. } | Change::Promote { .. } | Change::Defragment { .. } => {}
+            Change::Add { .. }
+            | Change::Promote { .. }
+            | Change::Update { .. }
+            | Change::Defragment { .. } => {}
         }
     }
 

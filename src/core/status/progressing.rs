@@ -12,7 +12,8 @@ use crate::{
     reason::Reason,
     rollout,
     running::ready,
-    topics::{auth, restore},
+    tls,
+    topics::{auth, restore, switch},
     upgrade,
 };
 
@@ -27,6 +28,8 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::False, version_refused),
     (Verdict::False, upgrade_held_back),
     (Verdict::True, saved_first),
+    (Verdict::True, tls_changes),
+    (Verdict::False, tls_waits),
     (Verdict::False, settled),
     (Verdict::False, nothing_left),
     (Verdict::False, no_password),
@@ -66,6 +69,19 @@ fn saved_first(case: &Case<'_>) -> Option<Told> {
 /// Whether the spec is what the cluster works towards already.
 fn is_taken_up(case: &Case<'_>) -> bool {
     case.record.target == case.s.cluster.recorded.target
+}
+
+fn tls_changes(case: &Case<'_>) -> Option<Told> {
+    let pass = case.record.tls_pass.as_ref().filter(|_| !case.is_overdue() && !case.s.members.is_empty())?;
+    let words = switch::words(&pass.from, &case.record.target.as_ref()?.blueprint.tls);
+    let by_hand = if case.s.cluster.rolls { "" } else { ". With OnDelete, delete each Pod in turn" };
+    Some((Reason::TlsChanging, format!("{words}: {}{by_hand}", doing(case))))
+}
+
+fn tls_waits(case: &Case<'_>) -> Option<Told> {
+    let settled = is_taken_up(case) && case.next == ClusterDecision::Settled;
+    let idle = settled || (is_only_ill(case) && ready(case.s).is_some());
+    if idle { switch::waits(case.s, || tls::trouble(case.s)) } else { None }
 }
 
 fn settled(case: &Case<'_>) -> Option<Told> {

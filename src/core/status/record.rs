@@ -11,7 +11,7 @@ use crate::{
     situation::ClusterSituation,
     spec::{Drift, Target},
     tls,
-    topics::bootstrap::outdated_seed,
+    topics::{bootstrap::outdated_seed, switch},
     upgrade,
 };
 
@@ -46,6 +46,11 @@ pub(super) fn record(s: &ClusterSituation, stopped: bool, next: &ClusterDecision
     if s.cluster.recorded.drift.is_none() {
         let differs = record.target.as_ref().is_some_and(|target| !rollout::outdated(s, target).is_empty());
         record.drift = Some(if differs { Drift::Accepted } else { Drift::Rolled });
+    }
+    record.tls_pass = record.target.as_ref().and_then(|target| switch::pass(s, &target.blueprint.tls));
+    if record.tls_pass.is_some() && record.tls_pass != s.cluster.recorded.tls_pass {
+        record.drift = Some(Drift::Rolled);
+        record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
     }
     if record.cluster_id.is_none() {
         record.cluster_id = formed_by_seed(s);

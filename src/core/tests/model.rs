@@ -161,7 +161,7 @@ impl State {
                     }
                 }
             }
-            Call::MoveLeader { .. } | Call::Restart(_) | Call::Defragment(_) => {}
+            Call::Update(..) | Call::MoveLeader { .. } | Call::Restart(_) | Call::Defragment(_) => {}
         }
     }
 }
@@ -239,7 +239,11 @@ impl Turn {
             }
             Call::Promote(_) => voters.push(JOINER),
             Call::Remove(gone) => voters.retain(|n| id(*n, self.id) != *gone),
-            Call::Add(_) | Call::MoveLeader { .. } | Call::Restart(_) | Call::Defragment(_) => {}
+            Call::Add(_)
+            | Call::Update(..)
+            | Call::MoveLeader { .. }
+            | Call::Restart(_)
+            | Call::Defragment(_) => {}
         }
         let healthy = voters.iter().filter(|n| up[**n]).count();
         (healthy < quorum(voters.len())).then_some("fewer healthy voters than a quorum")

@@ -13,7 +13,7 @@ mod sim;
 
 use std::{fs, path::Path};
 
-use sim::{coverage, mutants::Mutant, run, schedule, tales};
+use sim::{coverage, mutants::Mutant, run, schedule, switching, tales};
 
 /// How many schedules a run has unless told otherwise.
 const SCHEDULES: u64 = 100_000;
@@ -46,6 +46,29 @@ fn no_schedule_breaks_a_property() {
         let missing = summary.coverage.missing(&coverage::expected());
         assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
     }
+}
+
+#[test]
+fn members_reach_and_verify_each_other_whenever_tls_is_turned_on_or_off() {
+    // Each of these has many more rollouts than another schedule.
+    let count = (run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 50).max(200);
+    let summary = run::many(switching::FIRST, count, None);
+    if let Some((seed, words)) = summary.violation {
+        println!("{}", schedule::story(seed, None));
+        panic!("make simulate SEED={seed} tells this again: {words}");
+    }
+    println!("{} schedules, {} converged\n{}", summary.ran, summary.converged, summary.coverage.table());
+    assert!(summary.converged * 2 > summary.ran, "too few schedules had to converge to mean anything");
+    let expected = ["edited during a pass", "client ports differ", "listeners differ", "only some verify"];
+    let missing = summary.coverage.missing(&expected.map(|what| ("TLS", what)));
+    assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
+}
+
+#[test]
+fn an_operator_that_skips_a_stage_of_tls_is_caught() {
+    let mut found =
+        (0..200).filter_map(|n| schedule::run(switching::FIRST + n, Some(Mutant::StageSkipped)).violation);
+    assert!(found.any(|words| words.contains("cannot dial")));
 }
 
 /// Within how many schedules a planted fault must be caught.

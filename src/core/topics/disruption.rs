@@ -120,7 +120,7 @@ fn covered(s: &ClusterSituation, target: usize, also: Option<&MemberName>) -> us
     let known = s.members.iter().filter(|m| counts(m)).count();
     // A voter that no EtcdMember accounts for has no Pod of ours, and counts for the quorum all the same.
     let strange = s.list.list().map_or(0, |list| {
-        let ours = |url: &PeerUrl| s.members.iter().any(|m| m.member.peer_url == *url);
+        let ours = |url: &PeerUrl| s.members.iter().any(|m| m.member.peer_url.meets(url));
         list.voters().filter(|l| !l.peer_urls.iter().any(ours)).count()
     });
     match known + strange {

@@ -18,7 +18,7 @@ use crate::{
 /// and which is fatal without: an emptied volume can then neither form a second cluster nor come
 /// back under an ID whose log it has lost.
 pub fn instruction(member: &MemberView, cluster_formed: bool) -> Option<JoinInstruction> {
-    let alone = || format!("{}={}", member.name, member.peer_url);
+    let alone = || member.peer_url.entries(member.name.as_str());
     if member.recorded.member_id.is_some() {
         return Some(JoinInstruction::Existing { initial_cluster: alone() });
     }

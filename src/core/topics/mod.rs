@@ -25,6 +25,7 @@ pub(crate) mod shrink;
 pub mod signing;
 pub mod space;
 pub mod stops;
+pub(crate) mod switch;
 pub mod tidy;
 pub mod tls;
 pub mod upgrade;

@@ -41,14 +41,17 @@ fn permit(m: &MemberFacts, reason: Reason, pod_uid: Option<Uid>) -> Permit {
 
 /// Whether a member that reads `has` must be restarted to read `wants`. The first copy is made of what those have that read
 /// the Secret of the spec itself, as members of an earlier operator do. A target without certificates is never followed: an
-/// earlier operator has written it, or an API server whose CRDs are older than this operator has cut them off.
+/// earlier operator has written it, or an API server whose CRDs are older than this operator has cut them off. Only a member on its
+/// way to or from TLS follows it.
 pub(crate) fn certificates_differ(s: &ClusterSituation, has: &Mounts, wants: &Mounts) -> bool {
     let same = |port: &Port| {
         let (has, wants) = (has.port(*port), wants.port(*port));
         let first = |view: &PortView| has == Some(&view.secret) && wants == view.copies.keys().next();
         has == wants || s.cluster.tls.port(*port).is_some_and(first)
     };
-    *wants != Mounts::default() && !(Port::ALL.iter().all(same) && has.mutual == wants.mutual)
+    let speaks = |tls: &Mounts| (tls.mutual, tls.also_plain, tls.peer_stage);
+    let follows = *wants != Mounts::default() || has.is_between();
+    follows && !(Port::ALL.iter().all(same) && speaks(has) == speaks(wants))
 }
 
 /// Why its Pod must be another one, if it must.
@@ -60,7 +63,12 @@ fn pod_drift(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> Option<R
     if has.pod != wants.pod {
         return Some(Reason::SpecChanged);
     }
-    certificates_differ(s, &has.tls, &wants.tls).then_some(Reason::CertificatesChanged)
+    let why = if has.tls.stages() == wants.tls.stages() {
+        Reason::CertificatesChanged
+    } else {
+        Reason::TlsChanging
+    };
+    certificates_differ(s, &has.tls, &wants.tls).then_some(why)
 }
 
 /// Why the Pod must be replaced, if it must.
@@ -231,7 +239,7 @@ fn is_hopeless(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Another Pod from the new spec. None while there is no Pod of ours that could go. Data in memory would go with the
 /// Pod, so such a member is replaced: its successor is a voter before it leaves.
-fn renew(m: &MemberFacts, reason: Reason) -> Option<ClusterDecision> {
+pub(crate) fn renew(m: &MemberFacts, reason: Reason) -> Option<ClusterDecision> {
     let pod = m.pod.present().filter(|p| p.ours && !p.deleting)?;
     if m.member.memory {
         return Some(delete(m, reason));

@@ -20,7 +20,7 @@ use crate::{
     running::{has_ended, is_behind},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
-    topics::{issuing, signing},
+    topics::{issuing, signing, switch},
     view::{PodView, Presence},
 };
 
@@ -51,35 +51,30 @@ pub(crate) fn renew(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// What members are to read their certificates from. None while there is nothing that they could work with. Whatever is
 /// wrong with new certificates, members go on with those that they have.
 pub(crate) fn mounts(s: &ClusterSituation) -> Option<Mounts> {
-    let tls = &s.cluster.tls;
-    // The copy that is to be read now. None where members keep what they have.
-    let new = |port| match next(s, port)? {
-        Next::Read(copy) if !waits_for_other_port(s, port) => Some(copy),
-        _ => None,
-    };
-    let old = |port| before(s)?.port(port).cloned();
-    let client = new(Port::Client);
-    // The certificates that members read now may not do for mutual TLS: etcd presents them to itself.
-    let mutual = if client.is_some() { tls.mutual } else { before(s).map_or(tls.mutual, |had| had.mutual) };
-    let copy = |port, new: Option<String>| match tls.port(port) {
-        None => Some(None),
-        Some(_) => new.or_else(|| old(port)).map(Some),
-    };
-    let (client, peer) = (copy(Port::Client, client)?, copy(Port::Peer, new(Port::Peer))?);
-    // etcd knows its members by URLs that begin with http or https, so those that come are like those that are there.
-    let auto = match s.members.as_slice() {
-        [] => tls.peer_auto,
-        all => all.iter().any(|m| m.member.blueprint.tls.peer_auto),
-    };
-    Some(Mounts { mutual: mutual && client.is_some(), client, peer_auto: auto && peer.is_none(), peer })
+    let mut mounts = Mounts::default();
+    for port in Port::ALL {
+        // The copy that is to be read now. None where members keep what they have.
+        let new = next(s, port).and_then(|next| if let Next::Read(copy) = next { Some(copy) } else { None });
+        let new = new.filter(|_| !waits_for_other_port(s, port));
+        let (stage, had) = (switch::next(s, port, new.is_some()), before(s, port));
+        if port == Port::Client && stage.has_certificates() {
+            // The certificates that members read now may not do for mutual TLS: etcd presents them to itself.
+            mounts.mutual = had.filter(|_| new.is_none()).map_or(s.cluster.tls.mutual, |had| had.mutual);
+        }
+        let secret = new.or_else(|| had?.port(port).cloned());
+        if stage.has_certificates() && secret.is_none() {
+            return None;
+        }
+        mounts.set(port, stage, secret);
+    }
+    Some(mounts)
 }
 
 /// Whether members stay with their copy until the other port's has been written. One rollout then serves both ports.
 fn waits_for_other_port(s: &ClusterSituation, port: Port) -> bool {
     let other = if port == Port::Client { Port::Peer } else { Port::Client };
     let Some(Next::Write(copy)) = next(s, other) else { return false };
-    before(s).is_some_and(|had| had.port(port).is_some())
-        && unless_held(s, ClusterAction::PutCertificates(copy)).is_some()
+    before(s, port).is_some() && unless_held(s, ClusterAction::PutCertificates(copy)).is_some()
 }
 
 /// Whether no member can be made, because there are no certificates for it.
@@ -174,19 +169,21 @@ pub(crate) fn warnings(s: &ClusterSituation) -> Vec<Told> {
         .chain(taken)
         .chain(expiring(s))
         .chain(operator_refused(s).filter(|_| formed))
+        .chain(switch::warning(s))
         .collect()
 }
 
-/// What members were to read until now: by the target, or by their own word where that says nothing.
-fn before(s: &ClusterSituation) -> Option<&Mounts> {
-    let target = s.cluster.recorded.target.as_ref().map(|target| &target.blueprint.tls);
+/// What members were to read for this port until now: by the record, or by their own word where that says nothing.
+fn before(s: &ClusterSituation, port: Port) -> Option<&Mounts> {
+    let target = s.cluster.recorded.target.iter().map(|target| &target.blueprint.tls);
+    let pass = s.cluster.recorded.tls_pass.iter().map(|pass| &pass.from);
     let members = s.members.iter().map(|m| &m.member.blueprint.tls);
-    target.into_iter().chain(members).find(|tls| **tls != Mounts::default())
+    target.chain(pass).chain(members).find(|tls| tls.port(port).is_some())
 }
 
 /// The copy that members are to read. Until there is one: that which comes first.
 fn current<'a>(s: &'a ClusterSituation, port: Port, view: &'a PortView) -> Option<&'a String> {
-    let copy = before(s).and_then(|had| had.port(port)).filter(|name| view.copies.contains_key(*name));
+    let copy = before(s, port).and_then(|had| had.port(port)).filter(|name| view.copies.contains_key(*name));
     copy.or(view.copies.keys().next())
 }
 
@@ -211,6 +208,13 @@ fn next(s: &ClusterSituation, port: Port) -> Option<Next> {
         let (secret, certificate_of) = (secret.clone(), certificate_of.clone());
         Next::Write(Copy { port, secret, certificate_of, id: certificate.id.clone(), trusts })
     };
+    // Copies from before TLS was turned off. No member reads them, and what they trust must not come back.
+    if s.cluster.recorded.cluster_id.is_some() && before(s, port).is_none() {
+        let stale = |copy: &Certificates| !is_like(copy, source, s.now);
+        if let Some((name, _)) = view.copies.iter().find(|(_, copy)| copy.as_ref().is_some_and(stale)) {
+            return Some(write(name, &view.secret, source, alive(&source.trusts, s.now).cloned().collect()));
+        }
+    }
     let name = current(s, port, view)?;
     let Some(copy) = view.copies.get(name)?.as_ref() else {
         // Its members trust what it had when they started. What is newer reaches them through the other copy.

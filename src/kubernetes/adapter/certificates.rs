@@ -19,7 +19,7 @@ use crate::{
     credentials,
     failure::ApiFailure,
     gate::Created,
-    objects::is_controlled_by,
+    objects::{dials_tls, is_controlled_by},
     ports::{ClusterKey, Outcome},
     secrets::{Content, Named, too_large},
     self_signed::{self, BACKDATED},
@@ -50,11 +50,15 @@ impl Kubernetes {
         cluster: &ClusterKey,
         member: &MemberName,
     ) -> Result<Option<ClientCertificates>, String> {
-        let member = self.0.stores.get::<EtcdMember>(&cluster.namespace, member.as_str());
-        let Some(tls) = member.as_ref().and_then(|member| member.spec.tls.as_ref()) else { return Ok(None) };
-        let Some(server) = &tls.client_server_secret_ref else { return Ok(None) };
-        let get = |name: &str| self.0.secrets.get(&cluster.namespace, name);
+        let stored = self.0.stores.get::<EtcdMember>(&cluster.namespace, member.as_str());
         let object = self.stored_cluster(cluster);
+        let server =
+            stored.as_ref().and_then(|member| member.spec.tls.as_ref()?.client_server_secret_ref.as_ref());
+        if !object.as_ref().map_or(server.is_some(), |object| dials_tls(object, stored.as_deref())) {
+            return Ok(None);
+        }
+        let server = server.ok_or_else(|| format!("EtcdMember {member} names no server certificate"))?;
+        let get = |name: &str| self.0.secrets.get(&cluster.namespace, name);
         let copies = object.as_ref().map(|object| client_copies(object, get)).unwrap_or_default();
         let own = object.as_ref().and_then(|object| operator_secret(object)).map(|own| get(&own));
         dialled_with(&server.name, get(&server.name), own, &copies, SystemTime::now()).map(Some)

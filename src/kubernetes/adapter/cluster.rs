@@ -24,6 +24,7 @@ use super::{Kubernetes, built};
 use crate::{
     failure::ApiFailure,
     gate::{Created, Deleted, Target},
+    meaning::mounts,
     objects::{self, NewMember},
     patch,
     ports::{ClusterKey, Effect, KubeWrites, MemberKey, Outcome},
@@ -158,7 +159,10 @@ impl Kubernetes {
         };
         // An API server whose CRDs are older than this operator cuts certificates off. A member never starts without them.
         let others = self.0.stores.owned_by::<EtcdMember>(&key.uid);
-        let has_tls = cluster.spec.tls.is_some() || others.iter().any(|member| member.spec.tls.is_some());
+        // Where there are members, they tell: the spec is ahead of them while TLS is turned on or off.
+        let asked = cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some() || tls.peer.is_some());
+        let mut given = others.iter().filter_map(|member| member.spec.tls.as_ref());
+        let has_tls = (asked && others.is_empty()) || given.any(|tls| !mounts(Some(tls)).is_between());
         if has_tls && target.tls.is_none() {
             return Ok(Outcome::Outdated);
         }

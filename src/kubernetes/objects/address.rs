@@ -1,12 +1,15 @@
 //! Owns a member's addresses, from its own object alone: they are its identity in etcd's list and
-//! must come out the same for its whole life. No I/O.
+//! must come out the same for its whole life, but for their scheme. No I/O.
 
 use etcd_operator_api::{
-    EtcdMember, labels,
+    EtcdCluster, EtcdMember, labels,
     names::{self, Scheme},
 };
+use etcd_operator_core::{certificates::Port, stage::Stage};
 use k8s_openapi::api::core::v1::{Pod, Volume, VolumeMount};
 use sha1::{Digest as _, Sha1};
+
+use crate::{credentials, meaning::mounts};
 
 /// The root of a volume, as [`data_dir`] and `status.dataDir` name it. No directory has this name.
 const ROOT: &str = ".";
@@ -59,16 +62,41 @@ pub(crate) fn data_dir(pod: &Pod) -> Option<String> {
     }
 }
 
-/// Whether the client port speaks TLS.
-pub(crate) fn client_scheme(member: &EtcdMember) -> Scheme {
-    let tls = member.spec.tls.as_ref().is_some_and(|tls| tls.client_server_secret_ref.is_some());
-    if tls { Scheme::Https } else { Scheme::Http }
+/// How the member speaks on this port.
+pub(crate) fn stage(member: &EtcdMember, port: Port) -> Stage {
+    mounts(member.spec.tls.as_ref()).stage(port)
 }
 
-/// Whether the peer port speaks TLS.
+/// One URL for each scheme that the member advertises for this port, joined by commas.
+pub(crate) fn urls(member: &EtcdMember, port: Port, url: impl Fn(Scheme) -> String) -> String {
+    match stage(member, port) {
+        Stage::Plain => url(Scheme::Http),
+        Stage::Both | Stage::ListensPlain | Stage::ListensTls => {
+            [Scheme::Http, Scheme::Https].map(url).join(",")
+        }
+        Stage::Tls | Stage::Unverified | Stage::Auto => url(Scheme::Https),
+    }
+}
+
+/// Whether the peer port listens with TLS.
 pub(crate) fn peer_scheme(member: &EtcdMember) -> Scheme {
-    let tls = member.spec.tls.as_ref().is_some_and(|tls| tls.peer_secret_ref.is_some() || tls.peer_auto_tls);
-    if tls { Scheme::Https } else { Scheme::Http }
+    if matches!(stage(member, Port::Peer), Stage::Plain | Stage::ListensPlain) {
+        Scheme::Http
+    } else {
+        Scheme::Https
+    }
+}
+
+/// Whether the operator and its agent dial this member with TLS. During a pass its Pod may be on either of two stages, so it
+/// is what both take. A password never crosses a plain connection, whatever the member says.
+pub(crate) fn dials_tls(cluster: &EtcdCluster, member: Option<&EtcdMember>) -> bool {
+    let status = cluster.status.as_ref();
+    let from = status.and_then(|status| status.tls_pass.as_ref()).map(|pass| &pass.from);
+    let to = status.and_then(|status| status.observed.as_ref()).filter(|_| from.is_some()).map(|to| &to.tls);
+    let all = [member.map(|member| &member.spec.tls), from, to].into_iter().flatten();
+    let only = all.map(|tls| mounts(tls.as_ref()).stage(Port::Client)).find(|stage| *stage != Stage::Both);
+    let asked = cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some());
+    only.map_or(asked, |stage| stage == Stage::Tls) || credentials::wanted_secret(cluster).is_some()
 }
 
 fn name_and_namespace(member: &EtcdMember) -> (&str, &str) {
@@ -83,13 +111,13 @@ pub fn dns_name(member: &EtcdMember) -> String {
     names::host(name, &service(member), namespace)
 }
 
-/// The member's peer URL: a name, never an address.
+/// The member's peer URL: a name, never an address. Two of them while peer TLS is turned on or off.
 pub fn peer_url(member: &EtcdMember) -> String {
     let (name, namespace) = name_and_namespace(member);
-    match peer_host(member) {
-        Some(host) => format!("{}://{host}:{}", peer_scheme(member).as_str(), names::PEER_PORT),
-        None => names::peer_url(peer_scheme(member), name, &service(member), namespace),
-    }
+    urls(member, Port::Peer, |scheme| match peer_host(member) {
+        Some(host) => format!("{}://{host}:{}", scheme.as_str(), names::PEER_PORT),
+        None => names::peer_url(scheme, name, &service(member), namespace),
+    })
 }
 
 /// The host by which etcd knows an adopted member. Only its own DNS name counts: cut after the Service or the namespace, or with
@@ -108,12 +136,13 @@ pub fn founds(member: &EtcdMember) -> u64 {
         let digest = Sha1::digest(bytes);
         digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
     };
-    let member_id = first_eight(format!("{}{}", peer_url(member), member.spec.cluster_token).as_bytes());
+    let urls = peer_url(member).replace(',', "");
+    let member_id = first_eight(format!("{urls}{}", member.spec.cluster_token).as_bytes());
     first_eight(&member_id.to_be_bytes())
 }
 
-/// The member's client URL, as it advertises it.
+/// The member's client URL, as it advertises it. Two of them while client TLS is turned on or off.
 pub fn client_url(member: &EtcdMember) -> String {
     let (name, namespace) = name_and_namespace(member);
-    names::client_url(client_scheme(member), name, &service(member), namespace)
+    urls(member, Port::Client, |scheme| names::client_url(scheme, name, &service(member), namespace))
 }

@@ -156,10 +156,15 @@ impl Given {
     /// How the cluster's members are reached and logged in to.
     fn etcd(&mut self, cluster: &EtcdCluster, members: &[Arc<EtcdMember>]) {
         let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-        let client = cluster.spec.tls.as_ref().filter(|tls| tls.client.is_some());
-        let scheme = if client.is_some() { names::Scheme::Https } else { names::Scheme::Http };
+        let secure = address::dials_tls(cluster, members.first().map(|member| &**member));
+        let scheme = if secure { names::Scheme::Https } else { names::Scheme::Http };
         // Certificates need not have the name of the Service. It leads to those who have joined since.
-        let mut urls: Vec<String> = members.iter().map(|member| address::client_url(member)).collect();
+        let mut urls: Vec<String> = members
+            .iter()
+            .map(|member| {
+                names::client_url(scheme, &member.name_any(), &address::service(member), &namespace)
+            })
+            .collect();
         urls.sort_unstable();
         let service = names::client_service(&name);
         urls.push(format!("{}://{service}.{namespace}.svc:{}", scheme.as_str(), names::CLIENT_PORT));
@@ -167,16 +172,20 @@ impl Given {
         // An address may lead to another cluster since a Pod of that took it over.
         let id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
         self.set("ETCD_CLUSTER_ID", id.unwrap_or_default());
-        if let Some(tls) = client {
+        if secure {
+            let tls = cluster.spec.tls.clone().unwrap_or_default();
             // What members were given, which may be behind the spec.
             let given = members
                 .iter()
                 .filter_map(|member| member.spec.tls.as_ref()?.client_server_secret_ref.as_ref());
             let given = given.map(|secret| secret.name.clone()).next();
             let server = given.or_else(|| tls.server_secret(&name)).unwrap_or_default();
-            self.files("ca", server, &["ca.crt"], CA);
+            self.files("ca", server.clone(), &["ca.crt"], CA);
             self.set("ETCD_TLS_CA_PATH", format!("{CA}/ca.crt"));
-            if let Some(own) = tls.operator_secret(&name) {
+            // Members may still ask for a certificate when the spec names none any more. They accept their own.
+            let mutual =
+                members.iter().any(|member| member.spec.tls.as_ref().is_some_and(|tls| tls.client_mtls));
+            if let Some(own) = tls.operator_secret(&name).or(mutual.then_some(server)) {
                 self.files("client", own, &["tls.crt", "tls.key"], CLIENT);
                 self.set("ETCD_TLS_CERT_PATH", format!("{CLIENT}/tls.crt"));
                 self.set("ETCD_TLS_KEY_PATH", format!("{CLIENT}/tls.key"));

@@ -6,7 +6,7 @@
 //! upgrade is not the cluster's.
 
 use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, names};
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{certificates::Port, stage::Stage, version::EtcdVersion};
 
 use super::address;
 
@@ -167,7 +167,9 @@ fn start<'a>(member: &'a EtcdMember, host: &str) -> Result<CommandLine<'a>, Flag
     line.push("name", name)?;
     line.push("data-dir", data_dir(member))?;
     line.push("listen-peer-urls", listen(address::peer_scheme(member), host, names::PEER_PORT))?;
-    line.push("listen-client-urls", listen(address::client_scheme(member), host, names::CLIENT_PORT))?;
+    // etcd tells plain clients from TLS clients on one port. It cannot do that for peers.
+    let clients = address::urls(member, Port::Client, |scheme| listen(scheme, host, names::CLIENT_PORT));
+    line.push("listen-client-urls", clients)?;
     line.push("advertise-client-urls", address::client_url(member))?;
     line.push("initial-advertise-peer-urls", address::peer_url(member))?;
     // The kubelet fills these in at each start of the container, from the Pod's annotations.
@@ -228,13 +230,13 @@ fn tls(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagError>
             line.push("trusted-ca-file", format!("{CLIENT_TLS_DIR}/ca.crt"))?;
         }
     }
-    if tls.peer_secret_ref.is_some() {
+    if matches!(address::stage(member, Port::Peer), Stage::Auto | Stage::Unverified) {
+        line.push("peer-auto-tls", "true")?;
+    } else if tls.peer_secret_ref.is_some() {
         line.push("peer-cert-file", format!("{PEER_TLS_DIR}/tls.crt"))?;
         line.push("peer-key-file", format!("{PEER_TLS_DIR}/tls.key"))?;
         line.push("peer-trusted-ca-file", format!("{PEER_TLS_DIR}/ca.crt"))?;
         line.push("peer-client-cert-auth", "true")?;
-    } else if tls.peer_auto_tls {
-        line.push("peer-auto-tls", "true")?;
     }
     Ok(())
 }

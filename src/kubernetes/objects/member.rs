@@ -8,6 +8,7 @@ use etcd_operator_core::action::Part;
 use kube::ResourceExt as _;
 
 use super::{BuildError, Owner, address, extra};
+use crate::meaning::mounts;
 
 /// What makes one new member different from its siblings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,12 +52,14 @@ pub fn updated(member: &EtcdMember, target: &ObservedClusterSpec, part: Part) ->
             spec.initial_cluster = had.initial_cluster;
             spec.replicas = had.replicas;
             spec.dormant = had.dormant;
-            // A cluster never loses TLS: a target without comes from an earlier operator, or from older CRDs.
-            let auto = had.tls.as_ref().is_some_and(|tls| tls.peer_auto_tls);
-            spec.tls = target.tls.clone().or(had.tls);
-            if let Some(tls) = &mut spec.tls {
-                // It decides how the member's URL begins, by which etcd knows it.
-                tls.peer_auto_tls = auto && tls.peer_secret_ref.is_none();
+            // A member loses TLS only by stages. For any other, a target without comes from an earlier operator or older CRDs.
+            if !mounts(had.tls.as_ref()).is_between() {
+                let auto = had.tls.as_ref().is_some_and(|tls| tls.peer_auto_tls);
+                spec.tls = target.tls.clone().or(had.tls);
+                if let Some(tls) = &mut spec.tls {
+                    // It decides how the member's URL begins, by which etcd knows it.
+                    tls.peer_auto_tls = auto && tls.peer_secret_ref.is_none();
+                }
             }
             spec.restore = had.restore;
         }

@@ -14,6 +14,8 @@ mod pod;
 mod pvc;
 mod schedule;
 mod scheduling;
+#[cfg(test)]
+mod stage_tests;
 
 use std::collections::BTreeMap;
 
@@ -21,7 +23,7 @@ use etcd_operator_api::{AdditionalMetadata, EtcdMember, labels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Resource;
 
-pub(crate) use address::{DATA_DIR_FLAG, data_dir};
+pub(crate) use address::{DATA_DIR_FLAG, data_dir, dials_tls};
 pub use address::{client_url, dns_name, founds, peer_url};
 pub use agent::{deletion_pod, prefix_restore_pod, sample::verification_pod, snapshot_pod};
 pub use member::{NewMember, member, updated};

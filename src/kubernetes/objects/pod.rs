@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use etcd_operator_api::{EtcdMember, StorageMedium, labels, names};
-use etcd_operator_core::view::JoinInstruction;
+use etcd_operator_core::{certificates::Port, stage::Stage, view::JoinInstruction};
 use k8s_openapi::{
     api::core::v1::{
         Capabilities, Container, ContainerPort, EmptyDirVolumeSource, EnvVar, EnvVarSource, HTTPGetAction,
@@ -27,6 +27,7 @@ use super::{
 pub(super) const USER: i64 = 65532;
 const CLIENT_TLS_VOLUME: &str = "client-tls";
 const PEER_TLS_VOLUME: &str = "peer-tls";
+const AUTO_TLS_VOLUME: &str = "auto-tls";
 
 /// What the operator's own configuration says about Pods and their certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -287,7 +288,31 @@ fn mounts(member: &EtcdMember) -> Vec<VolumeMount> {
         read_only: Some(true),
         ..Default::default()
     });
-    std::iter::once(data).chain(tls).collect()
+    std::iter::once(data).chain(tls).chain(unverified_mounts(member)).collect()
+}
+
+/// With `--peer-auto-tls`, etcd presents the certificate that it finds in its data directory. These mounts put the cluster's
+/// there. etcd insists on a directory that it can write to, which that of a Secret is not.
+fn unverified_mounts(member: &EtcdMember) -> Vec<VolumeMount> {
+    if address::stage(member, Port::Peer) != Stage::Unverified {
+        return Vec::new();
+    }
+    let mount = |name: &str, sub_path: Option<&str>, mount_path: String| VolumeMount {
+        name: name.to_owned(),
+        sub_path: sub_path.map(str::to_owned),
+        mount_path,
+        ..Default::default()
+    };
+    let parent = address::data_dir_subpath(member).map(|data| format!("{data}/")).unwrap_or_default();
+    let dir = format!("{parent}fixtures/peer");
+    vec![
+        // Has the kubelet create the directory on a new volume. One made by the container runtime is root's alone, and etcd
+        // could not write its own certificate there if the change is taken back.
+        mount(names::DATA_VOLUME, Some(&dir), "/etc/etcd/tls/auto".to_owned()),
+        mount(AUTO_TLS_VOLUME, None, format!("{DATA_DIR}/{dir}")),
+        mount(PEER_TLS_VOLUME, Some("tls.crt"), format!("{DATA_DIR}/{dir}/cert.pem")),
+        mount(PEER_TLS_VOLUME, Some("tls.key"), format!("{DATA_DIR}/{dir}/key.pem")),
+    ]
 }
 
 fn volumes(member: &EtcdMember, claim: &str) -> Vec<Volume> {
@@ -309,5 +334,10 @@ fn volumes(member: &EtcdMember, claim: &str) -> Vec<Volume> {
         secret: Some(SecretVolumeSource { secret_name: Some(secret), ..Default::default() }),
         ..Default::default()
     });
-    std::iter::once(data).chain(tls).collect()
+    let auto = (address::stage(member, Port::Peer) == Stage::Unverified).then(|| Volume {
+        name: AUTO_TLS_VOLUME.to_owned(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Default::default()
+    });
+    std::iter::once(data).chain(tls).chain(auto).collect()
 }

@@ -154,6 +154,7 @@ fn golden_pod_of_an_adopted_member() {
         client_mtls: true,
         peer_secret_ref: secret("db-peer-tls"),
         peer_auto_tls: true,
+        ..EtcdMemberTls::default()
     });
     insta::assert_yaml_snapshot!("pod_adopted_tls", build_pod(&adopted));
 }

@@ -220,19 +220,15 @@
 - case: tls, absent to set
   was: {version: 3.6.16}
   spec: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}}}
-  refused: tls cannot be added to or removed
 - case: tls, absent to empty
   was: {version: 3.6.16}
   spec: {version: 3.6.16, tls: {}}
-  refused: tls cannot be added to or removed
 - case: tls, set to absent
   was: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}}}
   spec: {version: 3.6.16}
-  refused: tls cannot be added to or removed
 - case: tls, set to null
   was: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}}}
   spec: {version: 3.6.16, tls: null}
-  refused: tls cannot be added to or removed
 - case: tls, another Secret
   was: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}}}
   spec: {version: 3.6.16, tls: {peer: {secretRef: {name: b}}}}
@@ -242,7 +238,6 @@
 - case: tls, a part added
   was: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}}}
   spec: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}, client: {serverSecretRef: {name: a}}}}
-  refused: tls.client and tls.peer cannot be added to or removed
 - case: an unrelated edit with tls
   was: {version: 3.6.16, tls: {peer: {secretRef: {name: a}}}}
   spec: {version: 3.6.17, replicas: 5, tls: {peer: {secretRef: {name: a}}}}
@@ -255,6 +250,10 @@
 - case: an empty auth is off
   spec: {version: 3.6.16, auth: {}}
 - case: auth without client TLS
+  spec: {version: 3.6.16, auth: {enabled: true, rootCredentialsSecretRef: {name: b}}}
+  refused: auth.enabled needs tls.client
+- case: client TLS turned off under auth
+  was: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true, rootCredentialsSecretRef: {name: b}}}
   spec: {version: 3.6.16, auth: {enabled: true, rootCredentialsSecretRef: {name: b}}}
   refused: auth.enabled needs tls.client
 - case: auth with peer TLS only

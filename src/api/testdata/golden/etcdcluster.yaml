@@ -115,7 +115,10 @@ status:
     tolerations:
       - {key: etcd, operator: Equal, value: only, effect: NoExecute, tolerationSeconds: 30}
     nodeSelector: {disk: nvme}
-    tls: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true}
+    tls: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensTLS}
+  tlsPass:
+    from: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensPlain}
+    since: "2026-01-01T00:00:00Z"
   drift: Rolled
   leader: example-x7k2p
   dbSizeBytes: 25600

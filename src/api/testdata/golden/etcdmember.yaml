@@ -34,6 +34,8 @@ spec:
     clientMTLS: true
     peerSecretRef: {name: peer}
     peerAutoTLS: true
+    clientAlsoPlain: true
+    peerStage: Unverified
   restore:
     source:
       s3:

@@ -32,6 +32,14 @@ pub(crate) fn url(n: u64) -> PeerUrl {
     PeerUrl(format!("http://m{n}.c.ns.svc:2380"))
 }
 
+pub(crate) fn secure_url(n: u64) -> PeerUrl {
+    PeerUrl(format!("https://m{n}.c.ns.svc:2380"))
+}
+
+pub(crate) fn both_urls(n: u64) -> PeerUrl {
+    PeerUrl(format!("{},{}", url(n), secure_url(n)))
+}
+
 pub(crate) fn id(n: u64) -> MemberId {
     MemberId(100 + n)
 }
@@ -270,6 +278,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
                 target: Some(target),
                 progress_deadline: None,
                 drift: Some(Drift::Rolled),
+                tls_pass: None,
                 upgrade_waits_since: None,
                 recovery: None,
                 refused_recovery: None,

@@ -282,6 +282,18 @@ fn a_promotion_needs_the_quorum_of_one_voter_more() {
 }
 
 #[test]
+fn peer_urls_change_only_while_all_members_are_voters_that_serve() {
+    let update = Change::Update { peer_url: both_urls(1) };
+    let three = || all_well(vec![listed(0), listed(1), listed(2)]);
+    assert_eq!(three().judge(&update), Verdict::Allow(Call::Update(id(1), both_urls(1))));
+    assert_eq!(three().judge(&Change::Update { peer_url: url(1) }), Verdict::AlreadyDone);
+    assert_eq!(three().look(2, silent()).reason(&update), Reason::VoterNotServing);
+    assert_eq!(three().doubt(Doubt::former_life(NOW)).reason(&update), Reason::MembershipInDoubt);
+    assert_eq!(all_well(vec![listed(0), learner(1)]).reason(&update), Reason::LearnerPresent);
+    assert_eq!(three().reason(&Change::Update { peer_url: secure_url(1) }), Reason::NotListed);
+}
+
+#[test]
 fn who_is_not_listed_is_removed_already_with_or_without_a_recorded_id() {
     assert_eq!(all_well(three()).judge(&remove(3)), Verdict::AlreadyDone);
     let unknown_id = Change::Remove { peer_url: url(3), id: None };

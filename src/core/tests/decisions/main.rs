@@ -32,6 +32,7 @@ mod roll;
 mod running;
 mod shrink;
 mod signing;
+mod switch;
 mod tls;
 mod unknown;
 mod upgrade;

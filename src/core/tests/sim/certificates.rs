@@ -23,7 +23,7 @@ fn authorities(all: impl IntoIterator<Item = u64>) -> BTreeSet<Authority> {
 }
 
 /// The `n`-th content of the user's Secret. Most have another authority than the one before, and say nothing of that one.
-fn issued(n: u64) -> Source {
+pub(super) fn issued(n: u64) -> Source {
     let signer = n / 3 * 2 + n % 3 / 2;
     let trusts = if n % 5 == 4 { signer.saturating_sub(1)..=signer } else { signer..=signer };
     let (signed_by, trusts) = (authorities([signer]), authorities(trusts));
@@ -77,7 +77,8 @@ impl World {
     /// What is in the copy that this Pod reads.
     fn certificates_of(&self, pod: &Uid) -> Option<Certificates> {
         let copy = &self.server.pods.iter().find(|p| p.view.uid == *pod)?.made_from.tls.peer;
-        let view = self.server.cluster.as_ref()?.view.tls.peer.as_ref()?;
+        let unnamed = self.switching.as_ref().and_then(|secrets| secrets.peer.as_ref());
+        let view = self.server.cluster.as_ref()?.view.tls.peer.as_ref().or(unnamed)?;
         view.copies.get(copy.as_ref()?)?.clone()
     }
 
@@ -86,6 +87,7 @@ impl World {
         let pod = self.server.pod(m).map(|pod| pod.view.uid.clone());
         let read = pod.and_then(|pod| Some((pod.clone(), self.certificates_of(&pod)?.trusts)));
         self.ledger.trusts.extend(read);
+        self.check_stages();
         self.check_peers();
     }
 

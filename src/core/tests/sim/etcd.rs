@@ -2,7 +2,7 @@
 //! one learner, quorum, boot by join instruction and by what the volume holds. It accepts what real
 //! etcd accepts, the promotion of a dead learner included: preventing that is the judge's part.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use etcd_operator_core::{
     etcd::{ListedMember, Look, MemberList, MemberStatus, Refusal, quorum},
@@ -39,6 +39,8 @@ pub(crate) struct Listed {
 pub(crate) struct Instance {
     pub(crate) cluster_id: ClusterId,
     pub(crate) members: Vec<Listed>,
+    /// The peer URLs that the operator has given its members.
+    urls: BTreeMap<M, PeerUrl>,
     pub(crate) removed: Vec<MemberId>,
     /// The index of the last committed entry.
     pub(crate) index: u64,
@@ -100,7 +102,11 @@ impl Instance {
     }
 
     pub(crate) fn at(&self, url: &PeerUrl) -> Option<&Listed> {
-        self.members.iter().find(|l| url_of(l.m) == *url)
+        self.members.iter().find(|l| self.url(l.m).meets(url))
+    }
+
+    pub(crate) fn url(&self, m: M) -> PeerUrl {
+        self.urls.get(&m).cloned().unwrap_or_else(|| url_of(m))
     }
 
     pub(crate) fn list(&self) -> MemberList {
@@ -110,7 +116,7 @@ impl Instance {
             .map(|l| ListedMember {
                 id: l.id,
                 name: if l.started { name_of(l.m).0 } else { String::new() },
-                peer_urls: vec![url_of(l.m)],
+                peer_urls: self.url(l.m).each().map(PeerUrl::from).collect(),
                 client_urls: vec![],
                 is_learner: l.learner,
             })
@@ -148,6 +154,7 @@ impl Etcd {
             let id = MemberId(1);
             self.instances.push(Instance {
                 cluster_id: ClusterId(99),
+                urls: BTreeMap::new(),
                 members: vec![Listed { id, m: NEIGHBOUR, started: true, learner: false }],
                 removed: vec![],
                 index: 500,
@@ -281,10 +288,12 @@ impl Etcd {
             return start(self, data, false, false);
         }
         let list = match instruction {
-            JoinInstruction::New { .. } => {
+            JoinInstruction::New { initial_cluster } => {
+                let url = PeerUrl(initial_cluster.replace(&format!("{}=", name_of(m)), ""));
                 let id = MemberId(1_000_000 + m as u64);
                 self.instances.push(Instance {
                     cluster_id: founded_by(m),
+                    urls: BTreeMap::from([(m, url)]),
                     members: vec![Listed { id, m, started: false, learner: false }],
                     removed: vec![],
                     index: 10,
@@ -309,7 +318,10 @@ impl Etcd {
         let Some(instance) = peer.map(|p| p.instance) else {
             return Boot::Exits("cannot fetch cluster info from peer urls");
         };
-        let mut listed: Vec<M> = self.instances[instance].members.iter().map(|l| l.m).collect();
+        // Once for each of its URLs.
+        let i = &self.instances[instance];
+        let mut listed: Vec<M> =
+            i.members.iter().flat_map(|l| vec![l.m; i.url(l.m).each().count()]).collect();
         listed.sort_unstable();
         let own = self.instances[instance].members.iter().find(|l| l.m == m).map(|l| l.id);
         match own {
@@ -333,6 +345,7 @@ impl Etcd {
             let others = old.members.iter().map(|l| l.id).filter(|id| *id != data.id);
             let next = Instance {
                 cluster_id: old.cluster_id,
+                urls: old.urls.clone(),
                 members: vec![Listed { id: data.id, m, started: true, learner: false }],
                 removed: old.removed.iter().copied().chain(others).collect(),
                 index: data.applied + 1,
@@ -371,7 +384,12 @@ impl Etcd {
                 instance.next_id += 1;
                 let id = MemberId(instance.next_id * 1_000 + m as u64);
                 instance.members.push(Listed { id, m, started: false, learner: true });
+                instance.urls.insert(m, url.clone());
                 instance.acknowledged = true;
+            }
+            Call::Update(id, url) => {
+                let m = instance.by_id(*id).expect("it was checked").m;
+                instance.urls.insert(m, url.clone());
             }
             Call::Promote(id) => {
                 instance.members.iter_mut().filter(|l| l.id == *id).for_each(|l| l.learner = false);
@@ -450,6 +468,7 @@ impl Etcd {
                     Ok(())
                 }
             }
+            Call::Update(id, _) => i.by_id(*id).map(|_| ()).ok_or(Refusal::MemberNotFound),
             Call::Restart(_) | Call::Defragment(_) => Ok(()),
             Call::MoveLeader { to, .. } => {
                 let fit = i.by_id(*to).is_some_and(|l| !l.learner) && self.process_of(*to, index).is_some();

@@ -63,7 +63,7 @@ impl Guard {
         let members: Vec<(M, Option<MemberId>)> =
             w.server.members.iter().map(|o| (o.m, o.view.recorded.member_id)).collect();
         let Some((m, id)) = w.chance.pick(&members) else { return };
-        let peer_url = url_of(m);
+        let peer_url = w.server.member(m).map_or_else(|| url_of(m), |o| o.view.peer_url.clone());
         let only = w.main_instance().is_some_and(|i| w.etcd.instances[i].voters().count() == 1);
         let pod = w.server.pod(m).map(|pod| pod.view.uid.clone());
         let change = match (w.chance.below(4), pod) {
@@ -87,7 +87,7 @@ impl Operator {
             let process = w.answers_at(endpoint.address.ip());
             process.map_or(Look::Silent { at: w.now }, |p| w.etcd.look(p, w.now))
         });
-        let at = |url: &PeerUrl| seen.members.iter().find(|m| m.member.peer_url == *url);
+        let at = |url: &PeerUrl| seen.members.iter().find(|m| m.member.peer_url.meets(url));
         let member = list.by_id(id).and_then(|l| l.peer_urls.iter().find_map(at));
         let pod = member.map_or(Presence::Unknown, |m| m.pod.clone());
         match (w.mutant, answer) {
@@ -267,6 +267,7 @@ fn call_name(call: &Call) -> &'static str {
     match call {
         Call::Add(_) => "Add",
         Call::Promote(_) => "Promote",
+        Call::Update(..) => "Update",
         Call::Remove(_) => "Remove",
         Call::MoveLeader { .. } => "MoveLeader",
         Call::Restart(_) => "Restart",

@@ -12,7 +12,7 @@ use etcd_operator_core::{
     view::{BudgetState, ClusterView, FormerMember, MemberView, ObjectState, Owned, PodView, PvcView},
 };
 
-use super::calls::ApiCall;
+use super::{calls::ApiCall, switching::url_for};
 
 /// A member's number: the n-th EtcdMember that was ever created.
 pub(crate) type M = usize;
@@ -349,7 +349,7 @@ impl Server {
                 let view = MemberView {
                     name: name_of(m),
                     uid,
-                    peer_url: url_of(m),
+                    peer_url: url_for(m, &self.target().unwrap_or_default().tls),
                     seed: *seed,
                     founds: founded_by(m),
                     dormant: false,
@@ -381,6 +381,7 @@ impl Server {
                         o.view.pod_generation = o.view.generation;
                     }
                     o.view.blueprint = blueprint.clone();
+                    o.view.peer_url = url_for(*m, &blueprint.tls);
                     if let Some(permit) = permit {
                         let generation = if permit.generation > 0 { o.view.generation } else { 0 };
                         o.view.permit = Some(Permit { generation, ..permit.clone() });

@@ -22,5 +22,6 @@ pub(crate) mod run;
 pub(crate) mod schedule;
 pub(crate) mod stores;
 pub(crate) mod story;
+pub(crate) mod switching;
 pub(crate) mod tales;
 pub(crate) mod world;

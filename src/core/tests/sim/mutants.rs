@@ -19,6 +19,8 @@ use etcd_operator_core::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutant {
+    /// Members listen with TLS before the others can dial so. Not in [`Mutant::ALL`]: it has schedules of its own.
+    StageSkipped,
     /// One serving voter less is taken for a quorum.
     QuorumOffByOne,
     /// The guard judges on the list of its last turn.
@@ -131,6 +133,7 @@ fn call_for(change: &Change, e: &Evidence<'_>) -> Option<Call> {
     match change {
         Change::Add { peer_url } => Some(Call::Add(peer_url.clone())),
         Change::Promote { .. } => id.map(Call::Promote),
+        Change::Update { peer_url } => id.map(|id| Call::Update(id, peer_url.clone())),
         Change::Remove { .. } => id.map(Call::Remove),
         Change::Restart { .. } => id.map(Call::Restart),
         Change::Defragment { .. } => id.map(Call::Defragment),
@@ -322,6 +325,7 @@ pub(crate) fn member_situation(
 /// [`report::report`].
 pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
     match mutant {
+        Some(Mutant::StageSkipped) => super::switching::skip_a_stage(status::report(s)),
         Some(Mutant::FlagBesideOthers) => status::report(&others_gone(s)),
         Some(Mutant::ForceBeatsReady)
             if s.cluster.recover_from.as_ref().is_some_and(|r| r.contains("force")) =>

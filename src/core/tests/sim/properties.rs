@@ -18,7 +18,8 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     faults::STRANGER,
-    kube::{CRASHES, M, MemberObj, PodObj, name_of, url_of},
+    kube::{CRASHES, M, MemberObj, PodObj, name_of},
+    switching::both_urls,
     world::World,
 };
 
@@ -85,7 +86,7 @@ impl World {
         let coming = self
             .flights
             .iter()
-            .any(|f| f.until > self.now && matches!(&f.call, Call::Add(url) if *url == url_of(m)));
+            .any(|f| f.until > self.now && matches!(&f.call, Call::Add(url) if url.meets(&both_urls(m))));
         listed || coming
     }
 
@@ -296,6 +297,11 @@ impl World {
                     return self.violated(|| "a second learner is added".into());
                 }
             }
+            Call::Update(id, _) => {
+                if learner(*id) {
+                    return self.violated(|| format!("the URLs of learner {id} are changed"));
+                }
+            }
             Call::Promote(id) => {
                 let steady = truth.healthy.contains(id)
                     && truth.second.as_ref().is_some_and(|(at, healthy)| {
@@ -333,7 +339,7 @@ impl World {
             self.violated(|| format!("the restart of {id} is granted while {down} others do not serve"));
         }
         // A learner counts for no quorum.
-        let votes = |p: &PodObj| list.at(&url_of(p.m)).is_some_and(|m| !m.is_learner);
+        let votes = |p: &PodObj| list.at(&both_urls(p.m)).is_some_and(|m| !m.is_learner);
         let open = self.server.pods.iter().find(|p| {
             let granted = self.ledger.granted.get(&p.view.uid);
             p.view.uid != *pod
@@ -396,6 +402,7 @@ impl World {
         if voters == 0 || learners > 1 {
             self.violated(|| format!("{call:?} left {voters} voters and {learners} learners"));
         }
+        self.check_stages();
         self.check_budget();
     }
 
@@ -554,6 +561,6 @@ impl World {
         if (members, pods, pvcs) != (wanted, wanted, volumes) {
             return Some(format!("{members} EtcdMembers, {pods} Pods and {pvcs} PVCs for {wanted} voters"));
         }
-        self.outdated_certificates()
+        self.unswitched().or_else(|| self.outdated_certificates())
     }
 }

@@ -41,6 +41,7 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, telling: bool
         steps.push(*n);
         step(&mut w, &profile);
         w.reissue(*n);
+        w.switch();
         if w.violation.is_some() {
             break;
         }
@@ -280,6 +281,7 @@ pub(crate) fn round(w: &mut World) -> bool {
 /// must come true, and then nothing may be written any more.
 fn fair(w: &mut World) -> Option<u64> {
     w.fair = true;
+    w.let_the_switch_end();
     w.log(|| "world: nothing goes wrong from now on".into());
     w.heal_nodes();
     w.cut_off = CutOff::Nobody;
@@ -293,7 +295,9 @@ fn fair(w: &mut World) -> Option<u64> {
     let doomed = w.server.memory && (calls || w.flights.iter().any(promotes));
     let must = !w.ledger.by_hand && !doomed && (w.recoverable() || w.salvageable().is_some());
     let mut idle = 0;
-    for n in 0..ROUNDS {
+    // A change of TLS is several rollouts.
+    let rounds = if w.switching.is_some() { 4 * ROUNDS } else { ROUNDS };
+    for n in 0..rounds {
         // In the end everybody gets every turn.
         w.tempts = w.tempts.filter(|_| n < 100);
         let mut moved = round(w);
@@ -326,7 +330,7 @@ fn fair(w: &mut World) -> Option<u64> {
     }
     if must {
         let unfinished = w.unfinished();
-        w.violated(|| format!("no rest after {ROUNDS} fair rounds: {unfinished:?}"));
+        w.violated(|| format!("no rest after {rounds} fair rounds: {unfinished:?}"));
     }
     None
 }

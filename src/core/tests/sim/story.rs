@@ -184,13 +184,14 @@ pub(crate) fn names(initial_cluster: &str) -> String {
 }
 
 fn at(url: &PeerUrl) -> &str {
-    url.as_str().trim_start_matches("http://").split(['.', ':']).next().unwrap_or_default()
+    url.host_label()
 }
 
 fn question(change: &Change) -> String {
     match change {
         Change::Add { peer_url } => format!("may {} be added as a learner?", at(peer_url)),
         Change::Promote { peer_url } => format!("may {} become a voter?", at(peer_url)),
+        Change::Update { peer_url } => format!("may {} be listed at {peer_url}?", at(peer_url)),
         Change::Remove { peer_url, .. } => format!("may {} be removed from etcd?", at(peer_url)),
         Change::Restart { peer_url, .. } => format!("may {} be restarted?", at(peer_url)),
         Change::Defragment { peer_url, .. } => format!("may {} be defragmented?", at(peer_url)),
@@ -212,6 +213,7 @@ pub(crate) fn guard(change: &Change, verdict: &Verdict) -> String {
 pub(crate) fn call(call: &Call, name: impl Fn(MemberId) -> String) -> String {
     match call {
         Call::Add(url) => format!("add {} as a learner", at(url)),
+        Call::Update(of, url) => format!("list {} at {url}", name(*of)),
         Call::Promote(of) => format!("make {} a voter", name(*of)),
         Call::Remove(of) => format!("remove {}", name(*of)),
         Call::MoveLeader { to, .. } => format!("hand leadership to {}", name(*to)),

@@ -7,6 +7,7 @@ use std::{
 };
 
 use etcd_operator_core::{
+    certificates::TlsView,
     etcd::{MemberList, Refusal},
     guard::{Call, Change},
     ids::Uid,
@@ -123,6 +124,8 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     /// Somebody else keeps rewriting labels and annotations that the spec asks for.
     pub(crate) rewriter: bool,
+    /// In schedules that turn TLS on and off: the Secrets that the spec does not name at present.
+    pub(crate) switching: Option<TlsView>,
     /// Faults have stopped: every call is prompt and every store is filled at once.
     pub(crate) fair: bool,
     /// What happens, for a person, if one asked.
@@ -149,6 +152,7 @@ impl World {
         World {
             now: Time(1_000_000),
             rewriter: chance.percent(15),
+            switching: super::switching::begin(seed, &mut server),
             chance,
             server,
             etcd: Etcd::default(),

@@ -1,0 +1,152 @@
+//! TLS is turned on and off while a client writes.
+
+use std::time::Instant;
+
+use etcd_operator_api::{EtcdCluster, conditions, labels};
+use etcd_operator_testbed::{eventually, object};
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+use crate::support::converged::{says, says_within, settled, words};
+use crate::support::history::History;
+use crate::support::writer::Writer;
+use crate::support::{LIMIT, SETTLE, Scene, etcd, spec, tls};
+
+/// Creates the cluster with this `spec.tls`. The test's clients are plain.
+async fn begin(prefix: &str, replicas: i32, with: Value) -> Scene {
+    let ca = &tls::on().old;
+    tls::suspend(true);
+    let scene = Scene::new(prefix).await;
+    tls::issue(&scene, "db", ca).await;
+    scene
+        .create(&spec::cluster_with("db", replicas, |spec| spec.tls = serde_json::from_value(with).unwrap()))
+        .await;
+    scene
+}
+
+fn peer() -> Value {
+    json!({"peer": {"secretRef": {"name": "db-peer"}}})
+}
+
+/// Waits until three members are as the spec says, and prints each status on the way.
+async fn rests(scene: &Scene) {
+    let (start, mut last) = (Instant::now(), String::new());
+    object(
+        scene.api::<EtcdCluster>(),
+        "db",
+        "three members at rest",
+        LIMIT * 2,
+        |cluster: Option<&EtcdCluster>| {
+            let cluster = cluster.ok_or("it is gone")?;
+            if words(cluster) != last {
+                last = words(cluster);
+                println!("{:.0?}: {last}", start.elapsed());
+            }
+            settled(cluster, 3).map(drop)
+        },
+    )
+    .await
+    .unwrap();
+}
+
+async fn listed(scene: &Scene) -> Vec<etcd::Listed> {
+    eventually("a member list", SETTLE, async || etcd::list(scene, "db").await).await.unwrap().members
+}
+
+async fn finish(writer: Writer, scene: &Scene) {
+    let (count, failed) = (writer.count(), writer.failures_in_a_row());
+    let gap = writer.finish(scene).await;
+    println!("{count} writes, at most {failed} failed in a row, longest gap {gap:?}");
+}
+
+/// Sets `spec.tls` under a client. The same members end up as it says, after one restart each for each pass.
+async fn peers_change(scene: Scene, to: Value, passes: usize) {
+    rests(&scene).await;
+    let (before, secure) = (listed(&scene).await, !to.is_null());
+    let writer = Writer::start(&scene, "db").await;
+    let (pods, statuses) = (History::<Pod>::start(scene.api()).await, scene.history().await);
+    scene.edit("db", json!({"spec": {"tls": to}})).await;
+    rests(&scene).await;
+    finish(writer, &scene).await;
+    for member in listed(&scene).await {
+        assert!(before.iter().any(|old| old.id == member.id), "{member:?} is new");
+        let schemes: Vec<bool> = member.peer_urls.iter().map(|url| url.starts_with("https:")).collect();
+        assert_eq!(schemes, [secure], "{member:?}");
+    }
+    for pod in scene.pods().await {
+        let pod = json!(pod.spec).to_string();
+        assert_eq!(pod.contains("--peer-client-cert-auth"), secure, "{pod}");
+    }
+    assert_eq!(pods.objects(), 3 * (1 + passes));
+    for seen in statuses.all() {
+        let said = words(&seen.object);
+        assert!(!said.contains("Available=False"), "{said}");
+    }
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn peer_tls_is_turned_on_under_a_client() {
+    peers_change(begin("peer-on", 3, Value::Null).await, peer(), 3).await;
+}
+
+#[tokio::test]
+async fn peer_tls_is_turned_off_under_a_client() {
+    peers_change(begin("peer-off", 3, peer()).await, Value::Null, 3).await;
+}
+
+#[tokio::test]
+async fn members_leave_auto_tls_under_a_client() {
+    // A cluster that the operator has not seen yet is refused with the annotation.
+    let scene = begin("auto", 0, Value::Null).await;
+    object(scene.api::<EtcdCluster>(), "db", "a target", LIMIT, |cluster: Option<&EtcdCluster>| {
+        let cluster = cluster.ok_or("it is gone")?;
+        cluster.status_or_default().observed.map(drop).ok_or_else(|| words(cluster))
+    })
+    .await
+    .unwrap();
+    scene.annotate("db", labels::PEER_AUTO_TLS, Some("true")).await;
+    scene.scale("db", 3).await;
+    says(&scene, "db", [conditions::SPEC_WARNINGS, "True", "PeersUnverified", "tls.peer"]).await;
+    peers_change(scene, json!({"peer": {"selfSigned": {}}}), 2).await;
+}
+
+/// A client of the old kind writes through the first pass, and one of the new kind through the second.
+async fn clients_move(on: bool) {
+    let client =
+        json!({"serverSecretRef": {"name": "db-server"}, "operatorClientSecretRef": {"name": "db-operator"}});
+    let with = json!({"client": client});
+    let (from, to, used) = if on { (Value::Null, with, "tls") } else { (with, Value::Null, "plain") };
+    let scene = begin("clients", 3, from).await;
+    rests(&scene).await;
+    tls::suspend(on);
+    let old = Writer::start(&scene, "db").await;
+    let pods = History::<Pod>::start(scene.api()).await;
+    scene.edit("db", json!({"spec": {"tls": to}})).await;
+    let asks = format!("{}={used}", labels::CLIENTS_USE);
+    says_within(&scene, "db", [conditions::PROGRESSING, "False", "AwaitingClients", &asks], LIMIT).await;
+    finish(old, &scene).await;
+
+    tls::suspend(!on);
+    let new = Writer::start(&scene, "db").await;
+    scene.annotate("db", labels::CLIENTS_USE, Some(used)).await;
+    rests(&scene).await;
+    finish(new, &scene).await;
+    assert_eq!(pods.objects(), 9, "each member restarts twice");
+
+    tls::suspend(on);
+    for endpoint in etcd::endpoints(&scene, "db", true).await.values() {
+        assert!(etcd::status(endpoint).await.is_err(), "{endpoint} still answers");
+    }
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn client_tls_is_turned_on_while_clients_move() {
+    clients_move(true).await;
+}
+
+#[tokio::test]
+async fn client_tls_is_turned_off_while_clients_move() {
+    clients_move(false).await;
+}
