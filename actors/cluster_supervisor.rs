@@ -19,12 +19,13 @@ use etcd_operator_core::{
     action::{Basis, ClusterAction, ClusterDecision, Wait},
     cluster::{STEADY_LOOK, decide},
     ids::MemberName,
+    in_place::is_fencing,
     login::PasswordId,
     memory::ClusterMemory,
     pause::is_paused,
     reason::Reason,
     seen::SeenCluster,
-    situation::{ClusterSituation, ListFact},
+    situation::ClusterSituation,
     status::Report,
     time::{Time, timeouts},
     view::Presence,
@@ -321,6 +322,9 @@ impl SupervisorState {
             Some(situation) => {
                 self.context.replacements.observe(&self.key.uid, &situation);
                 self.children.keep(myself, &seen, now).await?;
+                if is_fencing(&situation) {
+                    self.root.forget_token();
+                }
                 self.survey(&situation, now);
                 self.keep_users(myself, &situation);
                 let next = if self.is_due(&situation, now) {
@@ -356,13 +360,13 @@ impl SupervisorState {
         Ok(())
     }
 
-    /// Asks the guard for a list: every second while there is none, else at each steady look.
+    /// Asks the guard for a list: every second while there is none or a restore stops the members, else at each steady look.
     fn survey(&mut self, s: &ClusterSituation, now: Time) {
         if s.cluster.recorded.cluster_id.is_none() || is_paused(s) {
             return;
         }
         let every =
-            if matches!(s.list, ListFact::Unknown { .. }) { Duration::from_secs(1) } else { STEADY_LOOK };
+            if s.list.list().is_none() || is_fencing(s) { Duration::from_secs(1) } else { STEADY_LOOK };
         // A timer may ring up to a fifth early: see `Clock::jittered`.
         if self.surveyed.is_none_or(|at| now.since(at) >= every.mul_f64(0.75)) {
             self.surveyed = Some(now);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     cluster::STEADY_LOOK,
     condition::Verdict,
+    in_place,
     objects::is_about_to_show,
     reason::Reason,
     recovery,
@@ -24,7 +25,8 @@ use crate::messages::SupervisorMsg;
 pub(super) const ONE_WRITE: Duration = Duration::from_millis(500);
 
 /// Why a part of the spec is not taken up.
-const REFUSALS: [Reason; 3] = [Reason::VersionStepRefused, Reason::UpgradeHeldBack, Reason::InvalidSpec];
+const REFUSALS: [Reason; 4] =
+    [Reason::RestoreHeldBack, Reason::VersionStepRefused, Reason::UpgradeHeldBack, Reason::InvalidSpec];
 
 impl SupervisorState {
     /// Whether the status is to be written now if it is another one: see [`ONE_WRITE`].
@@ -109,6 +111,10 @@ impl SupervisorState {
         }
         if let Some((reason, words)) = recovery::step(s, &said.record) {
             tracing::warn!(%reason, words, "recovery from lost quorum");
+            self.context.writes.tell(&self.key, reason, None, words);
+        }
+        if let Some((reason, words)) = in_place::step(s, &said.record) {
+            tracing::warn!(%reason, words, "restore in place");
             self.context.writes.tell(&self.key, reason, None, words);
         }
         let reason = said.available.reason;

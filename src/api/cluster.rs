@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster_status::EtcdClusterStatus;
 use crate::{
-    AdditionalMetadata, AuthSpec, BootstrapSpec, EtcdClusterTls, EtcdOptions, StorageSpec, UpdateStrategy,
+    AdditionalMetadata, AuthSpec, BootstrapSpec, EtcdClusterTls, EtcdOptions, RestoreInPlace, StorageSpec,
+    UpdateStrategy,
 };
 
 /// What the cluster should be.
@@ -100,6 +101,8 @@ use crate::{
         .message("bootstrap cannot be added to or removed from an existing cluster: it is read once, when the cluster begins"),
     validation = Rule::new("!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap")
         .message("bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins"),
+    validation = Rule::new("!has(self.restoreInPlace) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')")
+        .message("restoreInPlace cannot be combined with storage.medium Memory: stopping the members would lose their data. Restore into a new cluster on volumes"),
     validation = Rule::new("!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory')")
         .message("bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume")
 )]
@@ -136,6 +139,10 @@ pub struct EtcdClusterSpec {
     /// How the cluster begins. Fixed when the cluster is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSpec>,
+
+    /// Replace all data of this cluster by a snapshot, once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_in_place: Option<RestoreInPlace>,
 
     /// Requests and limits of the etcd container. Absent means requests of 100m CPU and 128Mi memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -203,6 +210,7 @@ impl EtcdClusterSpec {
             tls: None,
             auth: None,
             bootstrap: None,
+            restore_in_place: None,
             resources: None,
             additional_metadata: None,
             affinity: None,

@@ -9,7 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{AdditionalMetadata, EtcdClusterSpec, EtcdMemberSpec, EtcdMemberTls, EtcdOptions, StorageSpec};
+use crate::{
+    AdditionalMetadata, EtcdClusterSpec, EtcdMemberSpec, EtcdMemberTls, EtcdOptions, RestoreInPlaceStatus,
+    StorageSpec,
+};
 
 /// What the operator knows about the cluster.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
@@ -33,7 +36,7 @@ pub struct EtcdClusterStatus {
     /// Members that are lost or do not serve.
     pub broken_members: i32,
 
-    /// etcd's cluster ID, 16 hex digits. Set once the cluster has formed, and never changed.
+    /// etcd's cluster ID, 16 hex digits. Set once the cluster has formed. Only a restore in place changes it.
     #[serde(rename = "clusterID", skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
 
@@ -66,6 +69,10 @@ pub struct EtcdClusterStatus {
     /// The recovery that is asked for by annotation and refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_recovery: Option<RefusedRecovery>,
+
+    /// The last accepted restore in place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_in_place: Option<RestoreInPlaceStatus>,
 
     /// When the certificates that the members have expire.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -55,6 +55,9 @@ pub const RECONCILE_PAUSED: &str = "etcd-operator.cozystack.io/reconcile-paused"
 /// choice, the word `force` or any other that makes it a new request. Acts at most once.
 pub const RECOVER_FROM: &str = "etcd-operator.cozystack.io/recover-from";
 
+/// On the first EtcdMember of a restore in place: the least revision that its data begins with.
+pub const RESTORE_REVISION: &str = "etcd-operator.cozystack.io/restore-revision";
+
 /// On an EtcdCluster: each new value asks for one restart of every member, as `kubectl rollout restart` does it. On an
 /// EtcdMember: the value that it was last restarted for, or that stood when it was made.
 pub const RESTARTED_AT: &str = "etcd-operator.cozystack.io/restarted-at";

@@ -24,6 +24,8 @@ mod defrag;
 #[allow(unreachable_pub, reason = "see above")]
 mod defrag_policy;
 pub mod examples;
+#[allow(unreachable_pub, reason = "see above")]
+mod in_place;
 pub mod labels;
 #[allow(unreachable_pub, reason = "see above")]
 mod location;
@@ -62,6 +64,7 @@ pub use defrag::{
 };
 pub use defrag_policy::{DefragRun, EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragPolicyStatus};
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
+pub use in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use location::{BootstrapSpec, PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation, SnapshotLocation};
 pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdMemberTls, PeerStage};
 pub use options::{

@@ -30,7 +30,7 @@ pub struct UpdateStrategy {
     pub snapshot_before: Option<SnapshotBefore>,
 }
 
-/// The snapshot that is taken before a change of version.
+/// The snapshot that is taken before a change of version or a restore in place.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotBefore {

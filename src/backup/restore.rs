@@ -22,7 +22,10 @@ use crate::{
 
 /// By how much revisions go up. More than any cluster writes between a snapshot and its loss, so that no client has seen a
 /// later one: at a thousand writes a second it lasts eleven days. 2^63 holds it nine billion times.
-const BUMP: &str = "--bump-revision=1000000000";
+const BUMP: u64 = 1_000_000_000;
+
+/// The variable with the least revision that the restored data begins with. Only a restore in place sets it.
+const REVISION: &str = "RESTORE_REVISION";
 
 /// Puts this program where the container of etcd's image finds it.
 pub(crate) fn install() -> Result<String, Failure> {
@@ -143,7 +146,15 @@ impl Tool {
             let value = fs::File::open(file).and_then(|file| bolt::value(&file, bucket, key));
             value.map_err(|error| failure("read", file, &error))
         };
-        if read(b"auth", b"authEnabled")?.as_deref() == Some(&[1]) && optional("ETCD_USERNAME").is_none() {
+        let has_auth = read(b"auth", b"authEnabled")?.as_deref() == Some(&[1]);
+        let in_place = optional(REVISION).is_some();
+        if in_place && !has_auth && optional("ETCD_USERNAME").is_some() {
+            return Err(Failure::Passing(format!(
+                "{uri} is from an etcd without authentication, so this cluster would be open to every client. \
+                 Restore it into a new cluster, or restore another snapshot"
+            )));
+        }
+        if has_auth && optional("ETCD_USERNAME").is_none() {
             return Err(Failure::Passing(format!(
                 "{uri} is from an etcd with authentication, so the operator could not log in to the new cluster. \
                  Create the cluster with spec.auth and the password that root had, or restore another snapshot"
@@ -153,12 +164,28 @@ impl Tool {
             .and_then(|text| String::from_utf8(text).ok()?.parse::<EtcdVersion>().ok());
         match of {
             Some(of) if (of.major, of.minor) > (self.version.major, self.version.minor) => {
+                let remedy = if in_place { "Upgrade the cluster to" } else { "Create the cluster with" };
                 Err(Failure::Passing(format!(
-                    "{uri} is from etcd {}.{}, and this cluster runs {}. Create the cluster with version {}.{} or newer",
+                    "{uri} is from etcd {}.{}, and this cluster runs {}. {remedy} version {}.{} or newer",
                     of.major, of.minor, self.version, of.major, of.minor
                 )))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// By how much the revision of this snapshot goes up. A fixed amount would give two restores of it the same revisions.
+    async fn bump(&self, file: &Path) -> Result<u64, Failure> {
+        let Some(least) = optional(REVISION) else { return Ok(BUMP) };
+        let least: u64 =
+            least.parse().map_err(|_| Failure::Final(format!("{REVISION} is not a revision")))?;
+        let path = file.display().to_string();
+        let said = run(&self.path, &["snapshot", "status", path.as_str(), "--write-out=json"]).await?;
+        let status: serde_json::Value = serde_json::from_str(&said).unwrap_or_default();
+        match status["revision"].as_u64() {
+            Some(has) if has < least => Ok(least - has),
+            Some(_) => Ok(BUMP),
+            None => Err(Failure::Passing(format!("etcdutl does not report the snapshot's revision: {said}"))),
         }
     }
 
@@ -175,8 +202,9 @@ impl Tool {
         ];
         // Clients that saw later revisions must notice that the data is another. Early releases of 3.5 cannot do that.
         let help = run(&self.path, &["snapshot", "restore", "--help"]).await?;
-        if help.contains("--mark-compacted") {
-            arguments.extend([BUMP.to_owned(), "--mark-compacted".to_owned()]);
+        if help.contains("--mark-compacted") || optional(REVISION).is_some() {
+            let bump = self.bump(file).await?;
+            arguments.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
         }
         run(&self.path, &arguments).await.map(drop)
     }

@@ -120,6 +120,8 @@ pub enum ClusterAction {
         /// Whether it forms the cluster.
         seed: bool,
     },
+    /// Create the first member of a restore in place, under the recorded name.
+    StageMember,
     /// Delete an EtcdMember, which starts its way out.
     DeleteMember {
         /// Its name.
@@ -187,6 +189,7 @@ impl ClusterAction {
                 format!("the {of:?} certificate for the {port:?} port")
             }
             ClusterAction::Sign(port, _) => format!("the authority for the {port:?} port"),
+            ClusterAction::StageMember => "the EtcdMember for the restore".to_owned(),
             ClusterAction::KeepPasswords(_) => "the Secret with the passwords of root".to_owned(),
             ClusterAction::SetPassword(_) => "the password of root".to_owned(),
             ClusterAction::Create(Owned::Certificate(of)) | ClusterAction::Repair(Owned::Certificate(of)) => {
@@ -204,6 +207,7 @@ impl ClusterAction {
             ClusterAction::PutBudget { .. } => "PutBudget",
             ClusterAction::DeleteBudget => "DeleteBudget",
             ClusterAction::CreateMember { .. } => "CreateMember",
+            ClusterAction::StageMember => "StageMember",
             ClusterAction::DeleteMember { .. } => "DeleteMember",
             ClusterAction::ParkMember { .. } => "ParkMember",
             ClusterAction::WakeMember { .. } => "WakeMember",
@@ -241,6 +245,7 @@ impl ClusterAction {
             ClusterAction::Create(_)
             | ClusterAction::Repair(_)
             | ClusterAction::PutBudget { .. }
+            | ClusterAction::StageMember
             | ClusterAction::WakeMember { .. }
             | ClusterAction::UpdateMember { .. }
             | ClusterAction::PutCertificates(_)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
-    disruption, objects, padding, pause,
+    disruption, in_place, objects, padding, pause,
     reason::Reason,
     recovery, rollout,
     situation::{ClusterSituation, MemberFacts},
@@ -27,6 +27,8 @@ const ALWAYS: &[Link] = &[
     stopped,
     tls::decide,
     issuing::decide,
+    // Before a recovery: a restore is the way out of one that cannot end.
+    in_place::decide,
     recovery::decide,
     objects::decide,
     auth::decide,

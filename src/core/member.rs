@@ -5,7 +5,7 @@
 
 use crate::{
     action::{MemberAction, MemberDecision, wait},
-    joining,
+    in_place, joining,
     reason::Reason,
     record::MemberRecord,
     recovery,
@@ -17,7 +17,7 @@ use crate::{
 type Link = fn(&MemberSituation) -> Option<MemberDecision>;
 
 /// Of a member whose cluster is there.
-const OWNED: &[Link] = &[hands_off, recovery::member, leaving::released, leaving::leave];
+const OWNED: &[Link] = &[hands_off, in_place::member, recovery::member, leaving::released, leaving::leave];
 
 /// Of a member that lives on.
 const LIVING: &[Link] = &[

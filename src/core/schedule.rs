@@ -56,7 +56,7 @@ pub struct Taken {
     pub due: Time,
     /// When it was created, by the API server's clock.
     pub created: Time,
-    /// Whether it is of a former cluster of the same name, or from before a recovery from lost quorum.
+    /// Whether it is of a former cluster of the same name, or from before a recovery from lost quorum or a restore in place.
     pub former: bool,
     /// Whether the schedule names another destination by now.
     pub elsewhere: bool,

@@ -141,6 +141,10 @@ pub trait RootAccess: Send + Sync {
     /// What came of the last login. Never waits.
     fn login(&self) -> Login;
 
+    /// Drops the token, so that the next call logs in again. A token holds a raft index, and a restored etcd does not refuse one
+    /// from before: it waits until its own log is that long.
+    fn forget_token(&self) {}
+
     /// The password that etcd has accepted. It may be in no Secret any more.
     fn accepted(&self) -> Option<Password>;
 

@@ -306,6 +306,10 @@ impl RootAccess for Session {
         }
     }
 
+    fn forget_token(&self) {
+        self.held().token = None;
+    }
+
     fn accepted(&self) -> Option<Password> {
         self.held().accepted.clone()
     }

@@ -23,7 +23,7 @@ use crate::{
     calendar::{Calendar, from, timestamp},
     failure::ApiFailure,
     gate::{Created, Deleted, Target},
-    objects,
+    in_place, objects,
     per_object::{After, PerObject, Steps, Tools},
     snapshots::{ended, progress, report, state},
     stores::Stores,
@@ -255,12 +255,12 @@ fn phase(snapshot: &EtcdSnapshot) -> Option<SnapshotPhase> {
     snapshot.status.as_ref().and_then(|status| status.phase)
 }
 
-/// Since when the cluster has the data that it has now: since its creation, or the end of its last recovery from lost quorum.
+/// Since when the cluster has the data that it has now: since its creation, its last recovery from lost quorum or its last restore.
 fn began(cluster: &EtcdCluster) -> Option<Time> {
     let recovery = cluster.status.as_ref().and_then(|status| status.recovery.as_ref());
     // While it is under way, every snapshot is from before.
     let recovered = recovery.map(|recovery| recovery.ended.clone().unwrap_or(Time(Timestamp::MAX)));
-    cluster.creation_timestamp().max(recovered)
+    cluster.creation_timestamp().max(recovered).max(in_place::replaced_at(cluster))
 }
 
 /// Whether the alarm CORRUPT is raised. Available says it whenever a member serves, and Degraded only if nothing else is wrong.

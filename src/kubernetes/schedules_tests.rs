@@ -233,6 +233,30 @@ async fn a_snapshot_whose_pod_is_refused_says_so_and_so_does_its_schedule() {
     assert!(words.contains("nightly-1: the API server refuses the Pod"), "{words}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn nothing_is_deleted_while_a_restore_is_asked_for_nor_what_is_from_before_it() {
+    let asked = |id: &str| json!({"spec": {"restoreInPlace": {"clusterID": id, "source": {}}}});
+    let done = |at: &str| {
+        json!({"status": {"restoreInPlace": {"clusterID": "aa", "sourceHash": "1", "member": "m",
+            "phase": "Restored", "since": at, "revision": 1, "replacedAt": at}}})
+    };
+    for (change, goes) in [
+        (asked("ab"), false),
+        (asked("aa"), true),
+        (done("2026-01-02T00:00:00Z"), false),
+        (done("2025-12-31T00:00:00Z"), true),
+    ] {
+        let spec = json!({"schedule": "0 3 * * *", "retention": {"keepLast": 1}});
+        let scene = Scene::new(spec, json!({}), &[(1, "Complete"), (2, "Complete")]).await;
+        scene.show::<EtcdCluster>(&format!("{GROUP}/etcdclusters/db"), |cluster| {
+            crate::patch::apply(cluster, &change);
+        });
+        scene.step().await;
+        let pod = scene.api.get("/api/v1/namespaces/ns/pods/nightly-1-nightly-");
+        assert_eq!(pod.is_some(), goes, "{change}");
+    }
+}
+
 // The snapshots from before may be the only good ones, and those that come now may be of the member that is wrong.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_deleted_under_the_alarm_corrupt_nor_what_is_from_before_a_recovery() {

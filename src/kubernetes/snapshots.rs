@@ -26,6 +26,7 @@ use crate::{
     calendar::from,
     failure::ApiFailure,
     gate::{Created, Target},
+    in_place,
     objects::{self, BuildError},
     patch::diff_of,
     per_object::{After, PerObject, Steps, Tools, was_refused},
@@ -188,7 +189,9 @@ impl Tools {
 
 pub(crate) fn state(cluster: &EtcdCluster) -> ClusterState {
     let formed = cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-    match (formed, cluster.spec.replicas) {
+    // The agent would look for a cluster ID that is about to change.
+    let stopped = in_place::recorded(cluster).is_some_and(|r| r.stage.stops_members());
+    match (formed && !stopped, cluster.spec.replicas) {
         (false, _) => ClusterState::Forming,
         (true, 0) => ClusterState::Paused,
         (true, _) => ClusterState::Formed,

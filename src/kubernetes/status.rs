@@ -20,7 +20,7 @@ use etcd_operator_core::{
 use k8s_openapi::{apimachinery::pkg::apis::meta::v1, jiff::Timestamp};
 use kube::ResourceExt;
 
-use crate::{meaning, recovery, upgrades};
+use crate::{in_place, meaning, recovery, upgrades};
 
 pub(crate) fn timestamp(time: Time) -> v1::Time {
     let millis = i64::try_from(time.0).unwrap_or(i64::MAX);
@@ -81,6 +81,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     status.upgrade_waits_since = report.record.upgrade_waits_since.map(timestamp);
     status.recovery = report.record.recovery.as_ref().map(recovery::status);
     status.refused_recovery = report.record.refused_recovery.as_ref().map(recovery::refused_status);
+    status.restore_in_place = report.record.in_place.as_deref().map(in_place::status);
     status.progress_deadline = report.record.progress_deadline.map(timestamp);
     let generation = object.metadata.generation;
     for (kind, condition) in [

@@ -2,8 +2,9 @@
 //!
 //! The supervisor notes in the status since when a change waits, and the name of the EtcdSnapshot follows from that. It is
 //! created apart from the supervisor, so a failure to do so keeps nothing else of the cluster waiting.
+//! The snapshot before a restore in place is created the same way.
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshot, ObservedClusterSpec, names};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshot, ObservedClusterSpec, SnapshotBefore, names};
 use etcd_operator_core::{
     reason::Reason,
     view::{SaveFirst, SnapshotState},
@@ -14,7 +15,7 @@ use kube::ResourceExt;
 use crate::{
     failure::ApiFailure,
     gate::Created,
-    meaning, objects,
+    in_place, meaning, objects,
     per_object::{After, PerObject, Steps, Tools},
     snapshots,
     stores::Stores,
@@ -33,6 +34,11 @@ pub(crate) fn meanwhile(cluster: &EtcdCluster) -> ObservedClusterSpec {
 pub(crate) fn snapshot_name(cluster: &EtcdCluster) -> Option<String> {
     let since = cluster.status.as_ref()?.upgrade_waits_since.as_ref()?;
     Some(names::upgrade_snapshot(&cluster.name_any(), since.0))
+}
+
+/// Name and destination of the EtcdSnapshot that the cluster waits for. That of a restore comes first.
+pub(crate) fn awaited(cluster: &EtcdCluster) -> Option<(String, &SnapshotBefore)> {
+    in_place::saves(cluster).or_else(|| snapshot_name(cluster).zip(cluster.spec.snapshot_before()))
 }
 
 /// The snapshot that comes before the change of version. None if the spec asks for none or changes no version.
@@ -61,8 +67,11 @@ impl Steps for Upgrade {
     }
 
     async fn step(&self, cluster: &EtcdCluster) -> Result<After, ApiFailure> {
-        let asked = snapshot_name(cluster).zip(cluster.spec.snapshot_before());
-        let Some((name, before)) = asked else { return Ok(After::End) };
+        let Some((name, before)) = awaited(cluster) else { return Ok(After::End) };
+        let (what, held_back) = match in_place::saves(cluster) {
+            Some(_) => ("restore", Reason::RestoreHeldBack),
+            None => ("upgrade", Reason::UpgradeHeldBack),
+        };
         let paused = cluster.is_reconcile_paused();
         let namespace = cluster.namespace().unwrap_or_default();
         if paused || self.0.stores.get::<EtcdSnapshot>(&namespace, &name).is_some() {
@@ -76,7 +85,7 @@ impl Steps for Upgrade {
                     namespace,
                     cluster = cluster.name_any(),
                     snapshot = name,
-                    "an upgrade waits for it"
+                    "the {what} waits for it"
                 );
                 Ok(After::Look)
             }
@@ -91,9 +100,9 @@ impl Steps for Upgrade {
                 };
                 if let Some(why) = why {
                     let words = format!(
-                        "EtcdSnapshot {name} is needed before the upgrade and cannot be created: {why}"
+                        "EtcdSnapshot {name} is needed before the {what} and cannot be created: {why}"
                     );
-                    self.0.events.tell(cluster, Reason::UpgradeHeldBack, words);
+                    self.0.events.tell(cluster, held_back, words);
                 }
                 // A kind that is installed later is no news of this cluster.
                 if matches!(failure, ApiFailure::NotFound) { Ok(After::Pause) } else { Err(failure) }

@@ -22,7 +22,7 @@ use kube::ResourceExt;
 
 use crate::{
     decoded::{LARGEST_SPEC, weight},
-    meaning,
+    in_place, meaning,
     objects::{self, is_controlled_by},
     owned::metadata::missing,
     recovery,
@@ -69,8 +69,9 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
             .map(|request| request.chars().take(LONGEST_REQUEST + 1).collect()),
         restart: labels::restart(object.annotations()),
         snapshot_count: object.spec.options.as_ref().and_then(|o| o.snapshot_count?.try_into().ok()),
-        // Other objects say more: see `upgrades`, `certificates` and `credentials`.
+        // Other objects say more: see `upgrades`, `in_place`, `certificates` and `credentials`.
         save_first: None,
+        in_place: None,
         tls: TlsView::default(),
         root: None,
         users: None,
@@ -140,6 +141,7 @@ fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         upgrade_waits_since: status.upgrade_waits_since.as_ref().map(time),
         recovery: status.recovery.as_ref().map(recovery::recorded),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),
+        in_place: in_place::recorded(object),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Clusters that are left alone for minutes: what is parked or settled writes nothing. And the long variants of other tests.
 
 mod dashboards;
+mod in_place;
 mod interrupted;
 mod kube_apiserver;
 mod prefixes;

@@ -8,6 +8,7 @@ mod cost;
 mod crashes;
 mod faults;
 mod gate;
+mod in_place;
 mod intent;
 mod isolation;
 mod levels;

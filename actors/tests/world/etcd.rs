@@ -86,7 +86,7 @@ impl Etcd {
         Ok(())
     }
 
-    fn form(&mut self, url: &PeerUrl, of: &Uid) -> (usize, MemberId) {
+    pub(super) fn form(&mut self, url: &PeerUrl, of: &Uid) -> (usize, MemberId) {
         let n = self.instances.len();
         let base = (n as u64 + 1) << 32;
         let id = MemberId(base + 1);

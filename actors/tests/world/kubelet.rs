@@ -58,6 +58,11 @@ fn try_start(shared: &Shared, name: &str, uid: &Uid) -> Option<Duration> {
     let now = shared.now();
     let state = &mut *shared.lock();
     let pod = state.truth.pods.get(name).filter(|p| p.view.uid == *uid && !p.view.deleting)?.clone();
+    if pod.view.restore.is_some() {
+        let done = state.fill(now, &pod);
+        shared.news.notify_one();
+        return (!done).then_some(CRASH_BACK_OFF);
+    }
     if state.held.contains(name) {
         return Some(Duration::from_millis(200));
     }
@@ -85,6 +90,7 @@ fn try_start(shared: &Shared, name: &str, uid: &Uid) -> Option<Duration> {
     );
     match booted {
         Ok(()) => {
+            state.check_alone(now, &pod);
             state.edit_pod(now, name, |p| p.view.trouble = None);
             state.settle(now);
             shared.news.notify_one();

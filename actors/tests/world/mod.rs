@@ -5,6 +5,7 @@
 mod etcd;
 mod etcd_ports;
 mod faults;
+mod in_place;
 mod journal;
 mod kubelet;
 mod objects;
@@ -198,6 +199,7 @@ impl World {
                 blueprint: etcd_operator_core::spec::Blueprint::default(),
                 rolls: true,
                 recover_from: None,
+                in_place: None,
                 restart: None,
                 save_first: None,
                 snapshot_count: None,
@@ -354,7 +356,7 @@ impl World {
     pub(crate) fn list(&self, cluster: &str) -> Option<MemberList> {
         let uid = self.key(cluster).uid;
         self.at(|s| {
-            let n = s.etcd.instances.iter().position(|i| i.of == uid)?;
+            let n = s.etcd.instances.iter().enumerate().position(|(n, i)| i.of == uid && !s.is_aside(n))?;
             Some(s.etcd.list(n))
         })
     }
@@ -369,9 +371,8 @@ impl World {
     }
 
     pub(crate) fn leader(&self, cluster: &str) -> String {
-        let uid = self.key(cluster).uid;
-        let leader = self.at(|s| s.etcd.instances.iter().find(|i| i.of == uid).and_then(|i| i.leader));
         let list = self.list(cluster).unwrap();
+        let leader = self.at(|s| s.etcd.instances.iter().find(|i| i.cluster_id == list.cluster_id)?.leader);
         leader.and_then(|id| list.by_id(id)).map(|m| m.name.clone()).unwrap()
     }
 

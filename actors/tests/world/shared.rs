@@ -328,6 +328,7 @@ impl State {
         let owned = self.truth.clusters.contains_key(&pvc.member.cluster.uid);
         if let Some((instance, id)) = self.etcd.volumes.remove(&pvc.view.uid)
             && owned
+            && !self.is_given_up(instance)
             && self.etcd.instances[instance].members.iter().any(|m| m.id == id)
         {
             self.violated(now, format!("the volume of {name} was released while etcd lists it"));

@@ -13,7 +13,7 @@ use etcd_operator_core::{
     status::Report,
     time::{Time, timeouts},
     upkeep::Progress,
-    view::{BudgetState, JoinInstruction, MemberView, ObjectState, PodView, PvcView},
+    view::{BudgetState, JoinInstruction, MemberView, ObjectState, PodView, PvcView, Restore},
 };
 use etcd_operator_kubernetes::{
     failure::ApiFailure,
@@ -197,8 +197,16 @@ impl KubeWrites for FakeApi {
             }
             ClusterAction::CreateMember { seed } => {
                 let name = member_name.clone();
-                let change = move |state: &mut State, now| create_member(state, now, cluster, name, seed);
+                let change =
+                    move |state: &mut State, now| create_member(state, now, cluster, name, seed, false);
                 self.call("CreateMember", key, member_name.as_str(), Box::new(change))
+            }
+            ClusterAction::StageMember => {
+                let shown = self.0.lock().stores.objects.clusters[&key.uid].view.recorded.in_place.clone();
+                let name = shown.unwrap().member;
+                let change =
+                    move |state: &mut State, now| create_member(state, now, cluster, name, true, true);
+                self.call("StageMember", key, "", Box::new(change))
             }
             ClusterAction::DeleteMember { name, uid, .. } => {
                 let change = move |state: &mut State, now| {
@@ -322,7 +330,9 @@ impl KubeWrites for FakeApi {
                 call("ClearPermit", guarded(key.uid.clone(), rv, |m, _| m.view.permit = None))
             }
             MemberAction::GrowPvc { .. } => panic!("sizes do not change here"),
-            MemberAction::RecordRestore => panic!("no cluster begins with a snapshot here"),
+            MemberAction::RecordRestore => {
+                call("RecordRestore", guarded(key.uid.clone(), rv, |m, _| m.view.restores = false))
+            }
             MemberAction::Tidy(_) => call("Tidy", Box::new(|_, _| Ok(Outcome::Done))),
             MemberAction::DeletePod { pod_uid, ready, .. } => {
                 let pod = self.0.lock().stores.objects.pods.get(name).cloned();
@@ -475,6 +485,7 @@ fn create_member(
     cluster: ClusterKey,
     name: MemberName,
     seed: bool,
+    restores: bool,
 ) -> Result<Outcome, ApiFailure> {
     if !state.truth.clusters.contains_key(&cluster.uid) {
         return Err(ApiFailure::NotFound);
@@ -501,7 +512,7 @@ fn create_member(
         generation: 1,
         pod_generation: 0,
         restart: None,
-        restores: false,
+        restores,
         permit: None,
         initial_cluster: String::new(),
         created: now,
@@ -540,10 +551,9 @@ fn delete_pvc(state: &mut State, now: Time, member: MemberKey, pvc_uid: Uid) -> 
     let Some(mut pvc) = state.truth.pvcs.get(&name).filter(|p| p.view.uid == pvc_uid).cloned() else {
         return Ok(Outcome::Outdated);
     };
-    let listed =
-        state.etcd.volumes.get(&pvc_uid).is_some_and(|(instance, id)| {
-            state.etcd.instances[*instance].members.iter().any(|m| m.id == *id)
-        });
+    let listed = state.etcd.volumes.get(&pvc_uid).is_some_and(|(instance, id)| {
+        state.etcd.instances[*instance].members.iter().any(|m| m.id == *id) && !state.is_given_up(*instance)
+    });
     if listed && state.truth.clusters.contains_key(&member.cluster.uid) {
         state.violated(now, format!("the PVC of {name} is deleted while etcd lists it"));
     }
@@ -572,6 +582,7 @@ fn create_pod(
         return Err(ApiFailure::NotFound);
     }
     let (rv, uid) = (state.next(), state.uid("pod"));
+    let fills = state.truth.members[&member.uid].view.restores && instruction.state() == "new";
     let view = PodView {
         uid,
         ours: true,
@@ -591,7 +602,7 @@ fn create_pod(
         data_dir: Some(".".to_owned()),
         restarts: 0,
         rewrites: false,
-        restore: None,
+        restore: fills.then_some(Restore::Running),
         made_from: state.truth.members.get(&member.uid).map_or(0, |m| m.view.generation),
     };
     state.put(now, Object::Pod(name, Some(PodObj { member, rv, view, pvc_uid })));

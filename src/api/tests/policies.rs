@@ -136,6 +136,17 @@ fn a_tenant_may_use_what_is_listed_and_nothing_else() {
 }
 
 #[test]
+fn only_the_groups_that_are_listed_may_ask_for_a_restore_in_place() {
+    let plain = cluster(json!({}), json!({}));
+    let asks = |id: &str| cluster(json!({"restoreInPlace": {"clusterID": id}}), json!({}));
+    assert_eq!(refusals("tenants", &asks("a"), Some(&plain)).len(), 1);
+    assert_eq!(refusals("tenants", &asks("b"), Some(&asks("a"))).len(), 1);
+    assert_eq!(refusals("etcd-admins", &asks("a"), Some(&plain)), [""; 0]);
+    assert_eq!(refusals("tenants", &asks("a"), Some(&asks("a"))), [""; 0], "another edit");
+    assert_eq!(refusals("tenants", &plain, Some(&asks("a"))), [""; 0]);
+}
+
+#[test]
 fn only_the_groups_that_are_listed_may_ask_for_a_recovery_and_everybody_may_take_it_back() {
     let plain = cluster(json!({}), json!({"note": "a"}));
     let asks = |member: &str| cluster(json!({}), json!({labels::RECOVER_FROM: member}));

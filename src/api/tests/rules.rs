@@ -106,7 +106,8 @@ fn an_object_with_every_field_survives_the_types_and_the_schema() {
 }
 
 /// The fields that the Go operator does not know, wherever they are.
-const OURS: [&str; 13] = [
+const OURS: [&str; 14] = [
+    "restoreInPlace",
     "priorityClassName",
     "tolerations",
     "nodeSelector",
@@ -162,7 +163,8 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
             apiserver::unset(&schema["properties"][part], &object[part], part, &mut missing);
         }
         // A location, a rule, a permission, TLS and a policy's clusters are one of several things; the golden object has one of each.
-        let others = [".pvc", "certManager", "selfSigned", "rule.all", ".prefix", "spec.clusterRef"];
+        let others =
+            [".pvc", "certManager", "selfSigned", "rule.all", ".prefix", "skipSnapshot", "spec.clusterRef"];
         missing.retain(|path| !others.iter().any(|other| path.contains(other)));
         assert!(missing.is_empty(), "{kind}: not in the golden object: {missing:?}");
     }

@@ -184,6 +184,18 @@ reasons! {
     /// The snapshot that bootstrap.restore names cannot be restored. The message says why. The operator tries again, so
     /// correct the cause, or delete the EtcdCluster and create it with another source.
     Warning RestoreFailed,
+    /// The data of the cluster is being replaced by the snapshot that restoreInPlace names. The message says what the operator
+    /// is doing and what it waits for.
+    Warning RestoringInPlace,
+    /// The restore in place cannot go on, and no data was changed. The message says why. Correct the cause, or remove
+    /// restoreInPlace.
+    Warning RestoreHeldBack,
+    /// The operator does not carry out restoreInPlace. The message says why. Change or remove the field.
+    Warning RestoreRefused,
+    /// The restore in place was cancelled, and the cluster keeps its data. If restoreInPlace is still set, it begins again.
+    Normal RestoreCancelled,
+    /// All wanted voters serve the data of the snapshot. You can remove restoreInPlace.
+    Normal RestoredInPlace,
     /// There is no EtcdCluster of this name. Create the EtcdSnapshot or EtcdDefrag again with the right name. An
     /// EtcdSnapshotSchedule waits for the cluster, and meanwhile deletes no snapshot.
     Warning ClusterNotFound,

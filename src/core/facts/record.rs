@@ -27,6 +27,8 @@ pub struct ClusterRecord {
     pub recovery: Option<Recovery>,
     /// The request for a recovery that stands and is refused.
     pub refused_recovery: Option<RefusedRequest>,
+    /// The restore in place that was taken up last.
+    pub in_place: Option<Box<InPlace>>,
 }
 
 /// One rollout of those that turn TLS on or off. On each port, every member is on the stage of `from` or on that of the target.
@@ -57,6 +59,64 @@ pub struct MemberRecord {
     /// The UID of its present Pod. Of a member that keeps its data in memory: of the Pod that has the data, and
     /// never of another one.
     pub pod_uid: Option<Uid>,
+}
+
+/// A restore in place that was taken up.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct InPlace {
+    /// The cluster ID before it.
+    pub replaces: ClusterId,
+    /// Its source, as one comparable text.
+    pub source: String,
+    /// The new first member.
+    pub member: MemberName,
+    /// Current stage.
+    pub stage: Stage,
+    /// When that stage began, by the operator's clock.
+    pub since: Time,
+    /// The least revision that the restored cluster begins with.
+    pub revision: u64,
+    /// The EtcdSnapshot of the data from before. None if it is not due yet, or was skipped.
+    pub snapshot: Option<String>,
+    /// The members that this or an earlier restore gave up.
+    pub replaced: Vec<MemberName>,
+    /// When they were given up.
+    pub replaced_at: Option<Time>,
+}
+
+impl InPlace {
+    /// The new first member, unless it has become the cluster.
+    pub fn staged(&self) -> Option<&MemberName> {
+        (!matches!(self.stage, Stage::Growing | Stage::Restored)).then_some(&self.member)
+    }
+}
+
+/// How far a restore in place is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Stage {
+    /// The new member's volume is filled.
+    Preparing,
+    /// The present data is saved.
+    Saving,
+    /// The old members' Pods are ended.
+    Fencing,
+    /// The new member starts.
+    Starting,
+    /// The new member is the cluster. There is no way back.
+    Growing,
+    /// All wanted voters have served.
+    Restored,
+    /// The new member may run, and must be gone before the old ones start.
+    Withdrawing,
+    /// The old members go on.
+    Cancelled,
+}
+
+impl Stage {
+    /// Whether no member but the new one may have a Pod.
+    pub fn stops_members(self) -> bool {
+        matches!(self, Stage::Fencing | Stage::Starting | Stage::Withdrawing)
+    }
 }
 
 /// A recovery that was taken up.

@@ -125,8 +125,10 @@ pub struct ClusterSituation {
     pub budget: BudgetState,
     /// What is not as `additionalMetadata` says on its Services and its budget, and may be repaired now.
     pub untidy: Vec<Untidy>,
-    /// Every EtcdMember that has this cluster as its owner by UID, sorted by name.
+    /// Every EtcdMember that has this cluster as its owner by UID, but for the staged one, sorted by name.
     pub members: Vec<MemberFacts>,
+    /// The first member of a restore in place, until it has become the cluster.
+    pub staged: Option<Box<MemberFacts>>,
     /// EtcdMembers of a former EtcdCluster of the same name that may still run. Once it has formed, only its own that have no owner yet.
     pub former: Vec<FormerMember>,
     /// The last member list.
@@ -160,6 +162,7 @@ impl ClusterSituation {
     pub fn is_voter(&self, facts: &MemberFacts) -> bool {
         match self.list.list() {
             Some(list) => list.at(&facts.member.peer_url).is_some_and(|m| !m.is_learner),
+            None if self.is_replaced(&facts.member.name) => false,
             None => {
                 let says_so = facts.look.status().is_some_and(|status| !status.is_learner);
                 facts.member.recorded.is_voter || says_so
@@ -171,6 +174,7 @@ impl ClusterSituation {
     pub fn is_listed(&self, facts: &MemberFacts) -> bool {
         match self.list.list() {
             Some(list) => list.at(&facts.member.peer_url).is_some(),
+            None if self.is_replaced(&facts.member.name) => false,
             None => facts.member.recorded.member_id.is_some() || !facts.member.initial_cluster.is_empty(),
         }
     }
@@ -196,10 +200,16 @@ impl ClusterSituation {
         self.members.iter().filter(|m| m.member.stays())
     }
 
-    /// Whether the cluster has gone on without this member, in a recovery. Its data knows the cluster as it was before: with
+    /// Whether the cluster has gone on without this member, in a recovery or a restore. Its data knows the cluster as it was before: with
     /// others of its kind it would make a second one with the same ID.
     pub fn is_left_behind(&self, name: &MemberName) -> bool {
         self.cluster.recorded.recovery.as_ref().is_some_and(|r| r.left_behind().contains(name))
+            || self.is_replaced(name)
+    }
+
+    /// Whether this member has the data from before a restore in place.
+    pub fn is_replaced(&self, name: &MemberName) -> bool {
+        self.cluster.recorded.in_place.as_ref().is_some_and(|r| r.replaced.contains(name))
     }
 
     /// Whether the volume of this member is kept although the cluster has gone on without it: until as many voters serve as
@@ -262,13 +272,19 @@ pub enum Departure {
     Go,
 }
 
-/// What a member does while its cluster is being recovered.
+/// What a member does while its cluster is being recovered or restored in place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Its Pod goes, and none is made; its volume stays.
     Fenced,
     /// It is the survivor: it runs once with the flag.
     Rewrites,
+    /// It is staged: its volume is filled with a snapshot, and it runs no etcd.
+    Fills,
+    /// It is staged and all others are stopped: it runs etcd once its volume is filled.
+    Starts,
+    /// It is staged for a restore that was cancelled: it goes with its volume.
+    Discarded,
 }
 
 /// Everything a member decision looks at.
@@ -293,7 +309,7 @@ pub struct MemberSituation {
     /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
     /// members of a running cluster, it would be an outage.
     pub parks: bool,
-    /// What it does while its cluster is being recovered.
+    /// What it does while its cluster is being recovered or restored in place.
     pub recovery: Option<Role>,
     /// Whether the guard answered that etcd does not list this member and that nothing in flight could list it again.
     /// Only an answer to this run of the actor counts, and only one from after the deletion was asked for.

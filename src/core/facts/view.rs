@@ -60,6 +60,8 @@ pub struct ClusterView {
     pub rolls: bool,
     /// The member that a person wants the cluster recovered from, and how (annotation `recover-from`).
     pub recover_from: Option<String>,
+    /// The snapshot that is to replace its data (`spec.restoreInPlace`).
+    pub in_place: Option<Box<InPlaceRequest>>,
     /// The last rolling restart that a person has asked for (annotation `restarted-at`).
     pub restart: Option<String>,
     /// The snapshot that the spec asks for before a change of version. None if it asks for none.
@@ -89,6 +91,21 @@ pub struct SaveFirst {
     pub state: SnapshotState,
     /// What the spec asks for, with the version that is worked towards already.
     pub meanwhile: Target,
+}
+
+/// A request to replace the data of a cluster by a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InPlaceRequest {
+    /// The cluster that is meant. None if the ID cannot be read.
+    pub replaces: Option<ClusterId>,
+    /// The source, as one comparable text.
+    pub source: String,
+    /// Names for the new first member of the next restore. Several, because a member may have one of them.
+    pub names: Vec<MemberName>,
+    /// The snapshot of the present data. None if the request skips it.
+    pub snapshot: Option<SnapshotState>,
+    /// Whether the old members may stop before the new one has its data.
+    pub stop_first: bool,
 }
 
 /// How far a snapshot is.

@@ -9,6 +9,7 @@ use crate::{
     etcd::{Hashed, Look},
     guard::Change,
     ids::Uid,
+    in_place,
     login::Login,
     padding::Padding,
     pause::parks,
@@ -108,13 +109,18 @@ impl ClusterMemory {
         let cluster = seen.cluster.present()?.clone();
         self.members.retain(|uid, _| seen.members.iter().any(|m| m.member.uid == *uid));
         self.held.retain(|_, until| now < *until);
+        let mut members: Vec<MemberFacts> = seen.members.iter().map(|m| self.facts(m, now)).collect();
+        let name = cluster.recorded.in_place.as_ref().and_then(|r| r.staged());
+        let at = members.iter().position(|m| Some(&m.member.name) == name);
+        let staged = at.map(|at| Box::new(members.remove(at)));
         let s = ClusterSituation {
             now,
             cluster,
             objects: seen.objects.clone(),
             budget: seen.budget,
             untidy: seen.untidy.clone(),
-            members: seen.members.iter().map(|m| self.facts(m, now)).collect(),
+            members,
+            staged,
             former: seen.former.clone(),
             list: self.list.clone(),
             members_confirmed: self.members_confirmed,
@@ -161,7 +167,7 @@ impl ClusterMemory {
             list: self.list.clone(),
             departure: whole.map_or(Departure::Hold(Reason::NotKnownYet), |whole| departure(whole, name)),
             parks: whole.is_some_and(parks),
-            recovery: whole.and_then(|whole| role(whole, name)),
+            recovery: whole.and_then(|whole| in_place::role(whole, name).or_else(|| role(whole, name))),
             budget_covers_label: whole.is_some_and(|whole| covers_label(whole, name)),
             restarts_while_down: whole.is_some_and(|whole| restarts_while_down(whole, name)),
             grows_first: whole.is_some_and(ClusterSituation::grows_first),

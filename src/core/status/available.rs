@@ -6,7 +6,7 @@
 use super::{
     Case, Fact, Told, all_members_lost, bootstrap_failed, certificates_missing, cut_off,
     locked_out_before_it_formed, lost_by_kubelets, not_looked_at, paused, recovering, serves_by_kubelets,
-    trouble::alarm, unknown,
+    stopped_for_restore, trouble::alarm, unknown,
 };
 use crate::{condition::Verdict, etcd::Look, reason::Reason, situation::MemberFacts};
 
@@ -18,6 +18,7 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::False, bootstrap_failed),
     (Verdict::False, not_formed),
     (Verdict::Unknown, members_without_owner),
+    (Verdict::False, stopped_for_restore),
     (Verdict::False, all_members_lost),
     (Verdict::False, recovering),
     (Verdict::False, alarm_raised),

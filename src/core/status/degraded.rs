@@ -2,7 +2,7 @@
 
 use super::{
     Case, Fact, Told, all_members_lost, certificates_missing, cut_off, locked_out_before_it_formed,
-    lost_by_kubelets, paused, recovering, strength,
+    lost_by_kubelets, paused, recovering, stopped_for_restore, strength,
     trouble::{alarm, trouble},
     unknown,
 };
@@ -23,6 +23,7 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::True, foreign_object),
     (Verdict::True, foreign_budget),
     (Verdict::True, kind_not_installed),
+    (Verdict::True, stopped_for_restore),
     (Verdict::True, recovering),
     (Verdict::True, nobody_stays),
     (Verdict::True, member_in_trouble),

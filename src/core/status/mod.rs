@@ -23,10 +23,11 @@ use crate::{
     disruption,
     etcd::{Look, quorum},
     ids::MemberName,
+    in_place,
     login::Login,
     pause,
     reason::Reason,
-    record::ClusterRecord,
+    record::{ClusterRecord, Stage},
     recovery,
     running::{Running, known, ready},
     situation::{ClusterSituation, MemberFacts},
@@ -132,12 +133,14 @@ pub fn report_and_figures(s: &ClusterSituation) -> (Report, Figures) {
 /// The first warning gives the reason, and the message has all.
 fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Condition> {
     let refused = record.refused_recovery.iter().map(|r| (Reason::RecoveryRefused, r.why.as_str()));
+    let restore = in_place::refused(s).map(|why| (Reason::RestoreRefused, why));
     let warnings = s.cluster.warnings.iter().map(|w| (w.reason, w.words.as_str()));
     let certificates: Vec<Told> = tls::warnings(s);
     let certificates = certificates.iter().map(|(reason, words)| (*reason, words.as_str()));
     let pressure = space::pressure(s);
     let pressure = pressure.iter().map(|(reason, words)| (*reason, words.as_str()));
-    let all: Vec<(Reason, &str)> = certificates.chain(refused).chain(pressure).chain(warnings).collect();
+    let all: Vec<(Reason, &str)> =
+        certificates.chain(refused).chain(restore).chain(pressure).chain(warnings).collect();
     let words: Vec<&str> = all.iter().map(|(_, words)| *words).collect();
     Some(Condition { verdict: Verdict::True, reason: all.first()?.0, message: words.join(". ") })
 }
@@ -161,6 +164,14 @@ fn paused(case: &Case<'_>) -> Option<Told> {
 fn all_members_lost(case: &Case<'_>) -> Option<Told> {
     let words = "all EtcdMembers are gone, and their volumes with them. Create a new EtcdCluster from a snapshot with bootstrap.restore";
     (case.s.members.is_empty() && case.s.former.is_empty()).then(|| (Reason::AllMembersLost, words.into()))
+}
+
+/// No member serves clients because of a restore in place: the old ones are stopped, and the new one has not answered yet.
+fn stopped_for_restore(case: &Case<'_>) -> Option<Told> {
+    let stage = case.record.in_place.as_ref()?.stage;
+    let unseen = stage == Stage::Growing && (case.s.staged.is_some() || case.voters().next().is_none());
+    let locked_out = auth::locked_out(case.s).filter(|_| unseen);
+    locked_out.or_else(|| in_place::told(case.s, case.record)).filter(|_| stage.stops_members() || unseen)
 }
 
 fn recovering(case: &Case<'_>) -> Option<Told> {

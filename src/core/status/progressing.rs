@@ -9,7 +9,9 @@ use super::{
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait},
     condition::Verdict,
+    in_place,
     reason::Reason,
+    record::Stage,
     rollout,
     running::ready,
     tls,
@@ -24,6 +26,8 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::False, locked_out_before_it_formed),
     (Verdict::False, bootstrap_failed),
     (Verdict::True, forming),
+    (Verdict::False, restore_held_back),
+    (Verdict::True, restoring_in_place),
     (Verdict::True, recovering),
     (Verdict::False, version_refused),
     (Verdict::False, upgrade_held_back),
@@ -52,6 +56,16 @@ fn forming(case: &Case<'_>) -> Option<Told> {
     }
     let words = || trouble(case.s).map_or_else(|| "the first member is starting".into(), |(_, words)| words);
     case.record.cluster_id.is_none().then(|| (Reason::WaitingForSeed, words()))
+}
+
+fn restore_held_back(case: &Case<'_>) -> Option<Told> {
+    in_place::told(case.s, case.record).filter(|(reason, _)| *reason == Reason::RestoreHeldBack)
+}
+
+fn restoring_in_place(case: &Case<'_>) -> Option<Told> {
+    let (reason, words) = in_place::told(case.s, case.record)?;
+    let grows = case.record.in_place.as_ref()?.stage == Stage::Growing && case.s.staged.is_none();
+    Some((reason, if grows { format!("{words}: {}", doing(case)) } else { words }))
 }
 
 fn version_refused(case: &Case<'_>) -> Option<Told> {

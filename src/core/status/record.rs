@@ -6,6 +6,7 @@ use crate::{
     action::ClusterDecision,
     certificates::Mounts,
     ids::ClusterId,
+    in_place,
     record::ClusterRecord,
     recovery, rollout,
     situation::ClusterSituation,
@@ -29,6 +30,7 @@ pub(super) fn record(s: &ClusterSituation, stopped: bool, next: &ClusterDecision
         blueprint: s.cluster.blueprint.clone(),
     };
     (record.recovery, record.refused_recovery) = recovery::records(s);
+    in_place::advance(s, &mut record);
     record.upgrade_waits_since = upgrade::waits_since(s);
     let target = target(s, spec);
     if target.is_some() && record.target != target {

@@ -8,6 +8,7 @@ pub mod departure;
 pub mod disruption;
 pub mod grants;
 pub(crate) mod growth;
+pub mod in_place;
 pub(crate) mod issuing;
 pub mod joining;
 pub(crate) mod leaving;

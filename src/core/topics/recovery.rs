@@ -69,6 +69,12 @@ pub(crate) fn kept_words(s: &ClusterSituation) -> Option<String> {
         |m: &&MemberFacts| s.is_kept(&m.member.name) && m.pvc.present().is_some_and(|pvc| !pvc.deleting);
     let names: Vec<String> =
         s.members.iter().filter(kept).map(|m| format!("data-{}", m.member.name)).collect();
+    if !names.is_empty() && s.cluster.recorded.recovery.is_none() {
+        return Some(format!(
+            "PVCs from before the restore are kept until all wanted voters serve: {}",
+            names.join(" ")
+        ));
+    }
     (!names.is_empty()).then(|| {
         format!(
             "PVCs from before the recovery are kept until all wanted voters serve: {}. Until then they are the only other copies of the data",
@@ -232,6 +238,11 @@ fn judge(s: &ClusterSituation, request: &str) -> Judgement {
     if s.cluster.recorded.cluster_id.is_none() {
         return refuse("recover-from: the cluster has not formed, so there is nothing to recover".into());
     }
+    if s.cluster.recorded.in_place.as_ref().is_some_and(|r| r.stage.stops_members()) {
+        return refuse(
+            "recover-from: the members are stopped for restoreInPlace. Remove the annotation".into(),
+        );
+    }
     let voters: Vec<&MemberFacts> = s.members.iter().filter(|m| s.is_voter(m)).collect();
     let Some(m) = s.members.iter().find(|m| m.member.name.as_str() == name) else {
         let all: Vec<&str> = voters.iter().map(|m| m.member.name.as_str()).collect();
@@ -299,6 +310,9 @@ fn only_member(m: &MemberFacts) -> String {
 /// Why the cluster cannot go on with this member's data, whatever the others have.
 fn unfit(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     let name = &m.member.name;
+    if s.is_replaced(name) {
+        return Some(format!("{name} has the data from before a restore, and never runs again"));
+    }
     if m.member.memory {
         return Some(format!(
             "{name} keeps its data in its Pod's memory, which no other Pod can read. Create a new EtcdCluster from a snapshot with bootstrap.restore"

@@ -279,6 +279,10 @@ fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Members that need another Pod or a larger volume to be what the target says.
 pub(crate) fn outdated<'a>(s: &'a ClusterSituation, target: &Target) -> Vec<&'a MemberFacts> {
-    let differs = |m: &&MemberFacts| pod_drift(s, target, m).is_some() || is_smaller(target, m);
-    s.members.iter().filter(|m| m.member.stays()).filter(differs).collect()
+    s.staying().filter(|m| differs(s, target, m)).collect()
+}
+
+/// Whether this member needs another Pod or a larger volume to be what the target says.
+pub(crate) fn differs(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> bool {
+    pod_drift(s, target, m).is_some() || is_smaller(target, m)
 }

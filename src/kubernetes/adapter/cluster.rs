@@ -44,6 +44,7 @@ impl KubeWrites for Kubernetes {
                 }
                 ClusterAction::DeleteBudget => this.delete_budget(&key).await,
                 ClusterAction::CreateMember { seed } => this.create_member(&key, seed, &member_name).await,
+                ClusterAction::StageMember => this.stage_member(&key).await,
                 ClusterAction::DeleteMember { name, uid, why, .. } => {
                     this.delete_member(&member(key, name, uid), why).await
                 }

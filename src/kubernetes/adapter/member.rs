@@ -18,6 +18,7 @@ use crate::{
     certificates::with_versions,
     failure::ApiFailure,
     gate::{Created, Deleted, Target},
+    in_place,
     objects::{self, is_controlled_by},
     ports::{KubeWrites as _, MemberKey, Outcome},
     stores::Stored,
@@ -67,6 +68,9 @@ impl Kubernetes {
                 Ok(Outcome::Done)
             }
             MemberAction::CreatePod { instruction, .. } => {
+                if self.would_split(key, &member).await? {
+                    return Ok(Outcome::Outdated);
+                }
                 let mut pod = objects::pod(&member, &self.0.settings, &instruction).map_err(built)?;
                 let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
                 pod.metadata = with_versions(pod.metadata, &member, get);
@@ -177,6 +181,8 @@ impl Kubernetes {
         let (reader, namespace) = (&self.0.reader, &key.cluster.namespace);
         let cluster = reader.get::<EtcdCluster>(namespace, &key.cluster.name).await?;
         let cluster = cluster.filter(|c| c.metadata.uid.as_deref() == Some(key.cluster.uid.as_str()));
+        // It runs no etcd while any other member has a Pod.
+        let staged = cluster.as_ref().and_then(in_place::staged);
         let stands = |r: &RecoveryStatus| {
             r.phase == RecoveryPhase::Rewriting && r.survivor.as_str() == key.name.as_str()
         };
@@ -187,6 +193,9 @@ impl Kubernetes {
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &shown).await?;
         let mut names: BTreeSet<String> = recovery.others.into_iter().collect();
         for other in members.iter().filter(|m| m.metadata.uid.as_deref() != Some(key.uid.as_str())) {
+            if staged.as_ref().is_some_and(|name| name.as_str() == other.name_any()) {
+                continue;
+            }
             if other.metadata.deletion_timestamp.is_none() {
                 return Ok(false);
             }

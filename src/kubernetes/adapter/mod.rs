@@ -11,6 +11,7 @@ mod member;
 mod owned;
 mod reads;
 mod shown;
+mod staged;
 mod tidy;
 mod unseen;
 mod upkeep;

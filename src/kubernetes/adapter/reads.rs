@@ -25,6 +25,7 @@ use super::{
 use crate::{
     adoption, certificates, credentials,
     failure::ApiFailure,
+    in_place,
     objects::{self, PodSettings},
     owned::certificate,
     ports::{ClusterKey, KubeReads},
@@ -140,7 +141,7 @@ impl Kubernetes {
         let secrets = names.into_iter().map(|name| (name.clone(), self.0.secrets.get(&key.namespace, &name)));
         let own = cluster.iter().flat_map(|cluster| owned::needed(cluster)).chain([Owned::Budget]);
         let own = own.filter_map(|object| Some((object, self.own(key, object)?))).collect();
-        let snapshot = cluster.as_deref().and_then(upgrades::snapshot_name);
+        let snapshot = cluster.as_deref().and_then(upgrades::awaited).map(|(name, _)| name);
         Shown {
             snapshot: snapshot.and_then(|name| self.0.stores.get(&key.namespace, &name)),
             cluster,
@@ -200,8 +201,10 @@ fn view_of(shown: &Shown, settings: &PodSettings) -> SeenCluster {
                     view.issuer = issuer(shown, cluster, port, settings);
                 }
             }
-            let save_first = upgrades::view(cluster, shown.snapshot.as_deref());
-            ClusterView { tls, root, users, save_first, ..view::cluster(cluster) }
+            let (snapshot, restores) = (shown.snapshot.as_deref(), in_place::saves(cluster).is_some());
+            let save_first = upgrades::view(cluster, snapshot.filter(|_| !restores));
+            let in_place = in_place::request(cluster, snapshot.filter(|_| restores));
+            ClusterView { tls, root, users, save_first, in_place, ..view::cluster(cluster) }
         })),
         objects,
         budget,

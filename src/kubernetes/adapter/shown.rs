@@ -16,7 +16,7 @@ use crate::secrets::Named;
 /// Everything that a view of one cluster depends on. A stored object is never changed, only replaced.
 pub(super) struct Shown {
     pub(super) cluster: Option<Arc<EtcdCluster>>,
-    /// The EtcdSnapshot that a change of version waits for.
+    /// The EtcdSnapshot that a change of version or a restore in place waits for.
     pub(super) snapshot: Option<Arc<EtcdSnapshot>>,
     /// The objects that it owns beside its members.
     pub(super) own: BTreeMap<Owned, Own>,

@@ -389,6 +389,9 @@ pub(super) fn restoring(
     given.set("ETCD_INITIAL_CLUSTER", initial_cluster);
     given.set("ETCD_INITIAL_CLUSTER_TOKEN", &member.spec.cluster_token);
     given.set("ETCD_PEER_URLS", address::peer_url(member));
+    if let Some(revision) = member.annotations().get(labels::RESTORE_REVISION) {
+        given.set("RESTORE_REVISION", revision);
+    }
     // Says whether the spec has a password for data that asks for one.
     let own = names::root_password(&member.spec.cluster_name);
     given.secret("ETCD_USERNAME", &own, credentials::USERNAME, true);

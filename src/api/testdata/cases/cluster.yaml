@@ -303,6 +303,24 @@
   was: {version: 3.6.16, auth: {rootCredentialsSecretRef: {name: b}}}
   spec: {version: 3.6.17, replicas: 1, auth: {rootCredentialsSecretRef: {name: b}}}
 
+# Restore in place
+- case: a restore in place after a snapshot
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, source: {pvc: {claimName: c, subPath: a.db}}, snapshotBefore: {destination: {pvc: {claimName: c}}}}}
+- case: a restore in place that skips the snapshot
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, source: {pvc: {claimName: c, subPath: a.db}}, skipSnapshot: true}}
+- case: a restore in place that says nothing of the snapshot
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, source: {pvc: {claimName: c, subPath: a.db}}}}
+  refused: restoreInPlace needs either snapshotBefore
+- case: a restore in place that takes and skips the snapshot
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, source: {pvc: {claimName: c, subPath: a.db}}, skipSnapshot: true, snapshotBefore: {destination: {pvc: {claimName: c}}}}}
+  refused: restoreInPlace needs either snapshotBefore
+- case: a restore in place without a path
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, source: {pvc: {claimName: c}}, skipSnapshot: true}}
+  refused: restoreInPlace.source must name the snapshot itself
+- case: a restore in place of data in memory
+  spec: {version: 3.6.16, storage: {medium: Memory}, restoreInPlace: {clusterID: ab, source: {pvc: {claimName: c, subPath: a.db}}, skipSnapshot: true}}
+  refused: restoreInPlace cannot be combined with storage.medium Memory
+
 # Bootstrap
 - case: a restore from S3
   spec: {version: 3.6.16, bootstrap: {restore: {source: {s3: {endpoint: "https://s3.example.com", bucket: b, key: a.db, credentialsSecretRef: {name: c}}}}}}

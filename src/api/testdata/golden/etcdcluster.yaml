@@ -22,6 +22,14 @@ spec:
     users: [{name: app, passwordSecretRef: {name: app}, roles: [app]}]
     roles: [{name: app, permissions: [{key: a, rangeEnd: b, access: readwrite}]}]
     prune: true
+  restoreInPlace:
+    clusterID: 00000000000000aa
+    source:
+      s3: {endpoint: "https://s3.example.com", bucket: backups, key: db/2.db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
+    snapshotBefore:
+      destination:
+        s3: {endpoint: "https://s3.example.com", bucket: backups, key: db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
+    stopFirst: true
   bootstrap:
     restore:
       source:
@@ -132,6 +140,16 @@ status:
     leftBehind: [example-a1b2c]
     begun: "2026-01-01T00:00:00Z"
     ended: "2026-01-01T00:01:00Z"
+  restoreInPlace:
+    clusterID: 00000000000000aa
+    sourceHash: d14dce45312474ca
+    member: example-x7k2p
+    phase: Restored
+    since: "2026-01-01T00:01:00Z"
+    revision: 1767225600000000
+    snapshot: example-x7k2p-before-restore
+    replaced: [example-a1b2c]
+    replacedAt: "2026-01-01T00:00:00Z"
   refusedRecovery:
     request: example-a1b2c
     why: "recover-from: the data of example-a1b2c is lost; name another voter"

@@ -10,6 +10,8 @@ mod faults;
 #[cfg(test)]
 mod identity;
 #[cfg(test)]
+mod in_place;
+#[cfg(test)]
 mod prefix;
 #[cfg(test)]
 mod proxy;

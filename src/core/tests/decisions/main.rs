@@ -19,6 +19,7 @@ mod figures;
 mod fixtures;
 mod from_snapshot;
 mod healing;
+mod in_place;
 mod issuing;
 mod judge;
 mod lost_node;

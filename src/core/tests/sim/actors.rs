@@ -307,6 +307,7 @@ impl Operator {
             // No cluster of the simulation asks for authentication, has the operator sign certificates, or changes its minor.
             ClusterAction::KeepPasswords(_)
             | ClusterAction::SetPassword(_)
+            | ClusterAction::StageMember
             | ClusterAction::Sign(..)
             | ClusterAction::PadLog { .. } => None,
             ClusterAction::Tidy(object) => Some(ApiCall::Tidy { object: *object, m: 0 }),

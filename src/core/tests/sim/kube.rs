@@ -167,6 +167,7 @@ impl Server {
             blueprint: blueprint_of("t"),
             rolls: true,
             recover_from: None,
+            in_place: None,
             restart: None,
             save_first: None,
             snapshot_count: None,

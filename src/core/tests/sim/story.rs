@@ -98,6 +98,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
             format!("sets the PodDisruptionBudget: evictions must leave {min_available} voters")
         }
         ClusterAction::DeleteBudget => "deletes the PodDisruptionBudget, which would guard nobody".into(),
+        ClusterAction::StageMember => "creates the first member of a restore".into(),
         ClusterAction::CreateMember { seed: true } => {
             "creates an EtcdMember, which is to form the cluster".into()
         }

@@ -118,6 +118,17 @@ async fn locked(password: &str) -> Fake {
 }
 
 #[tokio::test]
+async fn a_token_that_was_dropped_is_followed_by_another_login() {
+    let fake = locked("pw").await;
+    let operator = operator(&fake, &["pw"]);
+    for logins in 1..=2 {
+        assert!(operator.reader.look(&fake.target()).await.serves());
+        assert_eq!(fake.count("Authenticate"), logins);
+        operator.session.forget_token();
+    }
+}
+
+#[tokio::test]
 async fn one_login_serves_all_calls_until_etcd_forgets_its_token() {
     let fake = locked("pw").await;
     let mut operator = operator(&fake, &["pw"]);

@@ -1,0 +1,209 @@
+//! A restore in place: what each stage waits for, and what ends it.
+
+use etcd_operator_core::{
+    action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
+    cluster::decide,
+    condition::Verdict,
+    departure::departure,
+    ids::ClusterId,
+    in_place::role,
+    member,
+    reason::Reason,
+    record::Stage,
+    recovery::{self, FENCING},
+    situation::{ClusterSituation, Departure, ListFact, MemberFacts, MemberSituation, Role},
+    status::report,
+    time::Time,
+    view::{InPlaceRequest, JoinInstruction, Presence, SnapshotState},
+};
+
+use crate::fixtures::*;
+
+const RESTORED: ClusterId = ClusterId(8);
+
+fn asked() -> ClusterSituation {
+    let mut s = cluster(3, vec![voter(0), voter(1), voter(2)]);
+    s.cluster.in_place = Some(Box::new(InPlaceRequest {
+        replaces: Some(CLUSTER),
+        source: "a.db".into(),
+        names: vec!["m0".into(), "m8".into(), "m9".into()],
+        snapshot: Some(SnapshotState::Stored),
+        stop_first: false,
+    }));
+    s
+}
+
+fn request(s: &mut ClusterSituation) -> &mut InPlaceRequest {
+    s.cluster.in_place.as_mut().unwrap()
+}
+
+fn staged(s: &mut ClusterSituation) -> &mut MemberFacts {
+    s.staged.as_mut().unwrap()
+}
+
+fn next(s: &ClusterSituation) -> Option<Stage> {
+    report(s).record.in_place.map(|r| r.stage)
+}
+
+/// The new member, with the snapshot on its volume.
+fn filled() -> MemberFacts {
+    let mut m = MemberFacts { pvc: Presence::Present(pvc(8)), ..newcomer(8) };
+    (m.member.seed, m.member.founds, m.member.recorded.pvc_uid) = (true, RESTORED, Some(pvc(8).uid));
+    m
+}
+
+/// A restore that has done all that this stage waits for.
+fn at(wanted: Stage) -> ClusterSituation {
+    let mut s = asked();
+    for stage in [Stage::Preparing, Stage::Saving, Stage::Fencing, Stage::Starting, Stage::Growing] {
+        assert_eq!(next(&s), Some(stage));
+        s.cluster.recorded = report(&s).record;
+        match stage {
+            Stage::Preparing => s.staged = Some(Box::new(filled())),
+            Stage::Fencing => {
+                for m in &mut s.members {
+                    (m.pod, m.look) = (Presence::Absent, unknown());
+                }
+                (s.now, s.list) = (NOW + FENCING, ListFact::Unknown { since: NOW });
+            }
+            Stage::Starting => staged(&mut s).pod = Presence::Present(pod(8)),
+            Stage::Growing => s.members.push(*s.staged.take().unwrap()),
+            _ => {}
+        }
+        if stage == wanted {
+            break;
+        }
+    }
+    s
+}
+
+type Change = fn(&mut ClusterSituation);
+
+#[test]
+fn a_request_for_another_cluster_or_a_paused_one_only_warns() {
+    let changes: [Change; 3] = [
+        |s| s.cluster.recorded.cluster_id = Some(ClusterId(99)),
+        |s| s.cluster.recorded.cluster_id = None,
+        |s| s.cluster.replicas = 0,
+    ];
+    for change in changes {
+        let mut s = asked();
+        change(&mut s);
+        s.list = ListFact::Unknown { since: NOW };
+        s.members.clear();
+        assert_eq!((next(&s), report(&s).spec_warnings.unwrap().reason), (None, Reason::RestoreRefused));
+    }
+}
+
+#[test]
+fn no_stage_ends_before_all_that_it_waits_for() {
+    let cases: [(Stage, Change); 9] = [
+        (Stage::Preparing, |s| s.staged = None),
+        (Stage::Preparing, |s| staged(s).member.restores = true),
+        (Stage::Saving, |s| request(s).snapshot = Some(SnapshotState::Running(None))),
+        (Stage::Saving, |s| request(s).snapshot = Some(SnapshotState::Failed("full".into()))),
+        (Stage::Fencing, |s| s.now = NOW),
+        (Stage::Fencing, |s| s.members[1].pod = Presence::Present(idle_pod(1))),
+        (Stage::Fencing, |s| s.members[1].pod = Presence::Unknown),
+        (Stage::Fencing, |s| s.list = asked().list),
+        (Stage::Starting, |s| staged(s).pod = Presence::Present(idle_pod(8))),
+    ];
+    for (n, (stage, change)) in cases.into_iter().enumerate() {
+        let mut s = at(stage);
+        change(&mut s);
+        let said = report(&s);
+        assert_eq!((next(&s), said.record.cluster_id), (Some(stage), Some(CLUSTER)), "case {n}");
+        assert_eq!(said.available.verdict == Verdict::False, stage.stops_members(), "case {n}");
+    }
+}
+
+#[test]
+fn the_present_data_goes_unsaved_only_while_the_request_says_so() {
+    let mut s = at(Stage::Saving);
+    request(&mut s).snapshot = Some(SnapshotState::Failed("no quorum".into()));
+    let said = report(&s).progressing;
+    assert!(said.reason == Reason::RestoreHeldBack && said.message.contains("skipSnapshot"), "{said:?}");
+    request(&mut s).snapshot = None;
+    assert_eq!(next(&s), Some(Stage::Fencing));
+    s.cluster.recorded = report(&s).record;
+    request(&mut s).snapshot = Some(SnapshotState::Running(None));
+    assert_eq!(next(&s), Some(Stage::Cancelled));
+}
+
+#[test]
+fn a_changed_source_or_spec_or_a_lost_volume_begins_again_once_the_new_member_is_gone() {
+    let changes: [Change; 3] = [
+        |s| request(s).source = "b.db".into(),
+        |s| staged(s).member.blueprint.size = Some(1),
+        |s| staged(s).pvc = Presence::Absent,
+    ];
+    for change in changes {
+        let mut s = at(Stage::Saving);
+        change(&mut s);
+        s.cluster.recorded = report(&s).record;
+        assert_eq!(next(&s), Some(Stage::Cancelled));
+        assert!(
+            matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { name, .. }) if name.as_str() == "m8")
+        );
+        s.staged = None;
+        assert_eq!(next(&s), Some(Stage::Preparing));
+    }
+}
+
+#[test]
+fn the_new_member_starts_only_alone_and_never_as_a_new_cluster() {
+    let does = |s: &ClusterSituation| {
+        member::decide(&MemberSituation { recovery: role(s, &"m8".into()), ..situation(filled()) })
+    };
+    let mut s = at(Stage::Starting);
+    let instruction = JoinInstruction::Existing { initial_cluster: alone(8) };
+    assert_eq!(
+        does(&s),
+        MemberDecision::Act(MemberAction::CreatePod { instruction, pvc_uid: Some(pvc(8).uid) })
+    );
+    s.members[0].pod = Presence::Present(idle_pod(0));
+    for s in [s, at(Stage::Preparing), at(Stage::Saving), at(Stage::Fencing)] {
+        assert!(matches!(does(&s), MemberDecision::Wait { .. }));
+    }
+}
+
+#[test]
+fn the_way_back_is_open_until_the_new_pod_is_ready_and_waits_for_its_end() {
+    let mut s = at(Stage::Starting);
+    s.cluster.in_place = None;
+    assert_eq!(report(&s).record.cluster_id, Some(RESTORED));
+    staged(&mut s).pod = Presence::Present(idle_pod(8));
+    s.cluster.recorded = report(&s).record;
+    s.now = s.now + FENCING;
+    assert_eq!((next(&s), role(&s, &"m0".into())), (Some(Stage::Withdrawing), Some(Role::Fenced)));
+    s.staged = None;
+    s.cluster.recorded = report(&s).record;
+    assert_eq!((s.cluster.recorded.cluster_id, role(&s, &"m0".into())), (Some(CLUSTER), None));
+}
+
+#[test]
+fn old_members_stay_stopped_with_their_volumes_and_are_not_recovered_from() {
+    let mut s = at(Stage::Growing);
+    assert_eq!((next(&s), report(&s).spec_warnings), (Some(Stage::Growing), None));
+    let mut restored = list(vec![listed(8)]);
+    restored.cluster_id = RESTORED;
+    s.list = ListFact::Known { at: NOW, list: restored };
+    s.members[0].member.deleting = Some(NOW);
+    assert_ne!(departure(&s, &"m0".into()), Departure::Go);
+    assert_eq!(recovery::role(&s, &"m0".into()), Some(Role::Fenced));
+    for mut s in [s, at(Stage::Fencing)] {
+        s.cluster.recover_from = Some("m1 force".into());
+        assert!(report(&s).record.refused_recovery.unwrap().why.contains("restore"));
+    }
+}
+
+#[test]
+fn a_second_restore_begins_at_a_later_revision_even_if_the_clock_went_back() {
+    let mut s = at(Stage::Growing);
+    let first = s.cluster.recorded.in_place.clone().unwrap();
+    request(&mut s).replaces = Some(RESTORED);
+    s.now = Time(1);
+    let second = report(&s).record.in_place.unwrap();
+    assert!(second.revision >= first.revision + 1_000_000_000);
+    assert_eq!((second.member.as_str(), &second.replaced), ("m9", &first.replaced));
+}

@@ -1,0 +1,58 @@
+//! The effects and live reads for the member that a restore in place fills with a snapshot.
+
+use etcd_operator_api::{EtcdCluster, EtcdMember};
+use etcd_operator_core::record::Stage;
+use etcd_operator_failpoints::Effect;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+
+use super::{Kubernetes, built};
+use crate::{
+    failure::ApiFailure,
+    gate::Created,
+    in_place,
+    ports::{ClusterKey, MemberKey, Outcome},
+};
+
+impl Kubernetes {
+    pub(super) async fn stage_member(&self, key: &ClusterKey) -> Result<Outcome, ApiFailure> {
+        let member = self.stored_cluster(key).and_then(|cluster| in_place::member(&cluster));
+        let Some(member) = member.transpose().map_err(built)? else { return Ok(Outcome::Outdated) };
+        Ok(match self.0.writer.create(Effect::CreateMember, &member).await? {
+            Created::New(_) => Outcome::Done,
+            Created::Exists => Outcome::Outdated,
+        })
+    }
+
+    /// Whether a Pod of this member could run the restored etcd beside the old one. For a staged member nothing rests on a store:
+    /// live reads must show that it is to start, and that no other member has a Pod.
+    pub(super) async fn would_split(&self, key: &MemberKey, member: &EtcdMember) -> Result<bool, ApiFailure> {
+        let staged = self.stored_cluster(&key.cluster).and_then(|cluster| in_place::staged(&cluster));
+        if staged.as_ref() != Some(&key.name) || member.spec.restore.is_some() {
+            return Ok(false);
+        }
+        let (reader, namespace) = (&self.0.reader, &key.cluster.namespace);
+        let record = reader
+            .get::<EtcdCluster>(namespace, &key.cluster.name)
+            .await?
+            .as_ref()
+            .and_then(in_place::recorded);
+        if record.is_none_or(|r| r.stage != Stage::Starting || r.member != key.name) {
+            return Ok(true);
+        }
+        let shown = self.0.stores.members_of(&key.cluster.uid);
+        let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &shown).await?;
+        for other in &members {
+            let name = other.name_any();
+            if name != key.name.as_str() && reader.get::<Pod>(namespace, &name).await?.is_some() {
+                tracing::warn!(
+                    namespace,
+                    pod = name,
+                    "the restore waits until this Pod is gone. If that lasts, delete it"
+                );
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,140 @@
+//! Translates a restore in place between core and the EtcdCluster, and builds its EtcdMember. Pure.
+
+use etcd_operator_api::{
+    EtcdCluster, EtcdMember, EtcdSnapshot, RestoreInPlace, RestoreInPlacePhase as Phase,
+    RestoreInPlaceStatus, RestoreSpec, SnapshotBefore, labels, names,
+};
+use etcd_operator_core::{
+    ids::{ClusterId, MemberName},
+    record::{InPlace, Stage},
+    view::{InPlaceRequest, SnapshotState},
+};
+use k8s_openapi::{apimachinery::pkg::apis::meta::v1::Time, jiff::Timestamp};
+use kube::ResourceExt as _;
+use serde_json::json;
+use sha1::{Digest as _, Sha1};
+
+use crate::{
+    objects::{self, BuildError, NewMember},
+    snapshots,
+    status::timestamp,
+    view::time,
+};
+
+fn last(cluster: &EtcdCluster) -> Option<&RestoreInPlaceStatus> {
+    cluster.status.as_ref()?.restore_in_place.as_ref()
+}
+
+fn hash<const N: usize>(text: &str) -> [u8; N] {
+    let digest = Sha1::digest(text.as_bytes());
+    let mut bytes = digest.iter().copied();
+    std::array::from_fn(|_| bytes.next().unwrap_or_default())
+}
+
+fn source_hash(request: &RestoreInPlace) -> String {
+    format!("{:016x}", u64::from_be_bytes(hash(&json!(request.source).to_string())))
+}
+
+/// What the spec asks for. `snapshot` is the EtcdSnapshot that [`saves`] names.
+pub(crate) fn request(cluster: &EtcdCluster, snapshot: Option<&EtcdSnapshot>) -> Option<Box<InPlaceRequest>> {
+    let request = cluster.spec.restore_in_place.as_ref()?;
+    // Each restore has another revision, so each gets other names.
+    let (uid, before) = (cluster.uid().unwrap_or_default(), last(cluster).map_or(0, |r| r.revision));
+    let name = |n: u8| {
+        let suffix = names::suffix(hash(&format!("{uid}/{before}/{n}")));
+        MemberName(format!("{}-{suffix}", cluster.name_any()))
+    };
+    let state = snapshot.map_or(SnapshotState::Running(None), snapshots::progress);
+    Some(Box::new(InPlaceRequest {
+        replaces: request.cluster_id.parse().ok(),
+        source: source_hash(request),
+        names: (0..3).map(name).collect(),
+        snapshot: (!request.skip_snapshot).then_some(state),
+        stop_first: request.stop_first,
+    }))
+}
+
+/// Name and destination of the EtcdSnapshot that the restore waits for.
+pub(crate) fn saves(cluster: &EtcdCluster) -> Option<(String, &SnapshotBefore)> {
+    let name = last(cluster).filter(|r| r.phase == Phase::Saving)?.snapshot.clone()?;
+    Some((name, cluster.spec.restore_in_place.as_ref()?.snapshot_before.as_ref()?))
+}
+
+/// When the data was last replaced. The end of time while a request stands, so that no schedule deletes its source.
+pub(crate) fn replaced_at(cluster: &EtcdCluster) -> Option<Time> {
+    let id = cluster.status.as_ref()?.cluster_id.as_ref()?.parse::<ClusterId>();
+    let stands =
+        cluster.spec.restore_in_place.as_ref().is_some_and(|r| r.cluster_id.parse::<ClusterId>() == id);
+    if stands { Some(Time(Timestamp::MAX)) } else { last(cluster)?.replaced_at.clone() }
+}
+
+/// The name of the member that waits beside the cluster.
+pub(crate) fn staged(cluster: &EtcdCluster) -> Option<MemberName> {
+    recorded(cluster)?.staged().cloned()
+}
+
+/// The EtcdMember that gets the snapshot. None if it is not due.
+pub(crate) fn member(cluster: &EtcdCluster) -> Option<Result<EtcdMember, BuildError>> {
+    let request = cluster.spec.restore_in_place.as_ref()?;
+    let r = last(cluster).filter(|r| r.phase == Phase::Preparing && r.source_hash == source_hash(request))?;
+    let target = cluster.status.as_ref()?.observed.as_ref()?;
+    Some(objects::member(cluster, target, NewMember { name: &r.member, seed: true }).map(|mut member| {
+        member.spec.restore = Some(RestoreSpec { source: request.source.clone() });
+        member.annotations_mut().insert(labels::RESTORE_REVISION.to_owned(), r.revision.to_string());
+        member
+    }))
+}
+
+/// What the status records.
+pub(crate) fn recorded(cluster: &EtcdCluster) -> Option<Box<InPlace>> {
+    let status = last(cluster)?;
+    Some(Box::new(InPlace {
+        // The rest must stay known, because it keeps members stopped.
+        replaces: status.cluster_id.parse().unwrap_or(ClusterId(0)),
+        source: status.source_hash.clone(),
+        member: status.member.clone().into(),
+        stage: match status.phase {
+            Phase::Preparing => Stage::Preparing,
+            Phase::Saving => Stage::Saving,
+            Phase::Fencing => Stage::Fencing,
+            Phase::Starting => Stage::Starting,
+            Phase::Growing => Stage::Growing,
+            Phase::Restored => Stage::Restored,
+            Phase::Withdrawing => Stage::Withdrawing,
+            Phase::Cancelled => Stage::Cancelled,
+        },
+        since: time(&status.since),
+        revision: u64::try_from(status.revision).unwrap_or_default(),
+        snapshot: status.snapshot.clone(),
+        replaced: status.replaced.iter().cloned().map(Into::into).collect(),
+        replaced_at: status.replaced_at.as_ref().map(time),
+    }))
+}
+
+/// The status of a restore.
+pub(crate) fn status(r: &InPlace) -> RestoreInPlaceStatus {
+    RestoreInPlaceStatus {
+        cluster_id: r.replaces.to_string(),
+        source_hash: r.source.clone(),
+        member: r.member.to_string(),
+        phase: match r.stage {
+            Stage::Preparing => Phase::Preparing,
+            Stage::Saving => Phase::Saving,
+            Stage::Fencing => Phase::Fencing,
+            Stage::Starting => Phase::Starting,
+            Stage::Growing => Phase::Growing,
+            Stage::Restored => Phase::Restored,
+            Stage::Withdrawing => Phase::Withdrawing,
+            Stage::Cancelled => Phase::Cancelled,
+        },
+        since: timestamp(r.since),
+        revision: i64::try_from(r.revision).unwrap_or(i64::MAX),
+        snapshot: r.snapshot.clone(),
+        replaced: r.replaced.iter().map(ToString::to_string).collect(),
+        replaced_at: r.replaced_at.map(timestamp),
+    }
+}
+
+#[cfg(test)]
+#[path = "in_place_tests.rs"]
+mod tests;

@@ -1,0 +1,146 @@
+//! The data of a running cluster is replaced by a snapshot, or stays because the snapshot is damaged.
+
+#![allow(clippy::print_stderr, reason = "a test of minutes shows how far it is")]
+
+use std::path::Path;
+
+use etcd_operator_api::{EtcdCluster, EtcdSnapshot, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
+use etcd_operator_testbed::{ObjectStore, eventually, object};
+use k8s_openapi::api::core::v1::{Secret, Service};
+use kube::ResourceExt as _;
+use kube::api::PostParams;
+use serde_json::{Value, json};
+
+use crate::auth::{wish, with_root};
+use crate::backup::complete;
+use crate::support::converged::{converged, says_within, words};
+use crate::support::{LIMIT, SETTLE, Scene, etcd, spec, tls};
+
+/// The machine's own address in the testbed, which Pods reach.
+const HERE: [u8; 4] = [10, 99, 0, 1];
+const ROOT: &str = "--user=root:passw0rd";
+
+async fn begin(name: &str) -> (Scene, ObjectStore) {
+    let mut scene = Scene::without_operator(name).await;
+    let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
+    assert!(image.is_file(), "{} is missing: run make image", image.display());
+    scene.testbed.load_image(&image).await.unwrap();
+    scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
+    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
+    let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
+    let secret = json!({"metadata": {"name": "s3"}, "stringData": {
+        "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
+    scene
+        .api::<Secret>()
+        .create(&PostParams::default(), &serde_json::from_value(secret).unwrap())
+        .await
+        .unwrap();
+    (scene, store)
+}
+
+fn s3(store: &ObjectStore, key: &str) -> Value {
+    json!({"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": key,
+        "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}})
+}
+
+/// Stores `prod/one.db`.
+async fn save(scene: &Scene, store: &ObjectStore) {
+    let spec = json!({"clusterRef": {"name": "db"}, "destination": s3(store, "prod")});
+    let snapshot = EtcdSnapshot::new("one", serde_json::from_value(spec).unwrap());
+    scene.api::<EtcdSnapshot>().create(&PostParams::default(), &snapshot).await.unwrap();
+    complete(scene, "one").await;
+}
+
+async fn restore(scene: &Scene, store: &ObjectStore, key: &str) {
+    let id = scene.get("db").await.status_or_default().cluster_id;
+    let request = json!({"clusterID": id, "source": s3(store, key), "snapshotBefore": {"destination": s3(store, "prod")}});
+    scene.edit("db", json!({"spec": {"restoreInPlace": request}})).await;
+}
+
+async fn reaches(scene: &Scene, phase: RestoreInPlacePhase) -> RestoreInPlaceStatus {
+    let began = std::time::Instant::now();
+    let reached = |cluster: Option<&EtcdCluster>| {
+        let cluster = cluster.expect("the cluster stays");
+        eprintln!("{} s: {}", began.elapsed().as_secs(), words(cluster));
+        cluster
+            .status_or_default()
+            .restore_in_place
+            .filter(|r| r.phase == phase)
+            .ok_or_else(|| words(cluster))
+    };
+    object(scene.api::<EtcdCluster>(), "db", &format!("{phase:?}"), LIMIT * 2, reached).await.unwrap()
+}
+
+async fn ask(scene: &Scene, args: &[&str]) -> Value {
+    eventually("etcd answers", SETTLE, async || etcd::ask(scene, "db", args).await).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_watcher_must_start_over() {
+    tls::on();
+    let (scene, store) = begin("in-place").await;
+    wish(&scene, "passw0rd").await;
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
+    let old = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    let service = scene.api::<Service>().get("db-client").await.unwrap().uid();
+    let lease = ask(&scene, &[ROOT, "lease", "grant", "3600"]).await["ID"].as_i64().unwrap();
+    let lease = format!("--lease={lease:x}");
+    ask(&scene, &[ROOT, "put", "leased", "1", &lease]).await;
+    ask(&scene, &[ROOT, "put", "plain", "1"]).await;
+    let all = [ROOT, "get", "--prefix", ""];
+    let before = ask(&scene, &all).await;
+    save(&scene, &store).await;
+    ask(&scene, &[ROOT, "del", "plain"]).await;
+    let seen = ask(&scene, &[ROOT, "put", "later", "1"]).await["header"]["revision"].as_i64().unwrap();
+
+    restore(&scene, &store, "prod/one.db").await;
+    let record = reaches(&scene, RestoreInPlacePhase::Restored).await;
+    // It also checks that no old member and no old volume is left.
+    let status = converged(&scene, "db", 3, LIMIT).await.status_or_default();
+    assert_ne!(status.cluster_id, old);
+    assert_eq!(
+        status.restore_in_place.as_ref(),
+        Some(&record),
+        "the request stands, and is not taken up again"
+    );
+    assert_eq!(scene.api::<Service>().get("db-client").await.unwrap().uid(), service);
+    let after = ask(&scene, &all).await;
+    assert_eq!(after["kvs"], before["kvs"]);
+    assert_eq!(after["header"]["revision"].as_i64(), Some(record.revision));
+    // etcd refuses a lease that it does not have.
+    ask(&scene, &[ROOT, "put", "more", "1", &lease]).await;
+    assert!(etcd::ask(&scene, "db", &["get", "plain"]).await.is_err(), "etcd asks for no password");
+
+    let from = format!("--rev={}", seen + 1);
+    let watched =
+        tokio::time::timeout(SETTLE, etcd::ask(&scene, "db", &[ROOT, "watch", "plain", &from])).await;
+    let ended = watched.expect("the watch goes on as if nothing had happened").unwrap_err();
+    assert!(ended.contains("compacted"), "{ended}");
+    let saved = complete(&scene, &record.snapshot.unwrap()).await.artifact.unwrap();
+    assert!(saved.cluster_id == old && saved.revision >= Some(seen), "{saved:?}");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdrawn() {
+    let (scene, store) = begin("in-place-damaged").await;
+    scene.cluster("db", 1).await;
+    let old = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+    let pod = scene.pods().await[0].uid();
+    save(&scene, &store).await;
+    let mut content = std::fs::read(store.file("prod/one.db")).unwrap();
+    content[5_000] ^= 1;
+    std::fs::write(store.file("damaged.db"), content).unwrap();
+
+    restore(&scene, &store, "damaged.db").await;
+    let held_back = [conditions::PROGRESSING, "False", "RestoreHeldBack", "damaged.db cannot be restored"];
+    says_within(&scene, "db", held_back, LIMIT).await;
+    ask(&scene, &["put", "meanwhile", "1"]).await;
+
+    scene.edit("db", json!({"spec": {"restoreInPlace": null}})).await;
+    reaches(&scene, RestoreInPlacePhase::Cancelled).await;
+    assert_eq!(converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id, old);
+    assert!(scene.pods().await.iter().any(|now| now.uid() == pod), "the member was restarted");
+    assert_eq!(ask(&scene, &["get", "meanwhile"]).await["count"], 1);
+    scene.finish().await;
+}
