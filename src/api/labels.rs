@@ -48,6 +48,8 @@ pub const DATA_DIR_SUBPATH: &str = "etcd-operator.cozystack.io/data-dir-subpath"
 pub const PEER_AUTO_TLS: &str = "etcd-operator.cozystack.io/peer-auto-tls";
 /// On an EtcdCluster: "tls" or "plain", what all its clients speak. It lets a change of client TLS close the port to the other.
 pub const CLIENTS_USE: &str = "etcd-operator.cozystack.io/clients-use";
+/// On an EtcdCluster: "client", "peer" or "client,peer". Only these ports lose TLS when it is removed from the spec.
+pub const TURN_OFF_TLS: &str = "etcd-operator.cozystack.io/turn-off-tls";
 /// On an EtcdCluster: "true" stops every effect on the cluster. Its status stays true.
 pub const RECONCILE_PAUSED: &str = "etcd-operator.cozystack.io/reconcile-paused";
 

@@ -118,6 +118,9 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> TlsVie
     }
     let auto = cluster.annotations().get(labels::PEER_AUTO_TLS).is_some_and(|value| value == "true");
     view.peer_auto = auto && view.peer.is_none();
+    let off = cluster.annotations().get(labels::TURN_OFF_TLS).map_or("", String::as_str);
+    view.may_turn_off =
+        Port::ALL.into_iter().filter(|port| off.split(',').any(|name| name.trim() == port.name())).collect();
     view.clients_use = match cluster.annotations().get(labels::CLIENTS_USE).map(String::as_str) {
         Some("tls") => Some(Stage::Tls),
         Some("plain") => Some(Stage::Plain),

@@ -69,6 +69,16 @@ fn a_secret_that_etcd_would_work_with_is_taken() {
 }
 
 #[test]
+fn only_ports_that_the_annotation_names_may_lose_tls() {
+    for (value, ports) in [("true", vec![]), ("peer", vec![Port::Peer]), ("peer, client", Port::ALL.to_vec())]
+    {
+        let mut cluster = peers();
+        cluster.metadata.annotations = Some([(labels::TURN_OFF_TLS.to_owned(), value.to_owned())].into());
+        assert_eq!(view(&cluster, |_| Named::Absent).may_turn_off, ports);
+    }
+}
+
+#[test]
 fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
     let ca = ca();
     let without = |key: &str| {

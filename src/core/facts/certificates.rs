@@ -19,6 +19,14 @@ pub enum Port {
 impl Port {
     /// Both.
     pub const ALL: [Port; 2] = [Port::Client, Port::Peer];
+
+    /// Its name under `spec.tls`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Port::Client => "client",
+            Port::Peer => "peer",
+        }
+    }
 }
 
 /// Which certificate of a cluster.
@@ -192,6 +200,8 @@ pub struct TlsView {
     pub peer_auto: bool,
     /// What all clients speak, by a person's word (annotation `clients-use`): plain or TLS.
     pub clients_use: Option<Stage>,
+    /// The ports that may lose TLS (annotation `turn-off-tls`).
+    pub may_turn_off: Vec<Port>,
 }
 
 impl TlsView {

@@ -125,6 +125,14 @@ pub(crate) fn pass(s: &ClusterSituation, to: &Mounts) -> Option<Pass> {
 /// What a person must do before the next pass of this port.
 fn held(s: &ClusterSituation, port: Port) -> Option<Told> {
     let (now, asked) = (present(s, port)?, asked(s, port));
+    // A field is easily lost from a manifest, and a plain port lets every client in.
+    if now == Stage::Tls && asked == Stage::Plain && !s.cluster.tls.may_turn_off.contains(&port) {
+        let name = port.name();
+        let words = format!(
+            "tls.{name} was removed from the spec. Members keep TLS, but their certificates are not renewed. Put it back, or confirm with the annotation etcd-operator.cozystack.io/turn-off-tls={name} (client,peer for both ports)"
+        );
+        return Some((Reason::TlsChangeHeldBack, words));
+    }
     if now == Stage::Both && s.cluster.tls.clients_use != Some(asked) {
         let (value, kept, closed) =
             if asked == Stage::Tls { ("tls", "TLS", "plain") } else { ("plain", "plain", "TLS") };
@@ -191,11 +199,26 @@ pub(crate) fn words(from: &Mounts, to: &Mounts) -> String {
         Stage::Unverified => "unverified certificates",
         Stage::Auto => "--peer-auto-tls",
     };
-    let moves = [(Port::Client, "client"), (Port::Peer, "peer")].into_iter().filter_map(|(port, name)| {
+    let moves = Port::ALL.into_iter().filter_map(|port| {
+        let name = port.name();
         let (from, to) = (stage(from.stage(port)), stage(to.stage(port)));
         (from != to).then(|| format!("the {name} port goes from {from} to {to}"))
     });
     moves.collect::<Vec<_>>().join(", and ")
+}
+
+/// The warning about a port with TLS for which only one of the spec and the annotation says to turn it off.
+pub(crate) fn half_turned_off(s: &ClusterSituation) -> Option<Told> {
+    Port::ALL.into_iter().filter(|port| present(s, *port) == Some(Stage::Tls)).find_map(|port| {
+        if asked(s, port) != Stage::Tls || !s.cluster.tls.may_turn_off.contains(&port) {
+            return held(s, port);
+        }
+        let name = port.name();
+        let words = format!(
+            "the annotation turn-off-tls names the {name} port, but the spec has tls.{name}. TLS stays on until that is removed, even by mistake. Remove the annotation if TLS is to stay"
+        );
+        Some((Reason::TlsChangeHeldBack, words))
+    })
 }
 
 /// The warning about members that accept any peer.

@@ -170,6 +170,7 @@ pub(crate) fn warnings(s: &ClusterSituation) -> Vec<Told> {
         .chain(expiring(s))
         .chain(operator_refused(s).filter(|_| formed))
         .chain(switch::warning(s))
+        .chain(switch::half_turned_off(s))
         .collect()
 }
 

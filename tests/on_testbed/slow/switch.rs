@@ -65,6 +65,7 @@ async fn peers_change(scene: Scene, to: Value, passes: usize) {
     let (before, secure) = (listed(&scene).await, !to.is_null());
     let writer = Writer::start(&scene, "db").await;
     let (pods, statuses) = (History::<Pod>::start(scene.api()).await, scene.history().await);
+    scene.annotate("db", labels::TURN_OFF_TLS, (!secure).then_some("peer")).await;
     scene.edit("db", json!({"spec": {"tls": to}})).await;
     rests(&scene).await;
     finish(writer, &scene).await;
@@ -122,6 +123,7 @@ async fn clients_move(on: bool) {
     tls::suspend(on);
     let old = Writer::start(&scene, "db").await;
     let pods = History::<Pod>::start(scene.api()).await;
+    scene.annotate("db", labels::TURN_OFF_TLS, (!on).then_some("client")).await;
     scene.edit("db", json!({"spec": {"tls": to}})).await;
     let asks = format!("{}={used}", labels::CLIENTS_USE);
     says_within(&scene, "db", [conditions::PROGRESSING, "False", "AwaitingClients", &asks], LIMIT).await;

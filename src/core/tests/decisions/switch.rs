@@ -22,8 +22,9 @@ fn by(authority: &str) -> Certificates {
     Certificates { id: authority.into(), from, until, signed_by: all.clone().into(), trusts: all.into() }
 }
 
-/// The spec names certificates for this port, or none.
+/// The spec names certificates for this port, or none, and the annotation agrees.
 fn ask(s: &mut ClusterSituation, port: Port, on: bool) {
+    s.cluster.tls.may_turn_off = if on { vec![] } else { vec![port] };
     let copies = ["a", "b"].map(|name| (name.to_owned(), Some(by("o")))).into();
     let view =
         PortView { secret: "s".into(), source: Source::Usable(by("o")), copies, ..PortView::default() };
@@ -156,6 +157,27 @@ fn the_client_port_takes_both_until_a_person_says_that_clients_have_moved() {
             assert_eq!(passes(&mut s, Port::Client), [to]);
         }
     }
+}
+
+#[test]
+fn tls_that_is_removed_from_the_spec_stays_on_until_the_annotation_names_its_port() {
+    for (port, other) in [(Port::Client, Port::Peer), (Port::Peer, Port::Client)] {
+        let mut s = edited(port, Tls, false);
+        (s.cluster.tls.may_turn_off, s.cluster.tls.clients_use) = (vec![other], Some(Plain));
+        let target = s.cluster.recorded.target.clone();
+        assert_eq!(passes(&mut s, port), [Tls]);
+        assert_eq!(s.cluster.recorded.target, target);
+        let said = report(&s).spec_warnings.unwrap().message;
+        assert!(said.contains(&format!("turn-off-tls={}", port.name())), "{said}");
+    }
+}
+
+#[test]
+fn an_annotation_that_is_left_from_turning_tls_off_is_warned_of() {
+    let mut s = edited(Port::Client, Tls, true);
+    s.cluster.tls.may_turn_off = vec![Port::Client];
+    assert_eq!(passes(&mut s, Port::Client), [Tls]);
+    assert!(report(&s).spec_warnings.unwrap().message.contains("Remove the annotation"));
 }
 
 #[test]

@@ -54,6 +54,7 @@ pub(crate) fn begin(seed: u64, server: &mut Server) -> Option<TlsView> {
             c.view.tls.peer_auto = n == 1;
         }
     });
+    server.edit_cluster(|c| c.view.tls.may_turn_off = Port::ALL.to_vec());
     Some(unnamed)
 }
 
