@@ -18,6 +18,7 @@ use kube::ResourceExt as _;
 
 use crate::{
     credentials,
+    meaning::mounts,
     objects::{BuildError, Owner, controller_uid, is_controlled_by},
     secrets::{Content, Named},
     self_signed,
@@ -127,6 +128,22 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> TlsVie
         _ => None,
     };
     view
+}
+
+/// The members' name in this cluster domain, if the peer certificate lacks it. None for a cluster that has peer TLS already: it
+/// must run on if the operator is wrong about the domain.
+pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl Fn(&str) -> Named) -> Option<String> {
+    let observed = cluster.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
+    if matches!(mounts(observed).stage(Port::Peer), Stage::ListensTls | Stage::Tls) {
+        return None;
+    }
+    let (name, namespace) = (cluster.name_any(), cluster.namespace()?);
+    let secret = cluster.spec.tls.as_ref()?.peer_secret(&name)?;
+    let Named::Present(content) = get(&secret) else { return None };
+    let found = read(&content, Purpose { server: false, client: false }, &[]).ok()?;
+    let domain = domain.trim_end_matches('.').to_ascii_lowercase();
+    let long = format!("*.{}.{namespace}.svc.{domain}", names::headless_service(&name));
+    (!found.leaf.names.contains(&long)).then_some(long)
 }
 
 /// The certificate that the user has given to the operator. None while it is not known what members trust.

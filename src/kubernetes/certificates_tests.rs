@@ -79,6 +79,14 @@ fn only_ports_that_the_annotation_names_may_lose_tls() {
 }
 
 #[test]
+fn a_peer_certificate_is_checked_against_the_cluster_domain() {
+    let secret = present(data(&ca(), &[MEMBERS, LONG], &[]), None);
+    let lacks = |domain: &str| peer_lacks(&peers(), domain, |_| secret.clone());
+    assert_eq!(lacks("Cluster.Local."), None);
+    assert_eq!(lacks("example.org").as_deref(), Some("*.db.ns.svc.example.org"));
+}
+
+#[test]
 fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
     let ca = ca();
     let without = |key: &str| {

@@ -202,6 +202,8 @@ pub struct TlsView {
     pub clients_use: Option<Stage>,
     /// The ports that may lose TLS (annotation `turn-off-tls`).
     pub may_turn_off: Vec<Port>,
+    /// The members' name in the cluster domain, if peer TLS is being turned on with a certificate that lacks it.
+    pub peer_lacks: Option<String>,
 }
 
 impl TlsView {

@@ -141,6 +141,13 @@ fn held(s: &ClusterSituation, port: Port) -> Option<Told> {
         );
         return Some((Reason::AwaitingClients, words));
     }
+    if let Some(name) = s.cluster.tls.peer_lacks.as_ref().filter(|_| port == Port::Peer && now != asked) {
+        let secret = &s.cluster.tls.peer.as_ref()?.secret;
+        let words = format!(
+            "tls.crt in Secret {secret} is not valid for {name}, so members would refuse each other. The operator does not turn peer TLS on yet. Correct the certificate, or the operator's --cluster-domain"
+        );
+        return Some((Reason::TlsChangeHeldBack, words));
+    }
     if now.has_certificates() || asked != Stage::Tls {
         return None;
     }

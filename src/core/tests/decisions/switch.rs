@@ -210,6 +210,17 @@ fn nothing_begins_with_certificates_that_may_not_work() {
 }
 
 #[test]
+fn no_pass_begins_with_a_peer_certificate_for_another_cluster_domain() {
+    for stage in [Plain, ListensPlain, Auto, Unverified] {
+        let mut s = edited(Port::Peer, stage, true);
+        s.cluster.tls.peer_lacks = Some("*.c.ns.svc.example.org".into());
+        assert_eq!(passes(&mut s, Port::Peer), [stage]);
+        let said = report(&s).progressing.message;
+        assert!(said.contains("not valid for *.c.ns.svc.example.org"), "{said}");
+    }
+}
+
+#[test]
 fn copies_from_before_tls_was_turned_off_are_overwritten_first() {
     let mut s = edited(Port::Peer, Plain, true);
     s.cluster.tls.peer.as_mut().unwrap().source = Source::Usable(by("n"));
