@@ -135,8 +135,8 @@ reasons! {
     /// A Secret with certificates is missing, or etcd could not work with it. The message names it and what is wrong. A
     /// running cluster keeps its certificates, and a new one waits. Correct the Secret. The rest follows by itself.
     Warning CertificatesUnusable,
-    /// Members that get the new certificates one at a time would refuse each other, so none gets them. The message says what
-    /// to put into the Secret first.
+    /// Members that get the new certificates one at a time would refuse each other, or the operator cannot connect to restart
+    /// them. So none gets them. The message says what to do.
     Warning CertificatesHeldBack,
     /// Members run with --peer-auto-tls: they encrypt, but accept any peer. Set tls.peer to give them certificates.
     Warning PeersUnverified,

@@ -117,6 +117,11 @@ fn expiring(s: &ClusterSituation) -> Vec<Told> {
         let view = s.cluster.tls.port(*port)?;
         let (until, copy) = first_to_expire(s, *port)?;
         let (left, life) = (until.since(s.now), until.since(copy.from));
+        // The guard grants no restart while the operator cannot complete a handshake with any member.
+        let needs_rollout = usable(view, s.now).is_ok_and(|source| !copy.accepts(source, s.now));
+        if *port == Port::Client && left.is_zero() && needs_rollout {
+            return Some(locked_out(view));
+        }
         let when = match left {
             left if left.is_zero() => "has expired",
             left if left < (7 * DAY).min(life / 10) => "expires in less than 7 days",
@@ -360,6 +365,14 @@ fn is_news(s: &ClusterSituation, view: &PortView, authority: &Authority) -> bool
 fn orphaned(copy: &str) -> Told {
     let words = format!(
         "the members' certificates are in no Secret any more, and the current authority does not match them. The operator changes none. Restore Secret {copy} from a backup, or set replicas to 0, wait until no member runs, and set it back"
+    );
+    (Reason::CertificatesHeldBack, words)
+}
+
+fn locked_out(view: &PortView) -> Told {
+    let secret = &view.secret;
+    let words = format!(
+        "the members' server certificate has expired, and Secret {secret} has one from a new authority. The operator cannot connect to restart them safely. Set updateStrategy to OnDelete, delete each Pod while the others are Ready, then set it back"
     );
     (Reason::CertificatesHeldBack, words)
 }

@@ -1,8 +1,14 @@
 //! A cluster with mutual TLS on both ports.
 
 use etcd_operator_core::{
-    action::ClusterDecision, certificates::*, cluster::decide, etcd::Look, reason::Reason,
-    situation::ClusterSituation, status::report, time::Time,
+    action::{ClusterAction, ClusterDecision, Part},
+    certificates::*,
+    cluster::decide,
+    etcd::Look,
+    reason::Reason,
+    situation::{ClusterSituation, ListFact},
+    status::report,
+    time::Time,
 };
 
 use crate::{fixtures::*, tls::by};
@@ -64,6 +70,31 @@ fn a_certificate_of_the_operator_that_members_refuse_is_reported_and_holds_nothi
         let warning = report(&s).spec_warnings.unwrap();
         assert!(warning.message.contains(words), "{}", warning.message);
     }
+}
+
+#[test]
+fn an_expired_server_certificate_with_a_successor_from_a_new_authority_names_the_way_out() {
+    let mut s = secured(by("o", "o"));
+    let client = s.cluster.tls.client.as_mut().unwrap();
+    client.source = Source::Usable(by("n", "n"));
+    client.copies.insert("a".into(), Some(Certificates { until: NOW, ..by("o", "o") }));
+    client.copies.insert("b".into(), Some(by("n", "n")));
+    s.members.iter_mut().for_each(|m| m.look = Look::Unknown { since: NOW });
+    s.list = ListFact::Unknown { since: NOW };
+    s.cluster.recorded = report(&s).record;
+    assert_eq!(s.cluster.recorded.target.as_ref().unwrap().blueprint.tls, reading("b", "a"));
+    let said = report(&s).spec_warnings.unwrap().message;
+    assert!(said.contains("OnDelete") && !said.contains("No member has to restart"), "{said}");
+
+    s.cluster.rolls = false;
+    let next = decide(&s);
+    assert!(
+        matches!(
+            next,
+            ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Pod, permit: None, .. })
+        ),
+        "{next:?}"
+    );
 }
 
 #[test]
