@@ -74,7 +74,8 @@ pub(crate) fn mounts(s: &ClusterSituation) -> Option<Mounts> {
 fn waits_for_other_port(s: &ClusterSituation, port: Port) -> bool {
     let other = if port == Port::Client { Port::Peer } else { Port::Client };
     let Some(Next::Write(copy)) = next(s, other) else { return false };
-    before(s, port).is_some() && unless_held(s, ClusterAction::PutCertificates(copy)).is_some()
+    let runs = s.cluster.recorded.cluster_id.is_some() || before(s, port).is_some();
+    runs && unless_held(s, ClusterAction::PutCertificates(copy)).is_some()
 }
 
 /// Whether no member can be made, because there are no certificates for it.

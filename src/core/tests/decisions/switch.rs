@@ -230,6 +230,16 @@ fn copies_from_before_tls_was_turned_off_are_overwritten_first() {
 }
 
 #[test]
+fn ports_that_are_turned_on_together_share_the_first_pass() {
+    let mut s = edited(Port::Client, Plain, true);
+    ask(&mut s, Port::Peer, true);
+    s.cluster.tls.peer.as_mut().unwrap().copies.insert("a".into(), None);
+    assert_eq!(record(&mut s, Port::Client), Plain);
+    ask(&mut s, Port::Peer, true);
+    assert_eq!(report(&s).record.target.unwrap().blueprint.tls.stages(), [Both, ListensPlain]);
+}
+
+#[test]
 fn a_seed_forms_the_cluster_as_it_was_made() {
     for (members, stage) in [(vec![voter(0)], Plain), (vec![], Tls)] {
         let mut s = unformed(members);
