@@ -165,13 +165,14 @@ fn applied(pods: &[String]) -> Result<Vec<Applied>, String> {
         let at = || text("ts").parse::<Timestamp>().map_err(|e| format!("{e}: {line}"));
         let said = match text("msg") {
             "added member" => {
-                let url = value["added-peer-peer-urls"][0].as_str().unwrap_or_default();
-                urls.insert(id("added-peer-id"), url.to_owned());
+                let all = value["added-peer-peer-urls"].as_array().into_iter().flatten();
+                urls.insert(id("added-peer-id"), all.filter_map(Value::as_str).collect::<Vec<_>>().join(","));
                 // The first member is nobody's change.
                 let learner = value["added-peer-is-learner"].as_bool().unwrap_or_default();
                 learner.then(|| ("ConfChangeAddLearnerNode", id("added-peer-id")))
             }
             "promote member" => Some(("ConfChangeAddNode", id("promoted-member-id"))),
+            "updated member" => Some(("ConfChangeUpdateNode", id("updated-remote-peer-id"))),
             "removed member" => Some(("ConfChangeRemoveNode", id("removed-remote-peer-id"))),
             "applied a configuration change through raft" => {
                 let change = text("raft-conf-change").to_owned();
@@ -196,6 +197,7 @@ fn applied(pods: &[String]) -> Result<Vec<Applied>, String> {
             let subject = match change.as_str() {
                 "ConfChangeAddLearnerNode" => ("member-add".to_owned(), urls.get(&id)?.clone()),
                 "ConfChangeAddNode" => ("member-promote".to_owned(), id),
+                "ConfChangeUpdateNode" => ("member-update".to_owned(), id),
                 "ConfChangeRemoveNode" => ("member-remove".to_owned(), id),
                 other => {
                     return Some(Err(format!("etcd applied {other} of {id}, which nobody here asks for")));

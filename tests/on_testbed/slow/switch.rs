@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::support::converged::{says, says_within, settled, words};
 use crate::support::history::History;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, SETTLE, Scene, etcd, spec, tls};
+use crate::support::{LIMIT, SETTLE, Scene, etcd, spec, tls, trace};
 
 /// Creates the cluster with this `spec.tls`. The test's clients are plain.
 async fn begin(prefix: &str, replicas: i32, with: Value) -> Scene {
@@ -79,6 +79,8 @@ async fn peers_change(scene: Scene, to: Value, passes: usize) {
         assert_eq!(pod.contains("--peer-client-cert-auth"), secure, "{pod}");
     }
     assert_eq!(pods.objects(), 3 * (1 + passes));
+    // Members that leave auto-TLS keep their URLs.
+    assert_eq!(trace::check(&scene, &[]).contains_key("member-update"), passes == 3);
     for seen in statuses.all() {
         let said = words(&seen.object);
         assert!(!said.contains("Available=False"), "{said}");
@@ -135,6 +137,7 @@ async fn clients_move(on: bool) {
     rests(&scene).await;
     finish(new, &scene).await;
     assert_eq!(pods.objects(), 9, "each member restarts twice");
+    assert!(!trace::check(&scene, &[]).contains_key("member-update"));
 
     tls::suspend(on);
     for endpoint in etcd::endpoints(&scene, "db", true).await.values() {
