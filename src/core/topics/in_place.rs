@@ -34,6 +34,9 @@ pub fn is_fencing(s: &ClusterSituation) -> bool {
 /// What this member does for a restore. None if it lives as always.
 pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<Role> {
     let r = last(s)?;
+    if s.members.iter().any(|m| is_stray(s, m) && m.member.name == *name) {
+        return Some(Role::Discarded);
+    }
     if r.staged() != Some(name) {
         return r.stage.stops_members().then_some(Role::Fenced);
     }
@@ -42,6 +45,15 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<Role> {
         Stage::Withdrawing | Stage::Cancelled => Role::Discarded,
         _ => Role::Fills,
     })
+}
+
+/// Whether this is the member of a cancelled restore whose create landed after the next one began. No record names it, and it
+/// would start a second cluster from its snapshot.
+fn is_stray(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let m = &m.member;
+    m.restores
+        && m.recorded.member_id.is_none()
+        && s.cluster.recorded.cluster_id.is_some_and(|id| id != m.founds)
 }
 
 /// The members that may have a Pod.
@@ -55,6 +67,9 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     let r = last(s)?;
     if let Some(m) = s.staying().find(|m| s.is_replaced(&m.member.name)) {
         return Some(delete(m, Reason::RestoringInPlace));
+    }
+    if let Some(m) = s.staying().find(|m| is_stray(s, m)) {
+        return Some(delete(m, Reason::RestoreCancelled));
     }
     match (r.stage, &s.staged) {
         (Stage::Preparing, None) if standing(s, r).is_some() => unless_held(s, ClusterAction::StageMember),

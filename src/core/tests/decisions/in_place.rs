@@ -207,3 +207,19 @@ fn a_second_restore_begins_at_a_later_revision_even_if_the_clock_went_back() {
     assert!(second.revision >= first.revision + 1_000_000_000);
     assert_eq!((second.member.as_str(), &second.replaced), ("m9", &first.replaced));
 }
+
+#[test]
+fn a_member_that_comes_late_for_a_cancelled_restore_is_deleted_and_never_runs() {
+    let (mut s, mut late) = (at(Stage::Preparing), newcomer(7));
+    (late.member.seed, late.member.restores, late.member.founds) = (true, true, ClusterId(9));
+    s.list = ListFact::Unknown { since: NOW };
+    s.members.push(late.clone());
+    // The first member of an earlier operator keeps its source.
+    s.members[0].member.restores = true;
+    assert!(
+        matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { name, .. }) if name.as_str() == "m7")
+    );
+    let does = |m| member::decide(&MemberSituation { recovery: role(&s, &"m7".into()), ..situation(m) });
+    assert!(matches!(does(late.clone()), MemberDecision::Wait { .. }));
+    assert_eq!(does(leaving(late)), MemberDecision::Act(MemberAction::Release));
+}
