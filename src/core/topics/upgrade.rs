@@ -34,8 +34,12 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
     if target.blueprint.version == Some(wanted) || s.cluster.recorded.cluster_id.is_none() {
         return None;
     }
-    let all: Vec<(&MemberFacts, EtcdVersion)> =
-        s.members.iter().filter_map(|m| Some((m, running(m)?))).collect();
+    let all: Vec<(&MemberFacts, EtcdVersion)> = s
+        .members
+        .iter()
+        .filter(|m| !s.is_replaced(&m.member.name))
+        .filter_map(|m| Some((m, running(m)?)))
+        .collect();
     let oldest = all.iter().map(|(_, version)| *version).min()?;
     let (has, wants) = ((oldest.major, oldest.minor), (wanted.major, wanted.minor));
     let words = if has.0 != wants.0 || wants.1 > has.1 + 1 {

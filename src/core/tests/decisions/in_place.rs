@@ -14,6 +14,8 @@ use etcd_operator_core::{
     situation::{ClusterSituation, Departure, ListFact, MemberFacts, MemberSituation, Role},
     status::report,
     time::Time,
+    upgrade,
+    version::EtcdVersion,
     view::{InPlaceRequest, JoinInstruction, Presence, SnapshotState},
 };
 
@@ -222,4 +224,12 @@ fn a_member_that_comes_late_for_a_cancelled_restore_is_deleted_and_never_runs() 
     let does = |m| member::decide(&MemberSituation { recovery: role(&s, &"m7".into()), ..situation(m) });
     assert!(matches!(does(late.clone()), MemberDecision::Wait { .. }));
     assert_eq!(does(leaving(late)), MemberDecision::Act(MemberAction::Release));
+}
+
+#[test]
+fn the_version_of_the_replaced_members_allows_no_downgrade() {
+    let (mut s, older) = (at(Stage::Growing), Some(EtcdVersion::new(3, 5, 35)));
+    s.members[0].member.recorded.version = older;
+    s.cluster.blueprint.version = older;
+    assert_eq!(upgrade::refused(&s).unwrap().0, Reason::VersionStepRefused);
 }
