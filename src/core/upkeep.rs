@@ -10,7 +10,7 @@ use crate::{
     cluster,
     etcd::Look,
     guard::{Change, Worth},
-    ids::{MemberName, Uid},
+    ids::{MemberId, MemberName, Uid},
     pause,
     reason::Reason,
     recovery,
@@ -25,6 +25,8 @@ const REST: Duration = Duration::from_secs(600);
 const OLDEST_LOOK: Duration = cluster::STEADY_LOOK;
 /// The longest pause after defragmentations that have failed, see [`Setback`].
 const LONGEST_REST: Duration = Duration::from_secs(24 * 3_600);
+/// Failed tries after which a member of etcd 3.7 is left alone. Each kill leaves a copy of the database that it never deletes.
+const LEAKING_TRIES: u32 = 2;
 
 /// What is asked of the databases of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -142,6 +144,8 @@ pub struct Memory {
     rests: Time,
     /// Bytes in use in the database that the guard was asked about last.
     in_use: u64,
+    /// That member, if a killed defragmentation leaves a file on its volume.
+    leaks: Option<MemberId>,
     /// Since the last defragmentation that helped against the alarm.
     setback: Option<Setback>,
 }
@@ -154,12 +158,15 @@ struct Setback {
     until: Time,
     /// Bytes that were in use at the last one.
     in_use: u64,
+    /// The member for which time does not end the pause.
+    given_up: Option<MemberId>,
 }
 
 impl Setback {
     fn holds(&self, m: &MemberFacts, now: Time) -> bool {
         let in_use = m.look.status().map_or(u64::MAX, |status| status.db_size_in_use);
-        now < self.until && in_use > self.in_use / 2
+        let given_up = self.given_up.is_some() && self.given_up == m.member.recorded.member_id;
+        (given_up || now < self.until) && in_use > self.in_use / 2
     }
 }
 
@@ -200,6 +207,9 @@ impl Memory {
     pub fn asked(&mut self, member: &MemberName, s: &ClusterSituation) {
         let status = s.members.iter().find(|m| m.member.name == *member).and_then(|m| m.look.status());
         self.in_use = status.map_or(0, |status| status.db_size_in_use);
+        self.leaks = status
+            .filter(|status| status.version.is_some_and(|v| v.minor >= 7))
+            .map(|status| status.member_id);
         if self.turn.as_ref().is_none_or(|(name, _)| name != member) {
             let leads = s.members.iter().any(|m| m.member.name == *member && leads(s, m));
             self.turn = Some((member.clone(), leads));
@@ -230,7 +240,15 @@ impl Memory {
                 let times = self.setback.map_or(0, |setback| setback.times);
                 let pause = REST.saturating_mul(2_u32.saturating_pow(times)).min(LONGEST_REST);
                 let (times, until) = (times.saturating_add(1), now + pause);
-                self.setback = Some(Setback { times, until, in_use: self.in_use });
+                let given_up = self.leaks.filter(|_| times >= LEAKING_TRIES);
+                self.setback = Some(Setback { times, until, in_use: self.in_use, given_up });
+                if given_up.is_some() {
+                    return Some(format!(
+                        "member {name} could not be defragmented to end the alarm NOSPACE: {why}. Each try can leave a file db.tmp on its \
+                         volume, so the next one waits until half as much is in use. Raise options.quotaBackendBytes, or correct the cause \
+                         and create an EtcdDefrag"
+                    ));
+                }
                 return Some(format!(
                     "member {name} could not be defragmented to end the alarm NOSPACE: {why}. It serves nothing during each try, so the next \
                      one is in {} minutes, or when half as much is in use. To make room, raise options.quotaBackendBytes, or delete keys and \
@@ -259,6 +277,7 @@ impl Memory {
     /// The alarm was ended.
     pub fn alarm_ended(&mut self, now: Time) {
         self.rests = now + REST;
+        self.setback.take_if(|setback| setback.given_up.is_some());
     }
 }
 

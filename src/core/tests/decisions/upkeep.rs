@@ -214,6 +214,23 @@ fn each_failure_against_the_alarm_doubles_the_pause_and_what_helps_otherwise_is_
 }
 
 #[test]
+fn a_member_that_keeps_the_file_of_each_failed_try_gets_two_for_one_alarm() {
+    let (mut s, mut memory) = (cluster(1, vec![full(0, 2_048, 1_600)]), Memory::default());
+    let Look::Answered { status, .. } = &mut s.members[0].look else { panic!() };
+    status.version = "3.7.3".parse().ok();
+    for last in [false, true] {
+        let Some(Act::Defragment { member, change, .. }) = relief(&s, &memory) else { panic!() };
+        memory.asked(&member, &s);
+        let end = End::Failed { before: 1, why: "no answer".into() };
+        assert_eq!(memory.ended(None, member, &change, end, s.now).unwrap().contains("db.tmp"), last);
+        s.now = s.now + Duration::from_secs(100_000);
+    }
+    assert_eq!(relief(&s, &memory), None);
+    memory.alarm_ended(NOW);
+    assert!(matches!(relief(&s, &memory), Some(Act::Defragment { .. })));
+}
+
+#[test]
 fn a_larger_quota_counts_when_every_member_has_it() {
     let mut s = cluster(3, (0..3).map(|n| full(n, 2_048, 2_000)).collect());
     for m in &mut s.members {
