@@ -9,7 +9,7 @@ use etcd_operator_core::{
 };
 use kube::ResourceExt as _;
 
-use super::{Finding, Severity, price};
+use super::{Finding, Severity, price, restoring};
 use crate::{
     classic::size,
     picture::{Health, Picture, Role, Serves},
@@ -27,6 +27,12 @@ const FAR_BEHIND: u64 = 5_000;
 pub(super) fn quorum(seen: &Seen, picture: &Picture) -> Vec<Finding> {
     let name = format!("{}/{}", picture.namespace, picture.name);
     match picture.health {
+        Health::NoQuorum if restoring::stops_all(seen) => vec![Finding::new(
+            Severity::Outage,
+            format!("{name} is stopped for a restore in place"),
+            "The old members and the restored one never run at the same time",
+            "Wait, and see what the conditions below say. To go on with the old data, remove spec.restoreInPlace",
+        )],
         Health::NoQuorum if picture.members.is_empty() => vec![Finding::new(
             Severity::Outage,
             format!("{name} has no members"),

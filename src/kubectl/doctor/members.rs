@@ -11,7 +11,7 @@ use etcd_operator_core::{
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
-use super::{Around, Finding, Severity, around::volume, price};
+use super::{Around, Finding, Severity, around::volume, price, restoring};
 use crate::{
     events::age,
     picture::{Health, Member, Picture, Role, Serves},
@@ -58,7 +58,7 @@ pub(super) fn down(seen: &Seen, picture: &Picture, around: &Around) -> Vec<Findi
         };
         Finding::new(severity, what, why, advice).covering(TROUBLES)
     };
-    silent.map(finding).collect()
+    silent.filter(|m| !restoring::holds(seen, &m.name)).map(finding).collect()
 }
 
 /// Why a member does not serve, and what to do about it. Without a quorum nothing can be replaced, and what the member has may

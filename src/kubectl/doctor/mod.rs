@@ -4,6 +4,7 @@
 mod around;
 mod etcd;
 mod members;
+mod restoring;
 mod routes;
 mod told;
 

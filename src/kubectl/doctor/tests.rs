@@ -53,6 +53,23 @@ fn a_lost_quorum_comes_first_and_then_each_member_with_its_cause() {
 }
 
 #[test]
+fn members_that_a_restore_keeps_from_serving_are_not_to_be_repaired() {
+    let during = |mut seen: Seen, phase: &str| {
+        let record = json!({"clusterID": "7", "sourceHash": "", "member": MEMBERS[2], "phase": phase,
+            "since": "2026-01-01T00:00:00Z", "revision": 1});
+        seen.cluster.status.as_mut().unwrap().restore_in_place = serde_json::from_value(record).unwrap();
+        says(&seen, &around())
+    };
+    let mut seen = healthy();
+    end(&mut seen, MEMBERS[2], crashing("there is no snapshot"));
+    assert!(!during(seen.clone(), "Preparing").contains("replace-member"));
+    assert!(during(seen.clone(), "Restored").contains("replace-member"));
+    lose_quorum(&mut seen);
+    let said = during(seen, "Fencing");
+    assert!(said.contains("stopped for a restore") && !said.contains("recover"), "{said}");
+}
+
+#[test]
 fn the_deepest_cause_is_named() {
     let mut told = String::new();
     let mut tell = |fault: &str, seen: &Seen, around: &Around| {

@@ -80,7 +80,9 @@ fn weight(condition: &Condition, reason: Option<Reason>) -> Option<Severity> {
 fn said(condition: &Condition, reason: Option<Reason>, severity: Severity) -> Finding {
     let what = match condition.type_.as_str() {
         conditions::AVAILABLE => "The operator says that etcd is not available",
-        conditions::PROGRESSING if severity > Severity::Hint => "The operator cannot finish a change",
+        conditions::PROGRESSING if severity > Severity::Hint && reason != Some(Reason::RestoringInPlace) => {
+            "The operator cannot finish a change"
+        }
         conditions::PROGRESSING => "The operator is changing the cluster",
         conditions::DEGRADED => "The operator says that less is delivered than intended",
         conditions::SPEC_WARNINGS => "The operator warns about the spec",
