@@ -280,6 +280,10 @@ mod copies_tests;
 mod issuing_tests;
 
 #[cfg(test)]
+#[path = "staged_tests.rs"]
+mod staged_tests;
+
+#[cfg(test)]
 #[path = "taking_over_tests.rs"]
 mod taking_over;
 

@@ -9,7 +9,7 @@ use etcd_operator_core::{
     in_place::role,
     member,
     reason::Reason,
-    record::Stage,
+    record::{Phase, Recovery, Stage},
     recovery::{self, FENCING},
     situation::{ClusterSituation, Departure, ListFact, MemberFacts, MemberSituation, Role},
     status::report,
@@ -232,4 +232,32 @@ fn the_version_of_the_replaced_members_allows_no_downgrade() {
     s.members[0].member.recorded.version = older;
     s.cluster.blueprint.version = older;
     assert_eq!(upgrade::refused(&s).unwrap().0, Reason::VersionStepRefused);
+}
+
+#[test]
+fn a_restore_ends_a_recovery_that_is_stuck_and_its_annotation_starts_no_other() {
+    let stuck = |stage| {
+        let mut s = at(stage);
+        s.cluster.recover_from = Some("m0 force".into());
+        s.cluster.recorded.recovery = Some(Recovery {
+            request: "m0 force".into(),
+            survivor: "m0".into(),
+            phase: Phase::Rewriting,
+            reached: None,
+            others: vec!["m1".into(), "m2".into()],
+            left_behind: vec![],
+            begun: NOW,
+            ended: None,
+        });
+        s
+    };
+    let s = ClusterSituation { staged: None, ..stuck(Stage::Preparing) };
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::StageMember));
+    let s = stuck(Stage::Fencing);
+    assert_eq!((role(&s, &"m0".into()), next(&s)), (Some(Role::Fenced), Some(Stage::Starting)));
+    let mut s = stuck(Stage::Starting);
+    s.cluster.recorded = report(&s).record;
+    s.members.push(*s.staged.take().unwrap());
+    assert_eq!((s.cluster.recorded.cluster_id, report(&s).record.recovery), (Some(RESTORED), None));
+    assert_eq!(["m0", "m8"].map(|name| recovery::role(&s, &name.into())), [Some(Role::Fenced), None]);
 }

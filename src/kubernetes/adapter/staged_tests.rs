@@ -1,0 +1,37 @@
+//! The live reads before the restored etcd starts. The watches of this API server tell nothing, so the stores stay behind.
+
+use etcd_operator_api::EtcdMember;
+use serde_json::json;
+
+use super::unseen_tests::{object, over};
+use crate::{fake_api::FakeApi, ports::MemberKey};
+
+const GROUP: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns";
+const OLD_POD: &str = "/api/v1/namespaces/ns/pods/old";
+
+#[tokio::test(start_paused = true)]
+async fn the_restored_etcd_starts_neither_beside_an_unseen_pod_nor_after_an_unseen_withdrawal() {
+    let api = FakeApi::default();
+    let record = |phase: &str| {
+        let mut cluster = object("EtcdCluster", "c", ["", ""], &json!({"version": "3.6.16"}));
+        cluster["status"] = json!({"restoreInPlace": {"clusterID": "ab", "sourceHash": "", "member": "new",
+            "phase": phase, "since": "2026-01-02T03:04:05Z", "revision": 1}});
+        api.put(&format!("{GROUP}/etcdclusters/c"), cluster);
+    };
+    let spec = json!({"clusterName": "c", "version": "3.6.16", "storage": {}, "initialCluster": "", "clusterToken": "t"});
+    let member = |name: &str| object("EtcdMember", name, ["EtcdCluster", "c"], &spec);
+    record("Starting");
+    for name in ["old", "new"] {
+        api.put(&format!("{GROUP}/etcdmembers/{name}"), member(name));
+    }
+    let (kubernetes, cluster) = over(&api).await;
+    let key = MemberKey { cluster, name: "new".into(), uid: "new-uid".into() };
+    let new: EtcdMember = serde_json::from_value(member("new")).unwrap();
+
+    api.put(OLD_POD, object("Pod", "old", ["EtcdMember", "old"], &json!({"containers": []})));
+    assert!(kubernetes.would_split(&key, &new).await.unwrap());
+    api.with(|objects| objects.remove(OLD_POD));
+    assert!(!kubernetes.would_split(&key, &new).await.unwrap());
+    record("Withdrawing");
+    assert!(kubernetes.would_split(&key, &new).await.unwrap());
+}
