@@ -20,14 +20,13 @@ use etcd_operator_core::{
     cluster::{STEADY_LOOK, decide},
     ids::MemberName,
     in_place::is_fencing,
-    login::PasswordId,
     memory::ClusterMemory,
     pause::is_paused,
     reason::Reason,
     seen::SeenCluster,
     situation::ClusterSituation,
     status::Report,
-    time::{Time, timeouts},
+    time::Time,
     view::Presence,
 };
 use etcd_operator_etcd::RootAccess;
@@ -35,7 +34,6 @@ use etcd_operator_kubernetes::{
     failure::{ApiFailure, Call},
     ports::{ClusterKey, Effect, Outcome},
 };
-use futures::FutureExt as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tracing::Instrument;
 
@@ -464,24 +462,6 @@ impl SupervisorState {
         };
         self.doing = Some(Doing::Acting(action));
         self.spawn(myself, effect, SupervisorMsg::Effect);
-    }
-
-    fn set_password(&self, password: PasswordId) -> Effect {
-        let (root, owns_for) = (self.root.clone(), self.context.owns_for.clone());
-        async move {
-            // A successor may have another password for it by then.
-            if !owns_for(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500)) {
-                return Err(ApiFailure::NotOwner);
-            }
-            match root.set_password(password).await {
-                Ok(()) => Ok(Outcome::Done),
-                Err(failure) => {
-                    tracing::warn!(%failure, "cannot set the password of etcd's user root. Trying again");
-                    Ok(Outcome::Outdated)
-                }
-            }
-        }
-        .boxed()
     }
 
     fn check_gone(&mut self, myself: &ActorRef<SupervisorMsg>, now: Time) {

@@ -2,13 +2,37 @@
 
 use std::time::Duration;
 
-use etcd_operator_core::{situation::ClusterSituation, time::timeouts, users::Step};
+use etcd_operator_core::{login::PasswordId, situation::ClusterSituation, time::timeouts, users::Step};
+use etcd_operator_kubernetes::{
+    failure::ApiFailure,
+    ports::{Effect, Outcome},
+};
+use futures::FutureExt as _;
 use ractor::ActorRef;
 
 use super::SupervisorState;
 use crate::messages::SupervisorMsg;
 
 impl SupervisorState {
+    /// Gives root this password. It takes the slot of the actions.
+    pub(super) fn set_password(&self, password: PasswordId) -> Effect {
+        let (root, owns_for) = (self.root.clone(), self.context.owns_for.clone());
+        async move {
+            // A successor may have another password for it by then.
+            if !owns_for(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500)) {
+                return Err(ApiFailure::NotOwner);
+            }
+            match root.set_password(password).await {
+                Ok(()) => Ok(Outcome::Done),
+                Err(failure) => {
+                    tracing::warn!(%failure, "cannot set the password of etcd's user root. Trying again");
+                    Ok(Outcome::Outdated)
+                }
+            }
+        }
+        .boxed()
+    }
+
     /// Starts the step that is due. After a pause, the steady look is soon enough.
     pub(super) fn keep_users(&mut self, myself: &ActorRef<SupervisorMsg>, s: &ClusterSituation) {
         let longest = timeouts::MEMBERSHIP_CALL + Duration::from_millis(500);
