@@ -28,7 +28,7 @@ test: ## All that CI runs
 test-fast: ## What needs no testbed: lints, unit tests, simulation in small, drift
 	@.ci/test fast
 
-test-slow: ## The tests that wait for minutes, and the simulation with a million schedules
+test-slow: ## The tests that wait for minutes, the main ones again with TLS and auth, and a million simulated schedules (root)
 	@.ci/test slow
 
 test-testbed: ## Only the tests on a real Kubernetes (root)
@@ -74,7 +74,7 @@ bench-bringup: ## Measure bring-ups on a testbed of its own: time, requests, CPU
 bench-life: ## Measure growing, shrinking and ten minutes at rest, likewise (root, 30 min)
 	@.ci/bench life
 
-bench-data: ## Measure snapshots, a restore and a defragmentation of GIB (8) GiB (root, disk for three copies)
+bench-data: ## Measure snapshots, a restore and a defragmentation of 8 GiB, or GIB=n (root, disk for three copies)
 	@GIB="$(GIB)" .ci/bench data
 
 bench-fleet: ## Measure a fleet of CLUSTERS (1000) on simulated members, or OPERATOR=path on the same (root, 2 h)
