@@ -128,6 +128,7 @@ impl Metrics {
             ("Degraded", Some(&report.degraded)),
             ("SpecWarnings", report.spec_warnings.as_ref()),
             ("DisruptionsAllowed", report.disruptions.as_ref()),
+            ("UsersReady", report.users.as_ref()),
         ];
         let mut clusters = self.standings();
         let before = clusters.get(key).filter(|before| before.figures.waits_for == figures.waits_for);

@@ -181,7 +181,7 @@ metrics! {
         /// When a snapshot of a schedule last passed a sample restore
         Gauge schedule_last_verified_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
         /// A cluster's condition: 1 true, 0 false, -1 unknown
-        Gauge cluster_condition(namespace, etcd_cluster, condition, reason) 5;
+        Gauge cluster_condition(namespace, etcd_cluster, condition, reason) 6;
         /// Members by role (voter, learner, unlisted) and health
         Gauge cluster_members(namespace, etcd_cluster, role, state) 12;
         /// Voters that serve linearizable reads

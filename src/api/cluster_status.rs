@@ -86,7 +86,7 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_deadline: Option<Time>,
 
-    /// Available, Progressing and Degraded; SpecWarnings while the spec has a risky setting.
+    /// Available, Progressing and Degraded; SpecWarnings, DisruptionsAllowed and UsersReady where they apply.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
@@ -99,7 +99,7 @@ pub struct TlsPass {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<EtcdMemberTls>,
 
-    /// When it began, or was last turned round.
+    /// When it began or was last reversed.
     pub since: Time,
 }
 

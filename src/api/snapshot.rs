@@ -91,7 +91,7 @@ pub struct SnapshotArtifact {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
 
-    /// Version of the member that the snapshot was read from. It can be restored into this minor version or a newer one.
+    /// Version of the member that the snapshot was read from. It can be restored into this minor version or the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_version: Option<String>,
 

@@ -157,7 +157,7 @@ impl Tool {
         if has_auth && optional("ETCD_USERNAME").is_none() {
             return Err(Failure::Passing(format!(
                 "{uri} is from an etcd with authentication, so the operator could not log in to the new cluster. \
-                 Create the cluster with spec.auth and the password that root had, or restore another snapshot"
+                 Create a cluster with spec.auth and the password that root had, or restore another snapshot"
             )));
         }
         let of = read(b"cluster", b"clusterVersion")?

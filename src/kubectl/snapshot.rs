@@ -82,7 +82,7 @@ fn status(path: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
         }
         None => Err(Failure::refused(format!(
             "{path} is no complete snapshot: its checksum is wrong or missing. Do not restore it. A database file that was \
-             copied from a volume has no checksum"
+             copied from a volume has no checksum, and a snapshot of one prefix cannot be checked here"
         ))),
     }
 }

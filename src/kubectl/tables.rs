@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets::NOTHING};
 use etcd_operator_api::{EtcdCluster, conditions};
-use etcd_operator_core::{etcd::ListedMember, ids::PeerUrl};
+use etcd_operator_core::{etcd::ListedMember, ids::PeerUrl, reason::Reason};
 use kube::ResourceExt as _;
 
 use crate::{
@@ -110,20 +110,23 @@ pub fn status(picture: &Picture, style: Style) -> String {
         row
     });
     let mut text = format!("{}\n\n{}", headline(picture), table(&head, rows, style));
-    for said in picture.conditions.iter().filter(|said| is_news(&said.kind, &said.status)) {
+    for said in picture.conditions.iter().filter(|said| is_news(&said.kind, &said.status, &said.reason)) {
         let _ = write!(text, "\n{}={} {}: {}", said.kind, said.status, said.reason, said.message);
     }
     text.trim_end().to_owned() + "\n"
 }
 
 /// Whether a condition says something else than that all is well and done.
-fn is_news(kind: &str, status: &str) -> bool {
-    let normal = if [conditions::AVAILABLE, conditions::DISRUPTIONS_ALLOWED].contains(&kind) {
+fn is_news(kind: &str, status: &str, reason: &str) -> bool {
+    let normal = if [conditions::AVAILABLE, conditions::DISRUPTIONS_ALLOWED, conditions::USERS_READY]
+        .contains(&kind)
+    {
         "True"
     } else {
         "False"
     };
-    status != normal
+    let held = [Reason::AwaitingClients, Reason::TlsChangeHeldBack, Reason::RestoreHeldBack];
+    status != normal || held.iter().any(|held| held.as_str() == reason)
 }
 
 /// Many clusters, by what the operator says. No member is asked.

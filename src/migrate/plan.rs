@@ -133,7 +133,7 @@ fn before(found: &Found, live: Result<&Live, &str>, wishes: &Wishes, plan: &mut 
     };
     if cluster.annotations().contains_key(labels::PEER_AUTO_TLS) {
         plan.security.push(
-            "members encrypt what they tell each other and do not check who the other is (--peer-auto-tls). It stays so until you set tls.peer"
+            "members encrypt peer traffic but accept any peer (--peer-auto-tls). Set tls.peer after the migration"
                 .to_owned(),
         );
     }

@@ -1,7 +1,7 @@
 //! A restore in place. The world itself fails a test if old and restored members run together, or if a volume goes too early.
 
 use etcd_operator_core::{
-    record::Stage,
+    record::RestoreStage,
     view::{InPlaceRequest, SnapshotState},
 };
 
@@ -17,16 +17,16 @@ fn ask(world: &World, name: &str, snapshot: Option<SnapshotState>, stop_first: b
     });
 }
 
-fn stage(world: &World) -> Option<Stage> {
+fn stage(world: &World) -> Option<RestoreStage> {
     Some(world.status("c")?.record.in_place?.stage)
 }
 
-async fn reaches(world: &World, wanted: Stage) {
+async fn reaches(world: &World, wanted: RestoreStage) {
     world.until(&format!("{wanted:?}"), secs(200), |w| stage(w) == Some(wanted)).await;
 }
 
 /// Kills the operator after each effect and each new stage, until the cluster has settled in the stage `end`. Returns the stages.
-async fn die_at_every_step(world: &mut World, end: Stage) -> Vec<Stage> {
+async fn die_at_every_step(world: &mut World, end: RestoreStage) -> Vec<RestoreStage> {
     let progress =
         |w: &World| (stage(w), w.at(|s| s.journal.done.len() - s.journal.count("c", "WriteStatus")));
     let (began, mut before, mut stages) = (world.now(), progress(world), vec![]);
@@ -48,7 +48,7 @@ async fn die_at_every_step(world: &mut World, end: Stage) -> Vec<Stage> {
 
 #[tokio::test(start_paused = true)]
 async fn an_operator_that_dies_at_every_step_restores_once() {
-    use Stage::{Fencing, Growing, Preparing, Restored, Saving, Starting};
+    use RestoreStage::{Fencing, Growing, Preparing, Restored, Saving, Starting};
     for stop_first in [false, true] {
         let mut world = World::with_formed(3).await;
         let old = world.members("c");
@@ -66,16 +66,16 @@ async fn an_operator_that_dies_at_every_step_restores_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_that_is_withdrawn_at_any_stage_leaves_the_old_members_with_their_data() {
-    for at in [Stage::Preparing, Stage::Saving, Stage::Fencing, Stage::Starting] {
+    for at in [RestoreStage::Preparing, RestoreStage::Saving, RestoreStage::Fencing, RestoreStage::Starting] {
         let mut world = World::with_formed(3).await;
         let old = world.list("c");
-        ask(&world, NEW, (at == Stage::Saving).then_some(SnapshotState::Running(None)), false);
+        ask(&world, NEW, (at == RestoreStage::Saving).then_some(SnapshotState::Running(None)), false);
         reaches(&world, at).await;
-        if matches!(at, Stage::Preparing | Stage::Starting) {
+        if matches!(at, RestoreStage::Preparing | RestoreStage::Starting) {
             world.until("it has a Pod", secs(60), |w| w.at(|s| s.truth.pods.contains_key(NEW))).await;
         }
         world.edit_cluster("c", |c| c.in_place = None);
-        die_at_every_step(&mut world, Stage::Cancelled).await;
+        die_at_every_step(&mut world, RestoreStage::Cancelled).await;
         assert_eq!(world.list("c"), old, "{at:?}");
     }
 }
@@ -94,7 +94,7 @@ async fn a_cluster_serves_and_heals_while_the_source_is_damaged() {
     let healed = |w: &World| !w.members("c").contains(&lost) && w.standing("c").serving == 3;
     world.until("the lost member is replaced", secs(200), healed).await;
     world.release(NEW);
-    reaches(&world, Stage::Restored).await;
+    reaches(&world, RestoreStage::Restored).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,8 +105,8 @@ async fn a_cluster_without_a_quorum_is_restored_and_then_restored_again() {
     }
     for name in [NEW, "c-newer"] {
         ask(&world, name, None, false);
-        reaches(&world, Stage::Fencing).await;
-        reaches(&world, Stage::Restored).await;
+        reaches(&world, RestoreStage::Fencing).await;
+        reaches(&world, RestoreStage::Restored).await;
         world.until_settled("c", 3, secs(120)).await;
         assert_eq!(world.leader("c"), name);
     }

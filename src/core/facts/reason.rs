@@ -71,7 +71,8 @@ reasons! {
     /// No member answers the operator, and none has a Ready Pod, so etcd is down. Look at the members' Pods.
     Warning ClusterUnreachable,
     /// The operator cannot reach members whose Pods are Ready, so they probably serve clients. The operator leaves
-    /// them alone. Check NetworkPolicies (port 2379) and the Pod network of the operator's node.
+    /// them alone. Check NetworkPolicies (port 2379) and the Pod network of the operator's node. With TLS, check for an expired
+    /// certificate.
     Warning OperatorCutOff,
     /// The cluster did not form within progressDeadlineSeconds. The operator keeps trying. The message says what stops the
     /// first member. Correct that.
@@ -181,8 +182,8 @@ reasons! {
     Warning UpgradeHeldBack,
     /// The first member's volume is being filled with the snapshot that bootstrap.restore names. Nothing to do.
     Normal Restoring,
-    /// The snapshot that bootstrap.restore names cannot be restored. The message says why. The operator tries again, so
-    /// correct the cause, or delete the EtcdCluster and create it with another source.
+    /// The snapshot in bootstrap.restore or restoreInPlace cannot be restored. The message says why. The operator tries again, so
+    /// correct the cause. To use another snapshot, edit restoreInPlace, or create another EtcdCluster with bootstrap.restore.
     Warning RestoreFailed,
     /// The data of the cluster is being replaced by the snapshot that restoreInPlace names. The message says what the operator
     /// is doing and what it waits for.
@@ -196,7 +197,7 @@ reasons! {
     Normal RestoreCancelled,
     /// All wanted voters serve the data of the snapshot. You can remove restoreInPlace.
     Normal RestoredInPlace,
-    /// There is no EtcdCluster of this name. Create the EtcdSnapshot or EtcdDefrag again with the right name. An
+    /// There is no EtcdCluster of this name. Create the EtcdSnapshot, EtcdPrefixRestore or EtcdDefrag again with the right name. An
     /// EtcdSnapshotSchedule waits for the cluster, and meanwhile deletes no snapshot.
     Warning ClusterNotFound,
     /// The operator runs outside of a Pod, or may not read its own, so it does not know the image that takes snapshots.

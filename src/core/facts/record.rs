@@ -71,7 +71,7 @@ pub struct InPlace {
     /// The new first member.
     pub member: MemberName,
     /// Current stage.
-    pub stage: Stage,
+    pub stage: RestoreStage,
     /// When that stage began, by the operator's clock.
     pub since: Time,
     /// The least revision that the restored cluster begins with.
@@ -87,13 +87,13 @@ pub struct InPlace {
 impl InPlace {
     /// The new first member, unless it has become the cluster.
     pub fn staged(&self) -> Option<&MemberName> {
-        (!matches!(self.stage, Stage::Growing | Stage::Restored)).then_some(&self.member)
+        (!matches!(self.stage, RestoreStage::Growing | RestoreStage::Restored)).then_some(&self.member)
     }
 }
 
 /// How far a restore in place is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Stage {
+pub enum RestoreStage {
     /// The new member's volume is filled.
     Preparing,
     /// The present data is saved.
@@ -112,10 +112,10 @@ pub enum Stage {
     Cancelled,
 }
 
-impl Stage {
+impl RestoreStage {
     /// Whether no member but the new one may have a Pod.
     pub fn stops_members(self) -> bool {
-        matches!(self, Stage::Fencing | Stage::Starting | Stage::Withdrawing)
+        matches!(self, RestoreStage::Fencing | RestoreStage::Starting | RestoreStage::Withdrawing)
     }
 }
 

@@ -27,7 +27,7 @@ use crate::{
     login::Login,
     pause,
     reason::Reason,
-    record::{ClusterRecord, Stage},
+    record::{ClusterRecord, RestoreStage},
     recovery,
     running::{Running, known, ready},
     situation::{ClusterSituation, MemberFacts},
@@ -169,7 +169,8 @@ fn all_members_lost(case: &Case<'_>) -> Option<Told> {
 /// No member serves clients because of a restore in place: the old ones are stopped, and the new one has not answered yet.
 fn stopped_for_restore(case: &Case<'_>) -> Option<Told> {
     let stage = case.record.in_place.as_ref()?.stage;
-    let unseen = stage == Stage::Growing && (case.s.staged.is_some() || case.voters().next().is_none());
+    let unseen =
+        stage == RestoreStage::Growing && (case.s.staged.is_some() || case.voters().next().is_none());
     let locked_out = auth::locked_out(case.s).filter(|_| unseen);
     locked_out.or_else(|| in_place::told(case.s, case.record)).filter(|_| stage.stops_members() || unseen)
 }

@@ -11,7 +11,7 @@ use crate::{
     condition::Verdict,
     in_place,
     reason::Reason,
-    record::Stage,
+    record::RestoreStage,
     rollout,
     running::ready,
     tls,
@@ -64,7 +64,7 @@ fn restore_held_back(case: &Case<'_>) -> Option<Told> {
 
 fn restoring_in_place(case: &Case<'_>) -> Option<Told> {
     let (reason, words) = in_place::told(case.s, case.record)?;
-    let grows = case.record.in_place.as_ref()?.stage == Stage::Growing && case.s.staged.is_none();
+    let grows = case.record.in_place.as_ref()?.stage == RestoreStage::Growing && case.s.staged.is_none();
     Some((reason, if grows { format!("{words}: {}", doing(case)) } else { words }))
 }
 

@@ -77,7 +77,7 @@ fn fate(s: &ClusterSituation, m: &MemberFacts) -> &'static str {
         }
         "The member is replaced"
     } else {
-        "There is no quorum, so no member is replaced. Bring other voters back, or go on from one with kubectl etcd recover or the annotation etcd-operator.cozystack.io/recover-from. If none has data, create a new EtcdCluster from a snapshot with bootstrap.restore"
+        "There is no quorum, so no member is replaced. Bring other voters back, or go on from one with kubectl etcd recover or the annotation etcd-operator.cozystack.io/recover-from. If none has data, restore a snapshot with restoreInPlace, or into a new EtcdCluster with bootstrap.restore"
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     ids::MemberName,
     lost::lost_volume,
     reason::Reason,
-    record::{ClusterRecord, InPlace, Stage},
+    record::{ClusterRecord, InPlace, RestoreStage},
     recovery::FENCING,
     rollout,
     situation::{ClusterSituation, Departure, MemberFacts, MemberSituation, Owner, Role},
@@ -28,7 +28,7 @@ fn last(s: &ClusterSituation) -> Option<&InPlace> {
 
 /// Whether the old members are being stopped. No etcd runs at the end of this stage.
 pub fn is_fencing(s: &ClusterSituation) -> bool {
-    last(s).is_some_and(|r| r.stage == Stage::Fencing)
+    last(s).is_some_and(|r| r.stage == RestoreStage::Fencing)
 }
 
 /// What this member does for a restore. None if it lives as always.
@@ -41,8 +41,8 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<Role> {
         return r.stage.stops_members().then_some(Role::Fenced);
     }
     Some(match r.stage {
-        Stage::Starting if with_pods(s).is_empty() => Role::Starts,
-        Stage::Withdrawing | Stage::Cancelled => Role::Discarded,
+        RestoreStage::Starting if with_pods(s).is_empty() => Role::Starts,
+        RestoreStage::Withdrawing | RestoreStage::Cancelled => Role::Discarded,
         _ => Role::Fills,
     })
 }
@@ -72,8 +72,10 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
         return Some(delete(m, Reason::RestoreCancelled));
     }
     match (r.stage, &s.staged) {
-        (Stage::Preparing, None) if standing(s, r).is_some() => unless_held(s, ClusterAction::StageMember),
-        (Stage::Withdrawing | Stage::Cancelled, Some(m)) if m.member.stays() => {
+        (RestoreStage::Preparing, None) if standing(s, r).is_some() => {
+            unless_held(s, ClusterAction::StageMember)
+        }
+        (RestoreStage::Withdrawing | RestoreStage::Cancelled, Some(m)) if m.member.stays() => {
             Some(delete(m, Reason::RestoreCancelled))
         }
         _ => r.stage.stops_members().then_some(ClusterDecision::Wait(Wait::InProgress)),
@@ -131,7 +133,7 @@ fn standing<'a>(s: &'a ClusterSituation, r: &InPlace) -> Option<&'a InPlaceReque
     let (request, target) = (s.cluster.in_place.as_deref()?, s.cluster.recorded.target.as_ref()?);
     let good =
         |m: &MemberFacts| m.member.stays() && lost_volume(m).is_none() && !rollout::differs(s, target, m);
-    let staged = s.staged.as_deref().map_or(r.stage == Stage::Preparing, good);
+    let staged = s.staged.as_deref().map_or(r.stage == RestoreStage::Preparing, good);
     let unsaved = r.stage.stops_members() && r.snapshot.is_none() && request.snapshot.is_some();
     (staged && !unsaved && request.source == r.source && obstacle(s, request).is_none()).then_some(request)
 }
@@ -149,9 +151,9 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
     (r.stage, r.since) = (stage, s.now);
     let skips = s.cluster.in_place.as_ref().is_some_and(|request| request.snapshot.is_none());
     match (stage, &s.staged) {
-        (Stage::Saving, _) => r.snapshot = Some(format!("{}-before-restore", r.member)),
-        (Stage::Fencing, _) if skips => r.snapshot = None,
-        (Stage::Growing, Some(m)) => {
+        (RestoreStage::Saving, _) => r.snapshot = Some(format!("{}-before-restore", r.member)),
+        (RestoreStage::Fencing, _) if skips => r.snapshot = None,
+        (RestoreStage::Growing, Some(m)) => {
             r.replaced = s.members.iter().map(|m| m.member.name.clone()).collect();
             r.replaced_at = Some(s.now);
             record.cluster_id = Some(m.member.founds);
@@ -166,7 +168,9 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
 fn taken_up(s: &ClusterSituation) -> Option<InPlace> {
     let request = s.cluster.in_place.as_deref().filter(|request| obstacle(s, request).is_none())?;
     let before = last(s);
-    let over = before.is_none_or(|r| matches!(r.stage, Stage::Growing | Stage::Restored | Stage::Cancelled));
+    let over = before.is_none_or(|r| {
+        matches!(r.stage, RestoreStage::Growing | RestoreStage::Restored | RestoreStage::Cancelled)
+    });
     if !over || s.staged.is_some() || s.wanted().is_none() {
         return None;
     }
@@ -179,7 +183,7 @@ fn taken_up(s: &ClusterSituation) -> Option<InPlace> {
         replaces: request.replaces?,
         source: request.source.clone(),
         member: request.names.iter().find(unused)?.clone(),
-        stage: Stage::Preparing,
+        stage: RestoreStage::Preparing,
         since: s.now,
         revision: revision.max(before.map_or(0, |r| r.revision.saturating_add(REVISION_STEP))),
         snapshot: None,
@@ -188,29 +192,31 @@ fn taken_up(s: &ClusterSituation) -> Option<InPlace> {
     })
 }
 
-fn next_stage(s: &ClusterSituation, r: &InPlace) -> Option<Stage> {
+fn next_stage(s: &ClusterSituation, r: &InPlace) -> Option<RestoreStage> {
     let waited = s.now.since(r.since) >= FENCING;
     let staged = s.staged.as_deref();
     match (r.stage, standing(s, r)) {
-        (Stage::Preparing | Stage::Saving | Stage::Fencing, None) => Some(Stage::Cancelled),
-        (Stage::Preparing, Some(request)) => {
-            let next = if request.snapshot.is_some() { Stage::Saving } else { Stage::Fencing };
+        (RestoreStage::Preparing | RestoreStage::Saving | RestoreStage::Fencing, None) => {
+            Some(RestoreStage::Cancelled)
+        }
+        (RestoreStage::Preparing, Some(request)) => {
+            let next = if request.snapshot.is_some() { RestoreStage::Saving } else { RestoreStage::Fencing };
             (!staged?.member.restores || request.stop_first).then_some(next)
         }
-        (Stage::Saving, Some(request)) => {
-            matches!(request.snapshot, None | Some(SnapshotState::Stored)).then_some(Stage::Fencing)
+        (RestoreStage::Saving, Some(request)) => {
+            matches!(request.snapshot, None | Some(SnapshotState::Stored)).then_some(RestoreStage::Fencing)
         }
-        (Stage::Fencing, Some(_)) => {
-            (waited && with_pods(s).is_empty() && s.list.list().is_none()).then_some(Stage::Starting)
+        (RestoreStage::Fencing, Some(_)) => {
+            (waited && with_pods(s).is_empty() && s.list.list().is_none()).then_some(RestoreStage::Starting)
         }
         // Also without the request: clients of the headless Service may have written to it.
-        (Stage::Starting, _) if staged.is_some_and(serves) => Some(Stage::Growing),
-        (Stage::Starting, None) => {
-            staged.is_none_or(|m| !matches!(m.pod, Presence::Unknown)).then_some(Stage::Withdrawing)
+        (RestoreStage::Starting, _) if staged.is_some_and(serves) => Some(RestoreStage::Growing),
+        (RestoreStage::Starting, None) => {
+            staged.is_none_or(|m| !matches!(m.pod, Presence::Unknown)).then_some(RestoreStage::Withdrawing)
         }
-        (Stage::Withdrawing, _) => (waited && staged.is_none()).then_some(Stage::Cancelled),
-        (Stage::Growing, _) => (s.serving() >= s.wanted()?.max(1)).then_some(Stage::Restored),
-        (Stage::Starting | Stage::Restored | Stage::Cancelled, _) => None,
+        (RestoreStage::Withdrawing, _) => (waited && staged.is_none()).then_some(RestoreStage::Cancelled),
+        (RestoreStage::Growing, _) => (s.serving() >= s.wanted()?.max(1)).then_some(RestoreStage::Restored),
+        (RestoreStage::Starting | RestoreStage::Restored | RestoreStage::Cancelled, _) => None,
     }
 }
 
@@ -223,7 +229,7 @@ fn serves(m: &MemberFacts) -> bool {
 /// What is reported while a restore has something left to do.
 pub(crate) fn told(s: &ClusterSituation, record: &ClusterRecord) -> Option<Told> {
     let r = record.in_place.as_deref()?;
-    if matches!(r.stage, Stage::Restored | Stage::Cancelled) && s.staged.is_none() {
+    if matches!(r.stage, RestoreStage::Restored | RestoreStage::Cancelled) && s.staged.is_none() {
         return None;
     }
     let Some(why) = trouble(s, r) else { return Some(stage_words(s, r)) };
@@ -237,17 +243,17 @@ pub(crate) fn told(s: &ClusterSituation, record: &ClusterRecord) -> Option<Told>
 fn trouble(s: &ClusterSituation, r: &InPlace) -> Option<String> {
     let name = &r.member;
     match r.stage {
-        Stage::Preparing | Stage::Starting => {
+        RestoreStage::Preparing | RestoreStage::Starting => {
             let m = s.staged.as_ref()?;
             match m.pod.present().and_then(|pod| pod.trouble.as_ref()) {
-                Some(PodTrouble::Unschedulable(why)) if r.stage == Stage::Preparing => Some(format!(
+                Some(PodTrouble::Unschedulable(why)) if r.stage == RestoreStage::Preparing => Some(format!(
                     "Pod {name}: {why}. If no node has room beside the old members, set restoreInPlace.stopFirst"
                 )),
                 Some(trouble) => Some(format!("Pod {name}: {}", trouble.words())),
                 None => m.refused.as_ref().map(|why| format!("member {name}: {why}")),
             }
         }
-        Stage::Saving => match s.cluster.in_place.as_ref()?.snapshot.as_ref()? {
+        RestoreStage::Saving => match s.cluster.in_place.as_ref()?.snapshot.as_ref()? {
             SnapshotState::Failed(why) | SnapshotState::Running(Some((_, why))) => Some(format!(
                 "EtcdSnapshot {} of the present data is not stored: {why}. If you delete it, the operator takes another. A cluster without a quorum cannot be saved: replace restoreInPlace.snapshotBefore with skipSnapshot: true",
                 r.snapshot.as_ref()?
@@ -261,35 +267,35 @@ fn trouble(s: &ClusterSituation, r: &InPlace) -> Option<String> {
 fn stage_words(s: &ClusterSituation, r: &InPlace) -> Told {
     let (name, pods) = (&r.member, with_pods(s));
     let words = match r.stage {
-        Stage::Preparing => format!(
+        RestoreStage::Preparing => format!(
             "the snapshot is being restored onto the volume of the new member {name}. The old members are not touched yet"
         ),
-        Stage::Saving => format!(
+        RestoreStage::Saving => format!(
             "EtcdSnapshot {} saves the present data before the restore. The old members stop when it is stored",
             r.snapshot.as_deref().unwrap_or_default()
         ),
-        Stage::Fencing | Stage::Starting if !pods.is_empty() => format!(
+        RestoreStage::Fencing | RestoreStage::Starting if !pods.is_empty() => format!(
             "the restore waits until these Pods are gone: {}. If a node does not come back, make sure that the machine is off, then delete its Node",
             pods.join(" ")
         ),
-        Stage::Fencing => "the old members are stopped for the restore. The next step starts within 20 s".into(),
-        Stage::Starting => format!(
+        RestoreStage::Fencing => "the old members are stopped for the restore. The next step starts within 20 s".into(),
+        RestoreStage::Starting => format!(
             "member {name} starts with the data of the snapshot. Until its Pod is Ready, you can remove restoreInPlace to go back to the old members"
         ),
-        Stage::Growing => format!("the data is replaced by the snapshot, and the cluster grows from member {name}"),
-        Stage::Restored => {
+        RestoreStage::Growing => format!("the data is replaced by the snapshot, and the cluster grows from member {name}"),
+        RestoreStage::Restored => {
             "all wanted voters serve the data of the snapshot. The old members and their volumes are deleted. You can remove restoreInPlace".into()
         }
-        Stage::Withdrawing => {
+        RestoreStage::Withdrawing => {
             format!("the restore was cancelled. The old members start again when member {name} is gone")
         }
-        Stage::Cancelled => {
+        RestoreStage::Cancelled => {
             format!("the restore was cancelled, and member {name} is deleted. The cluster keeps its data")
         }
     };
     let reason = match r.stage {
-        Stage::Restored => Reason::RestoredInPlace,
-        Stage::Withdrawing | Stage::Cancelled => Reason::RestoreCancelled,
+        RestoreStage::Restored => Reason::RestoredInPlace,
+        RestoreStage::Withdrawing | RestoreStage::Cancelled => Reason::RestoreCancelled,
         _ => Reason::RestoringInPlace,
     };
     (reason, words)

@@ -1,7 +1,7 @@
 //! The effects and live reads for the member that a restore in place fills with a snapshot.
 
 use etcd_operator_api::{EtcdCluster, EtcdMember};
-use etcd_operator_core::record::Stage;
+use etcd_operator_core::record::RestoreStage;
 use etcd_operator_failpoints::Effect;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -37,7 +37,7 @@ impl Kubernetes {
             .await?
             .as_ref()
             .and_then(in_place::recorded);
-        if record.is_none_or(|r| r.stage != Stage::Starting || r.member != key.name) {
+        if record.is_none_or(|r| r.stage != RestoreStage::Starting || r.member != key.name) {
             return Ok(true);
         }
         let shown = self.0.stores.members_of(&key.cluster.uid);

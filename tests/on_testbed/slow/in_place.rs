@@ -61,7 +61,7 @@ async fn reaches(scene: &Scene, phase: RestoreInPlacePhase) -> RestoreInPlaceSta
     let began = std::time::Instant::now();
     let reached = |cluster: Option<&EtcdCluster>| {
         let cluster = cluster.expect("the cluster stays");
-        eprintln!("{} s: {}", began.elapsed().as_secs(), words(cluster));
+        println!("{} s: {}", began.elapsed().as_secs(), words(cluster));
         cluster
             .status_or_default()
             .restore_in_place

@@ -29,7 +29,7 @@ async fn says(scene: &Scene, name: &str, reason: &str) -> EtcdSnapshotStatus {
     let said = |restore: Option<&EtcdPrefixRestore>| {
         let status = restore.and_then(|restore| restore.status.clone()).unwrap_or_default();
         if status.conditions.iter().any(|condition| condition.reason == reason) {
-            eprintln!("{name}: {status:?}");
+            println!("{name}: {status:?}");
             return Ok(status);
         }
         let ended = matches!(status.phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed));
@@ -76,7 +76,7 @@ async fn one_tenant_is_saved_and_put_back_and_its_neighbour_is_not_touched() {
     let snapshot = json!({"clusterRef": {"name": "db"}, "prefix": "/a/", "destination": s3("")});
     create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "a"}, "spec": snapshot})).await;
     let artifact = complete(&scene, "a").await.artifact.unwrap();
-    eprintln!("saved: {artifact:?}");
+    println!("saved: {artifact:?}");
     assert_eq!(artifact.keys, Some(3));
     as_root(&scene, &["del", "/a/1"]).await;
     as_root(&scene, &["put", "/a/4", "later"]).await;

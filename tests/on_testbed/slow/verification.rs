@@ -27,7 +27,7 @@ async fn until<T>(scene: &Scene, what: &str, found: impl Fn(Status) -> Option<T>
         found(status.clone()).ok_or_else(|| format!("{status:?}"))
     };
     let value = object(scene.api::<EtcdSnapshotSchedule>(), "yearly", what, LIMIT, judge).await.unwrap();
-    eprintln!("{what}: after {:?}", begun.elapsed());
+    println!("{what}: after {:?}", begun.elapsed());
     value
 }
 

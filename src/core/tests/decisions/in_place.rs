@@ -9,7 +9,7 @@ use etcd_operator_core::{
     in_place::role,
     member,
     reason::Reason,
-    record::{Phase, Recovery, Stage},
+    record::{Phase, Recovery, RestoreStage},
     recovery::{self, FENCING},
     situation::{ClusterSituation, Departure, ListFact, MemberFacts, MemberSituation, Role},
     status::report,
@@ -43,7 +43,7 @@ fn staged(s: &mut ClusterSituation) -> &mut MemberFacts {
     s.staged.as_mut().unwrap()
 }
 
-fn next(s: &ClusterSituation) -> Option<Stage> {
+fn next(s: &ClusterSituation) -> Option<RestoreStage> {
     report(s).record.in_place.map(|r| r.stage)
 }
 
@@ -55,21 +55,27 @@ fn filled() -> MemberFacts {
 }
 
 /// A restore that has done all that this stage waits for.
-fn at(wanted: Stage) -> ClusterSituation {
+fn at(wanted: RestoreStage) -> ClusterSituation {
     let mut s = asked();
-    for stage in [Stage::Preparing, Stage::Saving, Stage::Fencing, Stage::Starting, Stage::Growing] {
+    for stage in [
+        RestoreStage::Preparing,
+        RestoreStage::Saving,
+        RestoreStage::Fencing,
+        RestoreStage::Starting,
+        RestoreStage::Growing,
+    ] {
         assert_eq!(next(&s), Some(stage));
         s.cluster.recorded = report(&s).record;
         match stage {
-            Stage::Preparing => s.staged = Some(Box::new(filled())),
-            Stage::Fencing => {
+            RestoreStage::Preparing => s.staged = Some(Box::new(filled())),
+            RestoreStage::Fencing => {
                 for m in &mut s.members {
                     (m.pod, m.look) = (Presence::Absent, unknown());
                 }
                 (s.now, s.list) = (NOW + FENCING, ListFact::Unknown { since: NOW });
             }
-            Stage::Starting => staged(&mut s).pod = Presence::Present(pod(8)),
-            Stage::Growing => s.members.push(*s.staged.take().unwrap()),
+            RestoreStage::Starting => staged(&mut s).pod = Presence::Present(pod(8)),
+            RestoreStage::Growing => s.members.push(*s.staged.take().unwrap()),
             _ => {}
         }
         if stage == wanted {
@@ -99,16 +105,16 @@ fn a_request_for_another_cluster_or_a_paused_one_only_warns() {
 
 #[test]
 fn no_stage_ends_before_all_that_it_waits_for() {
-    let cases: [(Stage, Change); 9] = [
-        (Stage::Preparing, |s| s.staged = None),
-        (Stage::Preparing, |s| staged(s).member.restores = true),
-        (Stage::Saving, |s| request(s).snapshot = Some(SnapshotState::Running(None))),
-        (Stage::Saving, |s| request(s).snapshot = Some(SnapshotState::Failed("full".into()))),
-        (Stage::Fencing, |s| s.now = NOW),
-        (Stage::Fencing, |s| s.members[1].pod = Presence::Present(idle_pod(1))),
-        (Stage::Fencing, |s| s.members[1].pod = Presence::Unknown),
-        (Stage::Fencing, |s| s.list = asked().list),
-        (Stage::Starting, |s| staged(s).pod = Presence::Present(idle_pod(8))),
+    let cases: [(RestoreStage, Change); 9] = [
+        (RestoreStage::Preparing, |s| s.staged = None),
+        (RestoreStage::Preparing, |s| staged(s).member.restores = true),
+        (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Running(None))),
+        (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Failed("full".into()))),
+        (RestoreStage::Fencing, |s| s.now = NOW),
+        (RestoreStage::Fencing, |s| s.members[1].pod = Presence::Present(idle_pod(1))),
+        (RestoreStage::Fencing, |s| s.members[1].pod = Presence::Unknown),
+        (RestoreStage::Fencing, |s| s.list = asked().list),
+        (RestoreStage::Starting, |s| staged(s).pod = Presence::Present(idle_pod(8))),
     ];
     for (n, (stage, change)) in cases.into_iter().enumerate() {
         let mut s = at(stage);
@@ -121,15 +127,15 @@ fn no_stage_ends_before_all_that_it_waits_for() {
 
 #[test]
 fn the_present_data_goes_unsaved_only_while_the_request_says_so() {
-    let mut s = at(Stage::Saving);
+    let mut s = at(RestoreStage::Saving);
     request(&mut s).snapshot = Some(SnapshotState::Failed("no quorum".into()));
     let said = report(&s).progressing;
     assert!(said.reason == Reason::RestoreHeldBack && said.message.contains("skipSnapshot"), "{said:?}");
     request(&mut s).snapshot = None;
-    assert_eq!(next(&s), Some(Stage::Fencing));
+    assert_eq!(next(&s), Some(RestoreStage::Fencing));
     s.cluster.recorded = report(&s).record;
     request(&mut s).snapshot = Some(SnapshotState::Running(None));
-    assert_eq!(next(&s), Some(Stage::Cancelled));
+    assert_eq!(next(&s), Some(RestoreStage::Cancelled));
 }
 
 #[test]
@@ -140,15 +146,15 @@ fn a_changed_source_or_spec_or_a_lost_volume_begins_again_once_the_new_member_is
         |s| staged(s).pvc = Presence::Absent,
     ];
     for change in changes {
-        let mut s = at(Stage::Saving);
+        let mut s = at(RestoreStage::Saving);
         change(&mut s);
         s.cluster.recorded = report(&s).record;
-        assert_eq!(next(&s), Some(Stage::Cancelled));
+        assert_eq!(next(&s), Some(RestoreStage::Cancelled));
         assert!(
             matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { name, .. }) if name.as_str() == "m8")
         );
         s.staged = None;
-        assert_eq!(next(&s), Some(Stage::Preparing));
+        assert_eq!(next(&s), Some(RestoreStage::Preparing));
     }
 }
 
@@ -157,27 +163,27 @@ fn the_new_member_starts_only_alone_and_never_as_a_new_cluster() {
     let does = |s: &ClusterSituation| {
         member::decide(&MemberSituation { recovery: role(s, &"m8".into()), ..situation(filled()) })
     };
-    let mut s = at(Stage::Starting);
+    let mut s = at(RestoreStage::Starting);
     let instruction = JoinInstruction::Existing { initial_cluster: alone(8) };
     assert_eq!(
         does(&s),
         MemberDecision::Act(MemberAction::CreatePod { instruction, pvc_uid: Some(pvc(8).uid) })
     );
     s.members[0].pod = Presence::Present(idle_pod(0));
-    for s in [s, at(Stage::Preparing), at(Stage::Saving), at(Stage::Fencing)] {
+    for s in [s, at(RestoreStage::Preparing), at(RestoreStage::Saving), at(RestoreStage::Fencing)] {
         assert!(matches!(does(&s), MemberDecision::Wait { .. }));
     }
 }
 
 #[test]
 fn the_way_back_is_open_until_the_new_pod_is_ready_and_waits_for_its_end() {
-    let mut s = at(Stage::Starting);
+    let mut s = at(RestoreStage::Starting);
     s.cluster.in_place = None;
     assert_eq!(report(&s).record.cluster_id, Some(RESTORED));
     staged(&mut s).pod = Presence::Present(idle_pod(8));
     s.cluster.recorded = report(&s).record;
     s.now = s.now + FENCING;
-    assert_eq!((next(&s), role(&s, &"m0".into())), (Some(Stage::Withdrawing), Some(Role::Fenced)));
+    assert_eq!((next(&s), role(&s, &"m0".into())), (Some(RestoreStage::Withdrawing), Some(Role::Fenced)));
     s.staged = None;
     s.cluster.recorded = report(&s).record;
     assert_eq!((s.cluster.recorded.cluster_id, role(&s, &"m0".into())), (Some(CLUSTER), None));
@@ -185,15 +191,15 @@ fn the_way_back_is_open_until_the_new_pod_is_ready_and_waits_for_its_end() {
 
 #[test]
 fn old_members_stay_stopped_with_their_volumes_and_are_not_recovered_from() {
-    let mut s = at(Stage::Growing);
-    assert_eq!((next(&s), report(&s).spec_warnings), (Some(Stage::Growing), None));
+    let mut s = at(RestoreStage::Growing);
+    assert_eq!((next(&s), report(&s).spec_warnings), (Some(RestoreStage::Growing), None));
     let mut restored = list(vec![listed(8)]);
     restored.cluster_id = RESTORED;
     s.list = ListFact::Known { at: NOW, list: restored };
     s.members[0].member.deleting = Some(NOW);
     assert_ne!(departure(&s, &"m0".into()), Departure::Go);
     assert_eq!(recovery::role(&s, &"m0".into()), Some(Role::Fenced));
-    for mut s in [s, at(Stage::Fencing)] {
+    for mut s in [s, at(RestoreStage::Fencing)] {
         s.cluster.recover_from = Some("m1 force".into());
         assert!(report(&s).record.refused_recovery.unwrap().why.contains("restore"));
     }
@@ -201,7 +207,7 @@ fn old_members_stay_stopped_with_their_volumes_and_are_not_recovered_from() {
 
 #[test]
 fn a_second_restore_begins_at_a_later_revision_even_if_the_clock_went_back() {
-    let mut s = at(Stage::Growing);
+    let mut s = at(RestoreStage::Growing);
     let first = s.cluster.recorded.in_place.clone().unwrap();
     request(&mut s).replaces = Some(RESTORED);
     s.now = Time(1);
@@ -212,7 +218,7 @@ fn a_second_restore_begins_at_a_later_revision_even_if_the_clock_went_back() {
 
 #[test]
 fn a_member_that_comes_late_for_a_cancelled_restore_is_deleted_and_never_runs() {
-    let (mut s, mut late) = (at(Stage::Preparing), newcomer(7));
+    let (mut s, mut late) = (at(RestoreStage::Preparing), newcomer(7));
     (late.member.seed, late.member.restores, late.member.founds) = (true, true, ClusterId(9));
     s.list = ListFact::Unknown { since: NOW };
     s.members.push(late.clone());
@@ -228,7 +234,7 @@ fn a_member_that_comes_late_for_a_cancelled_restore_is_deleted_and_never_runs() 
 
 #[test]
 fn the_version_of_the_replaced_members_allows_no_downgrade() {
-    let (mut s, older) = (at(Stage::Growing), Some(EtcdVersion::new(3, 5, 35)));
+    let (mut s, older) = (at(RestoreStage::Growing), Some(EtcdVersion::new(3, 5, 35)));
     s.members[0].member.recorded.version = older;
     s.cluster.blueprint.version = older;
     assert_eq!(upgrade::refused(&s).unwrap().0, Reason::VersionStepRefused);
@@ -251,11 +257,11 @@ fn a_restore_ends_a_recovery_that_is_stuck_and_its_annotation_starts_no_other() 
         });
         s
     };
-    let s = ClusterSituation { staged: None, ..stuck(Stage::Preparing) };
+    let s = ClusterSituation { staged: None, ..stuck(RestoreStage::Preparing) };
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::StageMember));
-    let s = stuck(Stage::Fencing);
-    assert_eq!((role(&s, &"m0".into()), next(&s)), (Some(Role::Fenced), Some(Stage::Starting)));
-    let mut s = stuck(Stage::Starting);
+    let s = stuck(RestoreStage::Fencing);
+    assert_eq!((role(&s, &"m0".into()), next(&s)), (Some(Role::Fenced), Some(RestoreStage::Starting)));
+    let mut s = stuck(RestoreStage::Starting);
     s.cluster.recorded = report(&s).record;
     s.members.push(*s.staged.take().unwrap());
     assert_eq!((s.cluster.recorded.cluster_id, report(&s).record.recovery), (Some(RESTORED), None));
