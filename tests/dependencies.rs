@@ -210,7 +210,7 @@ fn every_ban_says_why() {
 }
 
 #[test]
-fn no_layer_can_send_a_member_update() {
+fn only_the_guards_port_sends_a_member_update() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let clippy = std::fs::read_to_string(root.join("clippy.toml")).expect("clippy.toml is there");
     assert!(clippy.contains("etcd_client::Client::member_update"), "clippy allows MemberUpdate");
@@ -225,8 +225,8 @@ fn no_layer_can_send_a_member_update() {
             files.extend(std::fs::read_dir(&path).expect("a directory").map(|e| e.expect("an entry").path()));
         } else if path.extension().is_some_and(|e| e == "rs") {
             let text = std::fs::read_to_string(&path).expect("a source file");
-            assert!(!text.to_lowercase().contains("memberupdate"), "{}", path.display());
-            assert!(!text.contains("member_update"), "{}", path.display());
+            let sends = text.contains("member_update") || text.contains("MemberUpdateRequest");
+            assert_eq!(sends, path.ends_with("src/etcd/wire.rs"), "{}", path.display());
             read += 1;
         }
     }

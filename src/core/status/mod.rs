@@ -169,8 +169,11 @@ fn all_members_lost(case: &Case<'_>) -> Option<Told> {
 /// No member serves clients because of a restore in place: the old ones are stopped, and the new one has not answered yet.
 fn stopped_for_restore(case: &Case<'_>) -> Option<Told> {
     let stage = case.record.in_place.as_ref()?.stage;
-    let unseen =
-        stage == RestoreStage::Growing && (case.s.staged.is_some() || case.voters().next().is_none());
+    // The first look at the new member may come before the operator has logged in to it.
+    let early = |m: &MemberFacts| {
+        m.pod.present().is_some_and(|pod| pod.ready) && m.look.status().is_some() && !m.look.serves()
+    };
+    let unseen = stage == RestoreStage::Growing && (case.s.staged.is_some() || case.voters().all(early));
     let locked_out = auth::locked_out(case.s).filter(|_| unseen);
     locked_out.or_else(|| in_place::told(case.s, case.record)).filter(|_| stage.stops_members() || unseen)
 }

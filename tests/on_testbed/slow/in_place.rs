@@ -62,6 +62,7 @@ async fn reaches(scene: &Scene, phase: RestoreInPlacePhase) -> RestoreInPlaceSta
     let reached = |cluster: Option<&EtcdCluster>| {
         let cluster = cluster.expect("the cluster stays");
         println!("{} s: {}", began.elapsed().as_secs(), words(cluster));
+        assert!(!words(cluster).contains("QuorumLost"), "a planned stop is reported as an outage");
         cluster
             .status_or_default()
             .restore_in_place
