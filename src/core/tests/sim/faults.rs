@@ -2,6 +2,7 @@
 
 use etcd_operator_core::{
     ids::MemberId,
+    lost::MANY_RESTARTS,
     spec::RefusedField,
     view::{BudgetState, ObjectState, PodTrouble},
 };
@@ -535,6 +536,27 @@ impl World {
                 format!("person: removes {id}, which was added again at the address of a removed member")
             });
             self.etcd.instances[index].members.retain(|l| l.id != id);
+            return true;
+        }
+        // The operator cannot tell a bad volume from a bad spec while no other member runs with that spec.
+        let first = |p: &PodObj| {
+            self.server.pods.iter().all(|other| other.m == p.m || other.made_from.pod != p.made_from.pod)
+        };
+        let unexplained = self
+            .server
+            .members
+            .iter()
+            .filter(|o| o.view.stays() && o.view.permit.is_some())
+            .map(|o| o.m)
+            .find(|m| {
+                self.server.pvc(*m).is_some_and(|v| v.cursed)
+                    && self.server.pod(*m).is_some_and(|p| first(p) && p.view.restarts > MANY_RESTARTS)
+            });
+        if let Some(m) = unexplained.filter(|_| self.recoverable()) {
+            self.log(|| {
+                format!("person: deletes EtcdMember m{m}, whose volume is at fault and not its new spec")
+            });
+            self.server.delete_member(m, self.now);
             return true;
         }
         // Before the cluster has formed its first member may fail for what another would meet as well.

@@ -103,6 +103,7 @@ impl World {
         match call {
             ApiCall::DeletePvc { m, uid } => {
                 let there = self.server.pvc(*m).is_some_and(|v| v.view.uid == *uid);
+                self.note_copies();
                 if there && self.cluster_stays() && self.is_only_copy(*m) {
                     self.violated(|| {
                         format!("the PVC of m{m} is deleted before the recovered data has been copied")
