@@ -11,7 +11,7 @@ use kube::ResourceExt as _;
 use kube::api::DeleteParams;
 use serde_json::json;
 
-use crate::support::converged::{converged, says};
+use crate::support::converged::{converged, says, says_within};
 use crate::support::history::History;
 use crate::support::identity::{Identity, identities, pod};
 use crate::support::writer::Writer;
@@ -23,7 +23,7 @@ const QUIET: Duration = Duration::from_secs(35);
 /// Waits until the cluster `db` says that it is paused, and checks that it is: one EtcdMember that sleeps, its volume, no
 /// Pod. Returns who sleeps.
 async fn paused(scene: &Scene) -> (String, Identity) {
-    says(scene, "db", [conditions::PROGRESSING, "False", "Paused", "data-db-"]).await;
+    says_within(scene, "db", [conditions::PROGRESSING, "False", "Paused", "data-db-"], LIMIT).await;
     says(scene, "db", [conditions::AVAILABLE, "False", "Paused", "data-db-"]).await;
     says(scene, "db", [conditions::DEGRADED, "False", "Paused", "data-db-"]).await;
     assert_eq!(scene.count().await, [1, 0, 1, 2], "members, Pods, PVCs, Services");
