@@ -59,6 +59,26 @@ async fn finish(writer: Writer, scene: &Scene) {
     println!("{count} writes, at most {failed} failed in a row, longest gap {gap:?}");
 }
 
+/// Checks that no member is new, and that all have peer TLS or none has.
+async fn same_members(scene: &Scene, before: &[etcd::Listed], secure: bool) {
+    for member in listed(scene).await {
+        assert!(before.iter().any(|old| old.id == member.id), "{member:?} is new");
+        let schemes: Vec<bool> = member.peer_urls.iter().map(|url| url.starts_with("https:")).collect();
+        assert_eq!(schemes, [secure], "{member:?}");
+    }
+    for pod in scene.pods().await {
+        let pod = json!(pod.spec).to_string();
+        assert_eq!(pod.contains("--peer-client-cert-auth"), secure, "{pod}");
+    }
+}
+
+fn stayed_available(statuses: &History<EtcdCluster>) {
+    for seen in statuses.all() {
+        let said = words(&seen.object);
+        assert!(!said.contains("Available=False"), "{said}");
+    }
+}
+
 /// Sets `spec.tls` under a client. The same members end up as it says, after one restart each for each pass.
 async fn peers_change(scene: Scene, to: Value, passes: usize) {
     rests(&scene).await;
@@ -69,22 +89,11 @@ async fn peers_change(scene: Scene, to: Value, passes: usize) {
     scene.edit("db", json!({"spec": {"tls": to}})).await;
     rests(&scene).await;
     finish(writer, &scene).await;
-    for member in listed(&scene).await {
-        assert!(before.iter().any(|old| old.id == member.id), "{member:?} is new");
-        let schemes: Vec<bool> = member.peer_urls.iter().map(|url| url.starts_with("https:")).collect();
-        assert_eq!(schemes, [secure], "{member:?}");
-    }
-    for pod in scene.pods().await {
-        let pod = json!(pod.spec).to_string();
-        assert_eq!(pod.contains("--peer-client-cert-auth"), secure, "{pod}");
-    }
+    same_members(&scene, &before, secure).await;
     assert_eq!(pods.objects(), 3 * (1 + passes));
     // Members that leave auto-TLS keep their URLs.
     assert_eq!(trace::check(&scene, &[]).contains_key("member-update"), passes == 3);
-    for seen in statuses.all() {
-        let said = words(&seen.object);
-        assert!(!said.contains("Available=False"), "{said}");
-    }
+    stayed_available(&statuses);
     scene.finish().await;
 }
 
@@ -96,6 +105,32 @@ async fn peer_tls_is_turned_on_under_a_client() {
 #[tokio::test]
 async fn peer_tls_is_turned_off_under_a_client() {
     peers_change(begin("peer-off", 3, peer()).await, Value::Null, 3).await;
+}
+
+#[tokio::test]
+async fn peer_tls_is_taken_back_in_the_second_pass_under_a_client() {
+    let scene = begin("peer-back", 3, Value::Null).await;
+    rests(&scene).await;
+    let before = listed(&scene).await;
+    let writer = Writer::start(&scene, "db").await;
+    let (pods, statuses) = (History::<Pod>::start(scene.api()).await, scene.history().await);
+    scene.edit("db", json!({"spec": {"tls": peer()}})).await;
+    let listens = |pod: &Pod| json!(pod.spec).to_string().contains("--listen-peer-urls=https:");
+    eventually("a Pod of the second pass", LIMIT * 2, async || {
+        if scene.pods().await.iter().any(listens) { Ok(()) } else { Err(words(&scene.get("db").await)) }
+    })
+    .await
+    .unwrap();
+    // The annotation turn-off-tls is needed only from the third pass on.
+    println!("taken back at: {}", words(&scene.edit("db", json!({"spec": {"tls": null}})).await));
+    rests(&scene).await;
+    finish(writer, &scene).await;
+    same_members(&scene, &before, false).await;
+    let spared = |member: &etcd::Listed| !pods.of(&member.name).iter().any(|seen| listens(&seen.object));
+    assert!(before.iter().any(spared), "the second pass went on to its end");
+    assert!(trace::check(&scene, &[]).contains_key("member-update"));
+    stayed_available(&statuses);
+    scene.finish().await;
 }
 
 #[tokio::test]
