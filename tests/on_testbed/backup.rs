@@ -13,7 +13,7 @@ use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, VERSION, etcd, tls};
 
 /// The machine's own address in the testbed, which Pods reach.
-pub(crate) const HERE: [u8; 4] = [10, 99, 0, 1];
+const HERE: [u8; 4] = [10, 99, 0, 1];
 
 pub(crate) async fn create<K>(scene: &Scene, manifest: Value)
 where

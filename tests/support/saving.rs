@@ -27,7 +27,8 @@ pub async fn prepare(scene: &Scene) -> ObjectStore {
     ObjectStore::start([10, 99, 0, 1].into(), &folder, None).await.unwrap()
 }
 
-fn location(store: &ObjectStore, key: &str) -> Value {
+/// This key in the store, as a source or a destination.
+pub fn location(store: &ObjectStore, key: &str) -> Value {
     json!({"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": key,
         "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}})
 }

@@ -1,59 +1,34 @@
 //! The data of a running cluster is replaced by a snapshot, or stays because the snapshot is damaged.
 
-#![allow(clippy::print_stderr, reason = "a test of minutes shows how far it is")]
-
-use std::path::Path;
-
-use etcd_operator_api::{EtcdCluster, EtcdSnapshot, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
+use etcd_operator_api::{EtcdCluster, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually, object};
-use k8s_openapi::api::core::v1::{Secret, Service};
+use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
-use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
 use crate::backup::complete;
 use crate::support::converged::{converged, says_within, words};
-use crate::support::{LIMIT, SETTLE, Scene, etcd, spec, tls};
+use crate::support::{LIMIT, SETTLE, Scene, etcd, saving, spec, tls};
 
-/// The machine's own address in the testbed, which Pods reach.
-const HERE: [u8; 4] = [10, 99, 0, 1];
 const ROOT: &str = "--user=root:passw0rd";
 
 async fn begin(name: &str) -> (Scene, ObjectStore) {
     let mut scene = Scene::without_operator(name).await;
-    let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
-    assert!(image.is_file(), "{} is missing: run make image", image.display());
-    scene.testbed.load_image(&image).await.unwrap();
-    scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
-    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
-    let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
-    let secret = json!({"metadata": {"name": "s3"}, "stringData": {
-        "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
-    scene
-        .api::<Secret>()
-        .create(&PostParams::default(), &serde_json::from_value(secret).unwrap())
-        .await
-        .unwrap();
+    let store = saving::prepare(&scene).await;
+    scene.start(&[saving::IMAGE]).await;
     (scene, store)
 }
 
-fn s3(store: &ObjectStore, key: &str) -> Value {
-    json!({"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": key,
-        "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}})
-}
-
-/// Stores `prod/one.db`.
 async fn save(scene: &Scene, store: &ObjectStore) {
-    let spec = json!({"clusterRef": {"name": "db"}, "destination": s3(store, "prod")});
-    let snapshot = EtcdSnapshot::new("one", serde_json::from_value(spec).unwrap());
-    scene.api::<EtcdSnapshot>().create(&PostParams::default(), &snapshot).await.unwrap();
+    saving::snapshot(scene, store, "db", "one").await;
     complete(scene, "one").await;
 }
 
-async fn restore(scene: &Scene, store: &ObjectStore, key: &str) {
+async fn restore(scene: &Scene, store: &ObjectStore, snapshot: &str) {
     let id = scene.get("db").await.status_or_default().cluster_id;
-    let request = json!({"clusterID": id, "source": s3(store, key), "snapshotBefore": {"destination": s3(store, "prod")}});
+    let request = json!({"clusterID": id, "source": saving::source(store, snapshot),
+        "snapshotBefore": {"destination": saving::location(store, "before")}});
     scene.edit("db", json!({"spec": {"restoreInPlace": request}})).await;
 }
 
@@ -94,7 +69,7 @@ async fn a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_w
     ask(&scene, &[ROOT, "del", "plain"]).await;
     let seen = ask(&scene, &[ROOT, "put", "later", "1"]).await["header"]["revision"].as_i64().unwrap();
 
-    restore(&scene, &store, "prod/one.db").await;
+    restore(&scene, &store, "one").await;
     let record = reaches(&scene, RestoreInPlacePhase::Restored).await;
     // It also checks that no old member and no old volume is left.
     let status = converged(&scene, "db", 3, LIMIT).await.status_or_default();
@@ -129,11 +104,11 @@ async fn a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdraw
     let old = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
     let pod = scene.pods().await[0].uid();
     save(&scene, &store).await;
-    let mut content = std::fs::read(store.file("prod/one.db")).unwrap();
+    let mut content = std::fs::read(saving::file(&store, "one")).unwrap();
     content[5_000] ^= 1;
-    std::fs::write(store.file("damaged.db"), content).unwrap();
+    std::fs::write(saving::file(&store, "damaged"), content).unwrap();
 
-    restore(&scene, &store, "damaged.db").await;
+    restore(&scene, &store, "damaged").await;
     let held_back = [conditions::PROGRESSING, "False", "RestoreHeldBack", "damaged.db cannot be restored"];
     says_within(&scene, "db", held_back, LIMIT).await;
     ask(&scene, &["put", "meanwhile", "1"]).await;

@@ -1,16 +1,13 @@
 //! One tenant of a shared cluster is saved into a bucket and put back, with TLS and authentication on.
 
-use std::path::Path;
-
 use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase};
-use etcd_operator_testbed::{ObjectStore, eventually, object};
-use k8s_openapi::api::core::v1::Secret;
+use etcd_operator_testbed::{eventually, object};
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
-use crate::backup::{HERE, complete, create};
+use crate::backup::{complete, create};
 use crate::support::converged::{converged, words};
-use crate::support::{LIMIT, Scene, etcd, spec, tls};
+use crate::support::{LIMIT, Scene, etcd, saving, spec, tls};
 
 async fn as_root(scene: &Scene, args: &[&str]) -> Value {
     let mut all = vec!["--user=root:passw0rd", "--dial-timeout=20s", "--command-timeout=20s"];
@@ -43,19 +40,10 @@ async fn says(scene: &Scene, name: &str, reason: &str) -> EtcdSnapshotStatus {
 async fn one_tenant_is_saved_and_put_back_and_its_neighbour_is_not_touched() {
     tls::on();
     let mut scene = Scene::without_operator("prefixes").await;
-    let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
-    assert!(image.is_file(), "{} is missing: run make image", image.display());
-    scene.testbed.load_image(&image).await.unwrap();
-    let env = [("OPERATOR_IMAGE", "etcd-operator:dev")];
+    let store = saving::prepare(&scene).await;
+    let env = [saving::IMAGE];
     scene.start(&env).await;
-    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
-    let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
-    let keys = json!({"AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET});
-    create::<Secret>(&scene, json!({"metadata": {"name": "s3"}, "stringData": keys})).await;
-    let s3 = |key: &str| {
-        json!({"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": key,
-            "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}})
-    };
+    let s3 = |key: &str| saving::location(&store, key);
     wish(&scene, "passw0rd").await;
     scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
     converged(&scene, "db", 3, LIMIT).await;

@@ -1,10 +1,10 @@
 //! Sample restores of a schedule, in real Pods.
 
-use std::{fs, net::TcpListener, path::Path, time::Instant};
+use std::{fs, net::TcpListener, time::Instant};
 
 use etcd_operator_api::{EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus as Status};
-use etcd_operator_testbed::{ObjectStore, OperatorProcess, eventually, object};
-use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
+use etcd_operator_testbed::{OperatorProcess, eventually, object};
+use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::{
     Api,
     api::{ListParams, Patch, PatchParams, PostParams},
@@ -15,10 +15,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::support::{LIMIT, SETTLE, Scene, converged::converged, etcd};
-
-/// The machine's own address in the testbed, which Pods reach.
-const HERE: [u8; 4] = [10, 99, 0, 1];
+use crate::support::{LIMIT, SETTLE, Scene, converged::converged, etcd, saving};
 
 async fn until<T>(scene: &Scene, what: &str, found: impl Fn(Status) -> Option<T>) -> T {
     let begun = Instant::now();
@@ -61,29 +58,17 @@ async fn shows_failed(address: &str, value: &str) {
 #[tokio::test]
 async fn a_damaged_snapshot_fails_its_sample_restore_and_the_last_good_one_stays_until_another_passes() {
     let mut scene = Scene::without_operator("verify").await;
-    let image = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
-    assert!(image.is_file(), "{} is missing: run make image", image.display());
-    scene.testbed.load_image(&image).await.unwrap();
+    let store = saving::prepare(&scene).await;
     let metrics = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let namespace = scene.namespace.name();
     let args = ["--health-probe-bind-address=0", "--metrics-bind-address", &metrics];
-    let env = [
-        ("WATCH_NAMESPACE", namespace),
-        ("POD_NAMESPACE", namespace),
-        ("OPERATOR_IMAGE", "etcd-operator:dev"),
-    ];
+    let env = [("WATCH_NAMESPACE", namespace), ("POD_NAMESPACE", namespace), saving::IMAGE];
     let operator = OperatorProcess::start(&scene.testbed, env!("CARGO_BIN_EXE_etcd-operator"), &args, &env);
     scene.operator = Some(operator.unwrap());
     let strict = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
     let namespaces: Api<Namespace> = Api::all(scene.testbed.client());
     namespaces.patch(namespace, &PatchParams::default(), &Patch::Merge(strict)).await.unwrap();
-    let folder = scene.testbed.folder(namespace).unwrap();
-    let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
     let file = |snapshot: &str| store.file(&format!("prod/{snapshot}.db"));
-    let create = PostParams::default();
-    let secret = json!({"metadata": {"name": "s3"}, "stringData": {
-        "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
-    scene.api::<Secret>().create(&create, &serde_json::from_value(secret).unwrap()).await.unwrap();
     scene.cluster("db", 1).await;
     converged(&scene, "db", 1, LIMIT).await;
     etcd::ask(&scene, "db", &["put", "key", "value"]).await.unwrap();
@@ -92,11 +77,10 @@ async fn a_damaged_snapshot_fails_its_sample_restore_and_the_last_good_one_stays
     let schedule = json!({"metadata": {"name": "yearly"},
         "spec": {"clusterRef": {"name": "db"}, "schedule": "0 0 1 1 *", "retention": {"keepLast": 1},
             "verify": {"intervalHours": 1},
-            "destination": {"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": "prod",
-                "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}}}});
+            "destination": saving::location(&store, "prod")}});
     scene
         .api::<EtcdSnapshotSchedule>()
-        .create(&create, &serde_json::from_value(schedule).unwrap())
+        .create(&PostParams::default(), &serde_json::from_value(schedule).unwrap())
         .await
         .unwrap();
     let first = take(&scene, 1).await;
