@@ -470,11 +470,72 @@ spec:
                     type: object
                 type: object
               auth:
-                description: etcd's own authentication. Fixed when the cluster is created.
+                description: etcd's own authentication. Fixed when the cluster is created, except for users, roles and prune.
                 properties:
                   enabled:
                     description: Turns authentication on once the cluster has formed. Needs tls.client and rootCredentialsSecretRef.
                     type: boolean
+                  prune:
+                    description: Also deletes users and roles that were added by hand, except root.
+                    type: boolean
+                  roles:
+                    description: Roles for these users. A role that you remove from this list is deleted in etcd.
+                    items:
+                      description: A role of etcd.
+                      properties:
+                        name:
+                          description: Name of the role.
+                          maxLength: 64
+                          pattern: ^[ -~]+$
+                          type: string
+                        permissions:
+                          description: All that the role may do. The operator removes other permissions from it.
+                          items:
+                            description: Access to a prefix, a key or a range of keys.
+                            properties:
+                              access:
+                                description: read, write or readwrite.
+                                enum:
+                                - read
+                                - write
+                                - readwrite
+                                type: string
+                              key:
+                                description: One key, or with rangeEnd the first key of a range.
+                                maxLength: 100
+                                pattern: ^[ -~]+$
+                                type: string
+                              prefix:
+                                description: All keys that begin with this text. An empty text means every key.
+                                maxLength: 100
+                                pattern: ^[ -~]*$
+                                type: string
+                              rangeEnd:
+                                description: The first key after the range.
+                                maxLength: 100
+                                pattern: ^[ -~]+$
+                                type: string
+                            required:
+                            - access
+                            type: object
+                            x-kubernetes-validations:
+                            - message: a permission needs exactly one of prefix and key
+                              rule: has(self.prefix) != has(self.key)
+                            - message: rangeEnd needs a key that sorts before it
+                              rule: '!has(self.rangeEnd) || (has(self.key) && self.key < self.rangeEnd)'
+                          maxItems: 8
+                          type: array
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: 'this role name is reserved. Use neither root nor a name that begins with etcd-operator:'
+                        rule: self.name != 'root' && !self.name.startsWith('etcd-operator:')
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   rootCredentialsSecretRef:
                     description: Secret of type kubernetes.io/basic-auth; its key `password` becomes the password of root.
                     properties:
@@ -483,6 +544,49 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
+                  users:
+                    description: Users beside root. A user that you remove from this list is deleted in etcd. To delete the last one, leave an empty list.
+                    items:
+                      description: A user of etcd.
+                      properties:
+                        name:
+                          description: The name to log in with. Under mutual TLS, a client certificate with this common name is this user too.
+                          maxLength: 64
+                          pattern: ^[ -~]+$
+                          type: string
+                        passwordSecretRef:
+                          description: |-
+                            Secret with the key `password`. It needs the label `etcd-operator.cozystack.io/password-for` with the name of this
+                            cluster. Absent means that the user logs in with a client certificate only.
+                          properties:
+                            name:
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                              type: string
+                          required:
+                          - name
+                          type: object
+                          x-kubernetes-map-type: atomic
+                        roles:
+                          description: Names of roles in auth.roles.
+                          items:
+                            maxLength: 64
+                            pattern: ^[ -~]+$
+                            type: string
+                          maxItems: 8
+                          type: array
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: 'this user name is reserved. Use neither root nor a name that begins with etcd-operator:'
+                        rule: self.name != 'root' && !self.name.startsWith('etcd-operator:')
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                 type: object
               bootstrap:
                 description: How the cluster begins. Fixed when the cluster is created.
@@ -514,7 +618,9 @@ spec:
                                 minLength: 1
                                 type: string
                               credentialsSecretRef:
-                                description: Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                                description: |-
+                                  Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                                  etcd-operator-backup is used.
                                 properties:
                                   name:
                                     default: ''
@@ -719,6 +825,146 @@ spec:
                       x-kubernetes-int-or-string: true
                     type: object
                 type: object
+              restoreInPlace:
+                description: Replace all data of this cluster by a snapshot, once.
+                properties:
+                  clusterID:
+                    description: |-
+                      The value of status.clusterID. Only the cluster with this ID is replaced. The restored one has another ID, so the request
+                      never acts twice.
+                    pattern: ^[0-9a-f]{1,16}$
+                    type: string
+                  skipSnapshot:
+                    description: Give the present data up without saving it. A cluster without a quorum cannot be saved.
+                    type: boolean
+                  snapshotBefore:
+                    description: Where the present data is saved before the members are stopped.
+                    properties:
+                      destination:
+                        description: Where the snapshot is stored, as in an EtcdSnapshot.
+                        properties:
+                          pvc:
+                            description: A PersistentVolumeClaim in the same namespace.
+                            properties:
+                              claimName:
+                                description: Name of the PersistentVolumeClaim.
+                                minLength: 1
+                                type: string
+                              subPath:
+                                description: For a destination the directory; for a restore the exact file.
+                                type: string
+                            required:
+                            - claimName
+                            type: object
+                          s3:
+                            description: An S3-compatible object store.
+                            properties:
+                              bucket:
+                                description: Name of the bucket.
+                                minLength: 1
+                                type: string
+                              credentialsSecretRef:
+                                description: |-
+                                  Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                                  etcd-operator-backup is used.
+                                properties:
+                                  name:
+                                    default: ''
+                                    type: string
+                                type: object
+                                x-kubernetes-map-type: atomic
+                              endpoint:
+                                description: URL of the object store.
+                                minLength: 1
+                                type: string
+                              forcePathStyle:
+                                description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                                type: boolean
+                              key:
+                                description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
+                                type: string
+                              region:
+                                description: Region, where the object store has regions.
+                                type: string
+                            required:
+                            - bucket
+                            - credentialsSecretRef
+                            - endpoint
+                            type: object
+                        type: object
+                        x-kubernetes-validations:
+                        - message: a snapshot location needs exactly one of s3 and pvc
+                          rule: has(self.s3) != has(self.pvc)
+                    required:
+                    - destination
+                    type: object
+                  source:
+                    description: Where the snapshot is. The key or path must be that of the snapshot itself.
+                    properties:
+                      pvc:
+                        description: A PersistentVolumeClaim in the same namespace.
+                        properties:
+                          claimName:
+                            description: Name of the PersistentVolumeClaim.
+                            minLength: 1
+                            type: string
+                          subPath:
+                            description: For a destination the directory; for a restore the exact file.
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                      s3:
+                        description: An S3-compatible object store.
+                        properties:
+                          bucket:
+                            description: Name of the bucket.
+                            minLength: 1
+                            type: string
+                          credentialsSecretRef:
+                            description: |-
+                              Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                              etcd-operator-backup is used.
+                            properties:
+                              name:
+                                default: ''
+                                type: string
+                            type: object
+                            x-kubernetes-map-type: atomic
+                          endpoint:
+                            description: URL of the object store.
+                            minLength: 1
+                            type: string
+                          forcePathStyle:
+                            description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                            type: boolean
+                          key:
+                            description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
+                            type: string
+                          region:
+                            description: Region, where the object store has regions.
+                            type: string
+                        required:
+                        - bucket
+                        - credentialsSecretRef
+                        - endpoint
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: a snapshot location needs exactly one of s3 and pvc
+                      rule: has(self.s3) != has(self.pvc)
+                  stopFirst:
+                    description: Stop the members before the source is checked. For nodes that have no room for one more Pod. The outage is longer.
+                    type: boolean
+                required:
+                - clusterID
+                - source
+                type: object
+                x-kubernetes-validations:
+                - message: 'restoreInPlace needs either snapshotBefore, which saves the present data, or skipSnapshot: true'
+                  rule: has(self.snapshotBefore) != (has(self.skipSnapshot) && self.skipSnapshot)
+                - message: restoreInPlace.source must name the snapshot itself, in s3.key or pvc.subPath
+                  rule: (has(self.source.s3) && has(self.source.s3.key) && size(self.source.s3.key) > 0) || (has(self.source.pvc) && has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)
               storage:
                 default:
                   medium: ''
@@ -760,7 +1006,7 @@ spec:
                 - message: 'storageClassName cannot be changed: a volume cannot change its class. Create a new cluster with the class you want'
                   rule: '!has(self.storageClassName) || !has(oldSelf.storageClassName) || self.storageClassName == oldSelf.storageClassName'
               tls:
-                description: TLS. Absent means plain connections. Which ports speak TLS is fixed when the cluster is created.
+                description: TLS. Absent means plain connections. It can be turned on and off while the cluster runs.
                 properties:
                   client:
                     description: TLS on the client port.
@@ -992,7 +1238,9 @@ spec:
                                 minLength: 1
                                 type: string
                               credentialsSecretRef:
-                                description: Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                                description: |-
+                                  Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                                  etcd-operator-backup is used.
                                 properties:
                                   name:
                                     default: ''
@@ -1046,14 +1294,12 @@ spec:
               rule: '!(has(self.replicas) && self.replicas == 0 && has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
             - message: 'storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs'
               rule: '!(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity(''0'')))'
-            - message: tls cannot be added to or removed from an existing cluster. Create a new cluster
-              rule: has(self.tls) == has(oldSelf.tls)
-            - message: tls.client and tls.peer cannot be added to or removed from an existing cluster. Create a new cluster
-              rule: '!has(self.tls) || !has(oldSelf.tls) || (has(self.tls.client) == has(oldSelf.tls.client) && has(self.tls.peer) == has(oldSelf.tls.peer))'
             - message: auth cannot be added to or removed from an existing cluster. Create a new cluster
               rule: has(self.auth) == has(oldSelf.auth)
-            - message: auth cannot be changed on an existing cluster. Create a new cluster
-              rule: '!has(self.auth) || !has(oldSelf.auth) || self.auth == oldSelf.auth'
+            - message: auth cannot be changed on an existing cluster, except for users, roles and prune. Create a new cluster
+              rule: '!has(self.auth) || !has(oldSelf.auth) || ((has(self.auth.enabled) && self.auth.enabled) == (has(oldSelf.auth.enabled) && oldSelf.auth.enabled) && has(self.auth.rootCredentialsSecretRef) == has(oldSelf.auth.rootCredentialsSecretRef) && (!has(self.auth.rootCredentialsSecretRef) || self.auth.rootCredentialsSecretRef == oldSelf.auth.rootCredentialsSecretRef))'
+            - message: auth.users and auth.roles need auth.enabled
+              rule: '!has(self.auth) || (has(self.auth.enabled) && self.auth.enabled) || !(has(self.auth.users) || has(self.auth.roles))'
             - message: 'auth.enabled needs tls.client: a password must not cross a plain connection'
               rule: '!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || (has(self.tls) && has(self.tls.client))'
             - message: 'auth.enabled needs auth.rootCredentialsSecretRef: the Secret with the password of root'
@@ -1062,6 +1308,8 @@ spec:
               rule: has(self.bootstrap) == has(oldSelf.bootstrap)
             - message: 'bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins'
               rule: '!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap'
+            - message: 'restoreInPlace cannot be combined with storage.medium Memory: stopping the members would lose their data. Restore into a new cluster on volumes'
+              rule: '!has(self.restoreInPlace) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
             - message: 'bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume'
               rule: '!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
           status:
@@ -1087,13 +1335,13 @@ spec:
                     type: string
                 type: object
               clusterID:
-                description: etcd's cluster ID, 16 hex digits. Set once the cluster has formed, and never changed.
+                description: etcd's cluster ID, 16 hex digits. Set once the cluster has formed. Only a restore in place changes it.
                 type: string
               clusterToken:
                 description: '`--initial-cluster-token` of every member.'
                 type: string
               conditions:
-                description: Available, Progressing and Degraded; SpecWarnings while the spec has a risky setting.
+                description: Available, Progressing and Degraded; SpecWarnings, DisruptionsAllowed and UsersReady where they apply.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1730,6 +1978,9 @@ spec:
                   tls:
                     description: What the members read their certificates from.
                     properties:
+                      clientAlsoPlain:
+                        description: The client port also takes plain connections. Only while client TLS is turned on or off.
+                        type: boolean
                       clientMTLS:
                         description: Clients must present a certificate.
                         type: boolean
@@ -1750,6 +2001,13 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
+                      peerStage:
+                        description: A stage of the peer port on its way to or from TLS.
+                        enum:
+                        - ListensPlain
+                        - ListensTLS
+                        - Unverified
+                        type: string
                     type: object
                   tolerations:
                     description: Taints that the members' Pods tolerate.
@@ -1898,9 +2156,107 @@ spec:
                 - request
                 - why
                 type: object
+              restoreInPlace:
+                description: The last accepted restore in place.
+                properties:
+                  clusterID:
+                    description: ID of the cluster before the restore.
+                    type: string
+                  member:
+                    description: The new EtcdMember that gets the snapshot.
+                    type: string
+                  phase:
+                    description: Current phase.
+                    enum:
+                    - Preparing
+                    - Saving
+                    - Fencing
+                    - Starting
+                    - Growing
+                    - Restored
+                    - Withdrawing
+                    - Cancelled
+                    type: string
+                  replaced:
+                    description: |-
+                      The EtcdMembers that this or an earlier restore gave up. They never run again, and are deleted with their volumes once all
+                      wanted voters serve.
+                    items:
+                      type: string
+                    type: array
+                  replacedAt:
+                    description: When they were given up.
+                    format: date-time
+                    type: string
+                  revision:
+                    description: The restored cluster begins at this revision or a later one.
+                    format: int64
+                    type: integer
+                  since:
+                    description: When this phase began.
+                    format: date-time
+                    type: string
+                  snapshot:
+                    description: The EtcdSnapshot of the data from before.
+                    type: string
+                  sourceHash:
+                    description: Hash of the source. With another source the restore begins again.
+                    type: string
+                required:
+                - clusterID
+                - member
+                - phase
+                - revision
+                - since
+                - sourceHash
+                type: object
               selector:
                 description: Label selector of the cluster's Pods, as text, for /scale.
                 type: string
+              tlsPass:
+                description: The rollout that takes members to `observed.tls` while TLS is turned on or off. Absent when none is under way.
+                properties:
+                  from:
+                    description: What members had before. Absent means that both ports were plain.
+                    properties:
+                      clientAlsoPlain:
+                        description: The client port also takes plain connections. Only while client TLS is turned on or off.
+                        type: boolean
+                      clientMTLS:
+                        description: Clients must present a certificate.
+                        type: boolean
+                      clientServerSecretRef:
+                        description: Secret of the server certificate. Absent means a plain client port.
+                        properties:
+                          name:
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      peerAutoTLS:
+                        description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
+                        type: boolean
+                      peerSecretRef:
+                        description: Secret of the peer certificate. Absent means a plain peer port, unless peerAutoTLS is set.
+                        properties:
+                          name:
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      peerStage:
+                        description: A stage of the peer port on its way to or from TLS.
+                        enum:
+                        - ListensPlain
+                        - ListensTLS
+                        - Unverified
+                        type: string
+                    type: object
+                  since:
+                    description: When it began or was last reversed.
+                    format: date-time
+                    type: string
+                required:
+                - since
+                type: object
               upgradeWaitsSince:
                 description: |-
                   Since when a change of version waits for its snapshot. The name of the EtcdSnapshot is made from it. Absent when none

@@ -652,7 +652,9 @@ spec:
                             minLength: 1
                             type: string
                           credentialsSecretRef:
-                            description: Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                            description: |-
+                              Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                              etcd-operator-backup is used.
                             properties:
                               name:
                                 default: ''
@@ -729,6 +731,9 @@ spec:
               tls:
                 description: What the member's Pod needs to know about TLS.
                 properties:
+                  clientAlsoPlain:
+                    description: The client port also takes plain connections. Only while client TLS is turned on or off.
+                    type: boolean
                   clientMTLS:
                     description: Clients must present a certificate.
                     type: boolean
@@ -751,6 +756,13 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
+                  peerStage:
+                    description: A stage of the peer port on its way to or from TLS.
+                    enum:
+                    - ListensPlain
+                    - ListensTLS
+                    - Unverified
+                    type: string
                 type: object
               tolerations:
                 description: Taints that the Pod tolerates.

@@ -76,7 +76,9 @@ spec:
                         minLength: 1
                         type: string
                       credentialsSecretRef:
-                        description: Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                        description: |-
+                          Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                          etcd-operator-backup is used.
                         properties:
                           name:
                             default: ''
@@ -105,15 +107,27 @@ spec:
                 x-kubernetes-validations:
                 - message: a snapshot location needs exactly one of s3 and pvc
                   rule: has(self.s3) != has(self.pvc)
+              prefix:
+                description: |-
+                  Save only the keys that begin with this. It ends with a slash. An EtcdPrefixRestore puts them back. Absent means the
+                  whole cluster.
+                maxLength: 256
+                pattern: ^[ -~]*$
+                type: string
             required:
             - clusterRef
             - destination
             type: object
+            x-kubernetes-validations:
+            - message: 'prefix must be a name that ends with a slash: /a would include the keys of /ab'
+              rule: '!has(self.prefix) || (size(self.prefix) > 1 && self.prefix.endsWith(''/''))'
+            - message: prefix cannot be changed. Create another EtcdSnapshot
+              rule: 'has(self.prefix) ? (has(oldSelf.prefix) && self.prefix == oldSelf.prefix) : !has(oldSelf.prefix)'
           status:
-            description: Status of the snapshot.
+            description: Status of a snapshot, or of the restore of a prefix.
             properties:
               artifact:
-                description: The stored snapshot, once there is one.
+                description: The file, once it is stored or restored.
                 properties:
                   checksum:
                     description: '`<algorithm>:<hex>`, over all bytes.'
@@ -122,8 +136,12 @@ spec:
                     description: ID of the cluster that it was read from, 16 hex digits.
                     type: string
                   etcdVersion:
-                    description: Version of the member that the snapshot was read from. It can be restored into this minor version or a newer one.
+                    description: Version of the member that the snapshot was read from. It can be restored into this minor version or the next one.
                     type: string
+                  keys:
+                    description: Number of keys in the file of a prefix. Absent for a snapshot of a whole cluster.
+                    format: int64
+                    type: integer
                   revision:
                     description: 'etcd''s revision: every write up to it is in the snapshot.'
                     format: int64
@@ -139,7 +157,7 @@ spec:
                 - uri
                 type: object
               completedAt:
-                description: When the snapshot was stored.
+                description: When that try ended.
                 format: date-time
                 type: string
               conditions:

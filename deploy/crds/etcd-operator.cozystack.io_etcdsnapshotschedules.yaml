@@ -79,7 +79,9 @@ spec:
                         minLength: 1
                         type: string
                       credentialsSecretRef:
-                        description: Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                        description: |-
+                          Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without a name, the workload identity of the ServiceAccount
+                          etcd-operator-backup is used.
                         properties:
                           name:
                             default: ''
@@ -137,6 +139,15 @@ spec:
                 maxLength: 64
                 minLength: 1
                 type: string
+              verify:
+                description: Restore new snapshots in a Pod of their own, and check that etcd runs on them. `{}` turns it on.
+                properties:
+                  intervalHours:
+                    description: Skip snapshots that were due less than this many hours after the last one that passed. Absent means skip none.
+                    format: int32
+                    minimum: 1.0
+                    type: integer
+                type: object
             required:
             - clusterRef
             - destination
@@ -194,6 +205,29 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              failedVerification:
+                description: The last sample restore, if it failed.
+                properties:
+                  finishedAt:
+                    description: When the operator saw the result.
+                    format: date-time
+                    type: string
+                  message:
+                    description: The result, for people.
+                    type: string
+                  name:
+                    description: Name of the EtcdSnapshot.
+                    type: string
+                  startedAt:
+                    description: When its Pod was created.
+                    format: date-time
+                    type: string
+                required:
+                - finishedAt
+                - message
+                - name
+                - startedAt
+                type: object
               lastScheduleTime:
                 description: The time for which the newest snapshot was taken. It may have been taken later.
                 format: date-time
@@ -217,6 +251,29 @@ spec:
                     type: string
                 required:
                 - name
+                type: object
+              lastVerified:
+                description: The last sample restore that passed.
+                properties:
+                  finishedAt:
+                    description: When the operator saw the result.
+                    format: date-time
+                    type: string
+                  message:
+                    description: The result, for people.
+                    type: string
+                  name:
+                    description: Name of the EtcdSnapshot.
+                    type: string
+                  startedAt:
+                    description: When its Pod was created.
+                    format: date-time
+                    type: string
+                required:
+                - finishedAt
+                - message
+                - name
+                - startedAt
                 type: object
               nextScheduleTime:
                 description: When the next snapshot is due. If the time has passed, one is taken as soon as possible.
