@@ -86,14 +86,14 @@ async fn one_after_the_other(stage: &Stage, table: &mut Table) -> Result<()> {
 /// In turns, so that a change of the machine's load affects both.
 async fn with_and_without_tls(stage: &Stage, table: &mut Table) -> Result<()> {
     let runs = number("BENCH_RUNS", 3).max(1);
-    let (mut plain, mut secure) = (Vec::new(), Vec::new());
+    let (mut plain, mut secure, mut by_name) = (Vec::new(), Vec::new(), Vec::new());
     for run in 1..=runs {
-        for (kind, times) in [("plain", &mut plain), ("tls", &mut secure)] {
+        for (kind, times) in [("plain", &mut plain), ("tls", &mut secure), ("by-name", &mut by_name)] {
             let clusters = Clusters::none(stage, kind).await?;
-            let since = if kind == "tls" {
-                clusters.apply_with_tls("db").await?
-            } else {
+            let since = if kind == "plain" {
                 clusters.apply("db", 3).await?
+            } else {
+                clusters.apply_with_tls("db", kind == "by-name").await?
             };
             let took = clusters.ready("db", 3, since).await?;
             tokio::time::sleep(AFTER).await;
@@ -103,10 +103,17 @@ async fn with_and_without_tls(stage: &Stage, table: &mut Table) -> Result<()> {
             clusters.clear().await?;
         }
     }
-    let (without, with) = (median(&plain), median(&secure));
-    table.time(format!("three voters with mutual TLS, median of {runs}"), 1.2 * without.as_secs_f64(), with);
-    let ratio = with.div_duration_f64(without);
-    table.note(format!("\nTLS takes {ratio:.2} times as long: {} against {} s", list(&secure), list(&plain)));
+    let without = median(&plain);
+    for (kind, times) in [("mutual TLS", secure), ("verifyPeersByName", by_name)] {
+        let with = median(&times);
+        table.time(format!("three voters with {kind}, median of {runs}"), 1.2 * without.as_secs_f64(), with);
+        let ratio = with.div_duration_f64(without);
+        table.note(format!(
+            "{kind} takes {ratio:.2} times as long: {} against {} s",
+            list(&times),
+            list(&plain)
+        ));
+    }
     Ok(())
 }
 

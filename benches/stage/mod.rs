@@ -157,7 +157,7 @@ impl Clusters {
     ///
     /// # Errors
     /// When something is refused.
-    pub async fn apply_with_tls(&self, name: &str) -> Result<Instant> {
+    pub async fn apply_with_tls(&self, name: &str, by_name: bool) -> Result<Instant> {
         let (ca, namespace) = (certificates::Ca::new("bench"), self.namespace.name());
         let members = format!("*.{name}.{namespace}.svc");
         for secret in ["server", "operator", "peer"] {
@@ -172,6 +172,7 @@ impl Clusters {
         let mut spec = EtcdClusterSpec::new(VERSION);
         spec.replicas = 3;
         spec.tls = serde_json::from_value(tls).context("reading spec.tls")?;
+        spec.options.get_or_insert_default().verify_peers_by_name = by_name.then_some(true);
         self.apply_spec(name, spec).await
     }
 

@@ -758,6 +758,11 @@ spec:
                     format: int64
                     minimum: 1.0
                     type: integer
+                  verifyPeersByName:
+                    description: |-
+                      With tls.peer: accept a peer whose certificate is for `*.<cluster>.<namespace>.svc`, from any address. Members then join
+                      without waiting for reverse DNS. Use it only with an authority that signs for this cluster's peers alone.
+                    type: boolean
                   watchProgressNotifyInterval:
                     description: |-
                       `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
@@ -1900,6 +1905,11 @@ spec:
                         format: int64
                         minimum: 1.0
                         type: integer
+                      verifyPeersByName:
+                        description: |-
+                          With tls.peer: accept a peer whose certificate is for `*.<cluster>.<namespace>.svc`, from any address. Members then join
+                          without waiting for reverse DNS. Use it only with an authority that signs for this cluster's peers alone.
+                        type: boolean
                       watchProgressNotifyInterval:
                         description: |-
                           `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API

@@ -178,6 +178,12 @@ options! {
         watch_progress_notify_interval "watchProgressNotifyInterval": String,
         "watch-progress-notify-interval" 6..=7, "experimental-watch-progress-notify-interval" 5..=6;
         "a duration; 5s for a Kubernetes API server", else "10m";
+
+        /// With tls.peer: accept a peer whose certificate is for `*.<cluster>.<namespace>.svc`, from any address. Members then join
+        /// without waiting for reverse DNS. Use it only with an authority that signs for this cluster's peers alone.
+        verify_peers_by_name "verifyPeersByName": bool,
+        "peer-skip-client-san-verification" 6..=7, "experimental-peer-skip-client-san-verification" 5..=6;
+        "true also sets `--peer-cert-allowed-hostname`", else "false";
     }
 }
 

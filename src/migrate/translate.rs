@@ -232,7 +232,7 @@ pub(crate) fn flags(container: &Container) -> BTreeMap<String, String> {
 fn options(flags: &mut BTreeMap<String, String>, refusals: &mut Vec<String>) -> EtcdOptions {
     let mut fields = Map::new();
     for option in EtcdOptions::ALL {
-        for flag in option.flags {
+        for flag in option.flags.iter().filter(|flag| !VITAL.contains(&flag.name)) {
             let Some(text) = flags.remove(flag.name) else { continue };
             let fits =
                 |value: &Value| serde_json::from_value::<EtcdOptions>(json!({ option.field: value })).is_ok();

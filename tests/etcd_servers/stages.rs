@@ -115,3 +115,27 @@ async fn with_auto_tls_etcd_presents_the_certificate_that_it_finds_and_a_verifyi
         assert_eq!(join(&a, &mut b, &url).await.voters().count(), 2);
     }
 }
+
+#[tokio::test]
+async fn a_member_of_another_cluster_is_refused_although_the_same_authority_has_signed_for_it() {
+    let ca = Ca::new("ca");
+    for (minor, prefix) in [("3.5", "experimental-"), ("3.7", "")] {
+        let [mut a, mut b, mut stranger] = ["a", "b", "s"].map(|name| verifying(version(minor), name, &ca));
+        a.add_flags([
+            "--peer-cert-allowed-hostname=a.c.ns.svc".to_owned(),
+            format!("--{prefix}peer-skip-client-san-verification=true"),
+        ]);
+        let pair = ca.sign(&["127.0.0.1", "*.other.ns.svc"]);
+        fs::write(stranger.dir().join("tls.crt"), pair.certificate).unwrap();
+        fs::write(stranger.dir().join("tls.key"), pair.key).unwrap();
+        for server in [&mut a, &mut b, &mut stranger] {
+            listen_with_tls(server);
+        }
+        a.spawn("new", &a.itself());
+        a.until("serves", Look::serves).await;
+        stranger.spawn("existing", &format!("{},{}", a.itself(), stranger.itself()));
+        a.until_logged("client certificate authentication failed").await;
+        let url = b.peer_url.clone();
+        assert_eq!(join(&a, &mut b, &url).await.voters().count(), 2);
+    }
+}

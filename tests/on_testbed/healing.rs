@@ -197,9 +197,12 @@ async fn a_member_that_serves_again_after_each_of_six_ends_is_never_replaced() {
     let writer = Writer::start(&scene, "db").await;
     let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
     let victim = before.keys().find(|name| **name != leader).unwrap().clone();
+    // With peer TLS it may have ended before DNS knew its address.
+    let status = scene.api::<Pod>().get(&victim).await.unwrap().status.unwrap();
+    let earlier = status.container_statuses.unwrap()[0].restart_count;
     for end in 1..=6 {
         frozen::kill(std::slice::from_ref(&victim));
-        back(&scene, &victim, end).await;
+        back(&scene, &victim, earlier + end).await;
         converged(&scene, "db", 3, LIMIT).await;
     }
     assert_eq!(identities(&scene).await, before, "its identity or its volume is another one");

@@ -106,7 +106,7 @@ fn an_object_with_every_field_survives_the_types_and_the_schema() {
 }
 
 /// The fields that the Go operator does not know, wherever they are.
-const OURS: [&str; 14] = [
+const OURS: [&str; 15] = [
     "restoreInPlace",
     "priorityClassName",
     "tolerations",
@@ -120,6 +120,7 @@ const OURS: [&str; 14] = [
     "maxWals",
     "logLevel",
     "metrics",
+    "verifyPeersByName",
     "watchProgressNotifyInterval",
 ];
 

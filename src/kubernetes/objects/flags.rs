@@ -90,6 +90,7 @@ pub const KNOWN: &[Flag] = &[
     always("peer-key-file"),
     always("peer-trusted-ca-file"),
     always("peer-client-cert-auth"),
+    always("peer-cert-allowed-hostname"),
     always("peer-auto-tls"),
     always("force-new-cluster"),
 ];
@@ -237,6 +238,10 @@ fn tls(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagError>
         line.push("peer-key-file", format!("{PEER_TLS_DIR}/tls.key"))?;
         line.push("peer-trusted-ca-file", format!("{PEER_TLS_DIR}/ca.crt"))?;
         line.push("peer-client-cert-auth", "true")?;
+        // The option's own flag only turns the check of the address off.
+        if member.spec.options.as_ref().is_some_and(|options| options.verify_peers_by_name == Some(true)) {
+            line.push("peer-cert-allowed-hostname", address::dns_name(member))?;
+        }
     }
     Ok(())
 }

@@ -58,6 +58,20 @@ fn each_stage_listens_and_verifies_as_its_name_says() {
 }
 
 #[test]
+fn peers_are_verified_by_name_instead_of_by_address_only_on_request() {
+    for (asked, by_name) in [(Some(true), true), (Some(false), false), (None, false)] {
+        let mut joiner = member(json!({"peerSecretRef": {"name": "p"}}));
+        joiner.spec.options.get_or_insert_default().verify_peers_by_name = asked;
+        let args = flags::args(&joiner).unwrap();
+        for flag in
+            ["--peer-cert-allowed-hostname=db-a.db.ns.svc", "--peer-skip-client-san-verification=true"]
+        {
+            assert_eq!(args.iter().any(|arg| arg == flag), by_name, "{flag} in {args:?}");
+        }
+    }
+}
+
+#[test]
 fn an_unverified_member_finds_the_certificate_where_etcd_keeps_its_own() {
     let mut adopted = member(peer("Unverified"));
     adopted.status = serde_json::from_value(json!({"dataDir": "default.etcd"})).unwrap();

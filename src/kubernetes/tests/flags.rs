@@ -55,7 +55,7 @@ fn command_line(version: &str, dir: &str, ports: [u16; 3]) -> Vec<String> {
             "autoCompactionMode": "periodic", "autoCompactionRetention": "1h30m", "heartbeatIntervalMs": 50,
             "electionTimeoutMs": 250, "maxRequestBytes": 10485760, "maxTxnOps": 65536, "maxSnapshots": 100,
             "maxWals": 100, "logLevel": "info", "metrics": "extensive",
-            "watchProgressNotifyInterval": "5s"}},
+            "watchProgressNotifyInterval": "5s", "verifyPeersByName": true}},
     }))
     .unwrap();
     cluster.spec.version = version.to_owned();
@@ -195,7 +195,7 @@ fn each_row_of_the_table_is_known_to_exactly_the_minors_that_it_names() {
                 name if name.starts_with("max-") => "1",
                 name if name.ends_with("-check-time") => "4h",
                 name if name.ends_with("-notify-interval") => "5s",
-                name if name.starts_with("experimental-") => "true",
+                name if name.starts_with("experimental-") || name.starts_with("peer-skip-") => "true",
                 "feature-gates" => "InitialCorruptCheck=true,CompactHashCheck=true",
                 "log-level" => "warn",
                 "metrics" => "extensive",

@@ -20,6 +20,8 @@ async fn bring_up(secure: bool) -> Counts {
     if secure {
         tls::issue(&scene, "db", &Ca::new("ca")).await;
         cluster.spec.tls = serde_json::from_value(tls::own_secrets("db")).unwrap();
+        // Otherwise joiners end until DNS knows their address, and the status tells of it.
+        cluster.spec.options.get_or_insert_default().verify_peers_by_name = Some(true);
     }
     scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
     eventually("three voters", LIMIT, async || settled(&scene.get("db").await, 3).map(drop)).await.unwrap();
@@ -50,7 +52,7 @@ async fn needed(secure: bool) -> Counts {
 }
 
 #[tokio::test]
-async fn mutual_tls_from_secrets_adds_at_most_eight_requests_to_a_bring_up() {
+async fn mutual_tls_with_peers_verified_by_name_adds_at_most_eight_requests_to_a_bring_up() {
     let (plain, secure) = tokio::join!(needed(false), needed(true));
     let [without, with] = [&plain, &secure].map(|counts| counts.values().sum::<usize>());
     println!("{without} requests without TLS: {plain:?}\n{with} with it: {secure:?}");
