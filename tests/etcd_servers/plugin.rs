@@ -93,7 +93,8 @@ impl World {
         let place = ["kubectl-etcd", "--kubeconfig", kubeconfig.to_str().unwrap()];
         let arguments = Arguments::try_parse_from(place.into_iter().chain(command.split(' '))).unwrap();
         let mut out = Vec::new();
-        let result = run(arguments, &mut Screen::plain(&mut out)).await;
+        // Boxed, or the copies of this future overflow the stack of a test.
+        let result = Box::pin(run(arguments, &mut Screen::plain(&mut out))).await;
         (result, String::from_utf8(out).unwrap())
     }
 }
