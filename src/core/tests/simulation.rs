@@ -29,7 +29,7 @@ fn no_schedule_breaks_a_property() {
     let count = run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES);
     let from = run::setting("SIM_FROM").unwrap_or(1);
     let started = std::time::Instant::now();
-    let summary = run::many(from, count, None);
+    let mut summary = run::many(from, count, None);
     println!(
         "seeds from {from}: {} schedules, {} converged, {:?}",
         summary.ran,
@@ -43,9 +43,35 @@ fn no_schedule_breaks_a_property() {
     println!("{}", summary.coverage.table());
     assert!(summary.converged * 10 > summary.ran * 8, "too few schedules had to converge to mean anything");
     if count >= SCHEDULES {
+        summary.coverage.merge(&interrupted_recoveries().coverage);
         let missing = summary.coverage.missing(&coverage::expected());
         assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
     }
+}
+
+fn interrupted_recoveries() -> run::Summary {
+    let seeds = schedule::INTERRUPTED_RECOVERIES;
+    run::many(seeds.start, seeds.end - seeds.start, None)
+}
+
+#[test]
+fn a_recovery_ends_although_the_operator_dies_as_it_creates_the_pod() {
+    let summary = interrupted_recoveries();
+    if let Some((seed, words)) = summary.violation {
+        println!("{}", schedule::story(seed, None));
+        panic!("make simulate SEED={seed} tells this again: {words}");
+    }
+    println!("{}", summary.coverage.table());
+    assert_eq!(summary.converged, summary.ran);
+    // These schedules have no other crash.
+    let missing = summary.coverage.missing(&[
+        ("crash in a write", "CreateRecoveryPod"),
+        ("crash", "before a write"),
+        ("crash", "after a write"),
+        ("crash", "with a write in flight"),
+        ("recovery", "Recovered"),
+    ]);
+    assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! One random run: faults for a while, then fair execution, then silence.
 
+use std::ops::Range;
+
 use super::{
     actors::Operator,
     faults::Profile,
+    kube::Server,
     mutants::Mutant,
     story::Story,
     world::{Chance, CutOff, Fate, World},
@@ -24,6 +27,10 @@ pub(crate) struct Outcome {
 /// clock running fast.
 const ROUNDS: u64 = 600;
 
+/// Seeds of the schedules in which the operator dies as it creates the Pod of a recovery. Chance does not get there: one
+/// schedule in 250 comes to that write, and random crashes end when the fair rounds begin.
+pub(crate) const INTERRUPTED_RECOVERIES: Range<u64> = 900_000_000_000..900_000_000_040;
+
 /// The whole schedule of a seed.
 pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
     replay(seed, mutant, None, false)
@@ -33,7 +40,15 @@ pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
 /// others are left out.
 fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, telling: bool) -> Outcome {
     let mut w = World::new(seed, mutant, telling);
-    let profile = Profile::draw(&mut w);
+    let mut profile = Profile::draw(&mut w);
+    if INTERRUPTED_RECOVERIES.contains(&seed) {
+        // A script takes the place of the random steps. The person of the fair rounds asks for the recovery.
+        profile.steps = 0;
+        w.server = Server::new(if seed.is_multiple_of(4) { 5 } else { 3 }, false);
+        fair(&mut w);
+        w.lose_quorum();
+        w.dies_in = Some("CreateRecoveryPod");
+    }
     let all: Vec<u64> = (0..profile.steps).collect();
     let mut steps = vec![];
     for n in only.unwrap_or(&all) {
@@ -199,7 +214,10 @@ fn crash(w: &mut World) {
     let Some(op) = w.operator.take() else { return };
     w.log(|| "operator: its process ends".into());
     w.age();
-    let writes = op.about_to_write();
+    let mut writes = op.about_to_write();
+    if let Some(name) = w.dies_in.take() {
+        writes.retain(|call| call.name() == name);
+    }
     if let Some(call) = w.chance.pick(&writes) {
         w.coverage.hit("crash in a write", call.name());
         match w.chance.below(3) {
@@ -232,6 +250,7 @@ fn crash(w: &mut World) {
 
 /// One fair round: every watch catches up, everybody gets a turn, the kubelet and etcd do theirs.
 pub(crate) fn round(w: &mut World) -> bool {
+    let mut dies = false;
     let mut moved = with(w, |op, w| {
         let mut moved = false;
         (0..6).for_each(|kind| op.sync(w, kind));
@@ -248,6 +267,11 @@ pub(crate) fn round(w: &mut World) -> bool {
             moved |= op.look_at(w, m);
             for _ in 0..2 {
                 moved |= op.act_member(w, m);
+                dies =
+                    w.dies_in.is_some_and(|name| op.about_to_write().iter().any(|call| call.name() == name));
+                if dies {
+                    return true;
+                }
             }
         }
         for _ in 0..4 {
@@ -262,6 +286,9 @@ pub(crate) fn round(w: &mut World) -> bool {
         }
         moved
     });
+    if dies {
+        crash(w);
+    }
     let pods: Vec<usize> = w.server.pods.iter().map(|p| p.m).collect();
     for m in pods {
         moved |= w.kubelet(m);

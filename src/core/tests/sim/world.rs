@@ -117,6 +117,8 @@ pub(crate) struct World {
     /// The write that is being carried out is one of those.
     pub(crate) landing_late: bool,
     pub(crate) operator: Option<Operator>,
+    /// The name of a member's write in which the operator dies, the next time that a round comes to it.
+    pub(crate) dies_in: Option<&'static str>,
     pub(crate) mutant: Option<Mutant>,
     /// The planted fault whose rare moments come more often. The shipped code meets them too, in some schedules.
     pub(crate) tempts: Option<Mutant>,
@@ -163,6 +165,7 @@ impl World {
             cut_off: CutOff::Nobody,
             landing_late: false,
             operator: None,
+            dies_in: None,
             mutant,
             tempts: mutant.or(match seed % 50 {
                 47 => Some(Mutant::ReadSkipped),
