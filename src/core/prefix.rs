@@ -1,9 +1,8 @@
-//! What happens next with an EtcdPrefixRestore, and how much it may ask of a cluster that others use too. Pure.
+//! What the status of an EtcdPrefixRestore says, and how much it may ask of a cluster that others use too. Pure.
 
 use crate::{
     reason::Reason,
-    snapshot::{self, Next, SnapshotView},
-    time::Time,
+    snapshot::{self, Cause},
 };
 
 /// Bytes that etcd adds to a put before it compares it with its limit: request ID, user, lease and lengths.
@@ -17,43 +16,40 @@ const OPERATIONS: usize = 128;
 /// Bytes by which a deleted key makes the database grow, until a compaction.
 pub const TOMBSTONE: u64 = 256;
 
-/// Decides. The Pod lives as that of a snapshot does, so only the words differ.
-pub fn next(restore: &SnapshotView, now: Time) -> Next {
-    let (phase, reason, words) = match snapshot::next(restore, now) {
-        Next::Say(phase, reason, words) => (phase, reason, words),
-        other => return other,
-    };
-    let say = |reason, words: &str| Next::Say(phase, reason, words.to_owned());
-    match reason {
-        Reason::SnapshotStored => say(Reason::PrefixRestored, "the keys are restored and were read back"),
-        Reason::SnapshotStarting => say(
+/// What the status says. The Pod lives as that of a snapshot does, so [`snapshot::next`] decides and only the words differ.
+pub fn explain(cause: &Cause) -> (Reason, String) {
+    let say = |reason, words: &str| (reason, words.to_owned());
+    let same_words = || snapshot::explain(cause).1;
+    match cause {
+        Cause::Succeeded => say(Reason::PrefixRestored, "the keys are restored and were read back"),
+        Cause::Starting => say(
             Reason::PrefixRestoring,
             "the Pod that restores the keys is starting. If this lasts, see the Pod's events",
         ),
-        Reason::SnapshotRunning => say(Reason::PrefixRestoring, "the keys are being restored"),
-        Reason::SnapshotRetried => say(Reason::PrefixRestoreRetried, &words),
-        Reason::SnapshotRefused if restore.pod.is_none() => say(
+        Cause::Running => say(Reason::PrefixRestoring, "the keys are being restored"),
+        Cause::Retried(_) => (Reason::PrefixRestoreRetried, same_words()),
+        Cause::VolumeOfMember => say(
             Reason::PrefixRestoreFailed,
             "the PersistentVolumeClaim in source.pvc holds the data of a member. Create the EtcdPrefixRestore again with \
              another one",
         ),
-        Reason::SnapshotRefused => say(Reason::PrefixRestoreFailed, &words),
-        Reason::SnapshotFailed => {
-            let lost = restore.pod.as_ref().and_then(|pod| pod.given_up()).is_some_and(|at| at <= now);
-            let why = if lost {
-                "the node of the Pod that restores the keys does not answer"
-            } else {
-                words.as_str()
-            };
-            say(Reason::PrefixRestoreFailed, &unfinished(why))
-        }
-        Reason::ClusterNotFound => say(
-            reason,
+        Cause::Refused(why) => say(Reason::PrefixRestoreFailed, why),
+        Cause::NodeLost | Cause::OutOfTries { node_lost: true, .. } => (
+            Reason::PrefixRestoreFailed,
+            unfinished("the node of the Pod that restores the keys does not answer"),
+        ),
+        Cause::OutOfTries { .. } => (Reason::PrefixRestoreFailed, unfinished(&same_words())),
+        Cause::NoCluster => say(
+            Reason::ClusterNotFound,
             "there is no EtcdCluster of the name in clusterRef. Create the EtcdPrefixRestore again with the right name",
         ),
-        Reason::NotFormed => say(reason, "the cluster has not formed. The keys are restored when it has"),
-        Reason::Paused => say(reason, "the cluster is paused. The keys are restored when it runs again"),
-        _ => say(reason, &words),
+        Cause::Forming => {
+            say(Reason::NotFormed, "the cluster has not formed. The keys are restored when it has")
+        }
+        Cause::Paused => {
+            say(Reason::Paused, "the cluster is paused. The keys are restored when it runs again")
+        }
+        Cause::Trouble(_) | Cause::ImageUnknown => snapshot::explain(cause),
     }
 }
 
@@ -140,49 +136,25 @@ impl Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::snapshot::{AgentView, ClusterState, LastWords, Phase};
+    use crate::snapshot::Phase;
 
-    const NOW: Time = Time(10_000_000);
     const LIMITS: Limits = Limits { database: 100 << 20, request: 3 << 19, operations: 128 };
-
-    fn view(pod: Option<AgentView>) -> SnapshotView {
-        SnapshotView {
-            ended: false,
-            cluster: ClusterState::Formed,
-            pod,
-            image_known: true,
-            into_member: false,
-        }
-    }
-
-    fn agent(tries: u32, last_words: Option<LastWords>) -> AgentView {
-        AgentView { ended: false, running: false, tries, last_words, trouble: None, deleting: None }
-    }
 
     #[test]
     fn a_restore_is_complete_only_on_the_agents_word_and_one_that_is_given_up_warns_of_a_part() {
-        let failed = || Some(LastWords::Failed("no route".into()));
-        let ended = |words| AgentView { ended: true, ..agent(1, Some(words)) };
-        let lost = AgentView { running: true, deleting: Some(Time(0)), ..agent(0, None) };
-        for (pod, expected) in [
-            (agent(0, None), (Phase::Started, Reason::PrefixRestoring, false)),
-            (agent(1, failed()), (Phase::Started, Reason::PrefixRestoreRetried, false)),
-            (agent(8, failed()), (Phase::Failed, Reason::PrefixRestoreFailed, true)),
-            (lost, (Phase::Failed, Reason::PrefixRestoreFailed, true)),
-            (ended(LastWords::Refused("in use".into())), (Phase::Failed, Reason::PrefixRestoreFailed, false)),
-            (ended(LastWords::Stored), (Phase::Complete, Reason::PrefixRestored, false)),
+        let out_of_tries = Cause::OutOfTries { why: "no route".into(), node_lost: false };
+        for (cause, expected) in [
+            (Cause::Starting, (Phase::Started, Reason::PrefixRestoring, false)),
+            (Cause::Retried("no route".into()), (Phase::Started, Reason::PrefixRestoreRetried, false)),
+            (out_of_tries, (Phase::Failed, Reason::PrefixRestoreFailed, true)),
+            (Cause::NodeLost, (Phase::Failed, Reason::PrefixRestoreFailed, true)),
+            (Cause::Refused("in use".into()), (Phase::Failed, Reason::PrefixRestoreFailed, false)),
+            (Cause::Succeeded, (Phase::Complete, Reason::PrefixRestored, false)),
         ] {
-            let Next::Say(phase, reason, words) = next(&view(Some(pod)), NOW) else { panic!("{expected:?}") };
-            assert_eq!((phase, reason, words.contains("only a part")), expected);
+            let (reason, words) = explain(&cause);
+            assert_eq!((cause.phase(), reason, words.contains("only a part")), expected);
             assert!(!words.contains("snapshot"), "{words}");
         }
-    }
-
-    #[test]
-    fn an_interrupted_restore_gets_another_pod_and_one_that_has_ended_gets_none() {
-        assert_eq!(next(&view(Some(AgentView { ended: true, ..agent(0, None) })), NOW), Next::DeletePod);
-        assert_eq!(next(&view(None), NOW), Next::CreatePod);
-        assert_eq!(next(&SnapshotView { ended: true, ..view(None) }, NOW), Next::Done);
     }
 
     #[test]

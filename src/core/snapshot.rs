@@ -91,11 +91,63 @@ pub enum Phase {
     Failed,
 }
 
+/// Why the status says what it says. A snapshot and the restore of a prefix have their own words for it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cause {
+    /// There is no EtcdCluster of that name.
+    NoCluster,
+    /// The cluster has not formed.
+    Forming,
+    /// The cluster is paused.
+    Paused,
+    /// The volume for the file is that of a member.
+    VolumeOfMember,
+    /// The operator does not know the image of the agent.
+    ImageUnknown,
+    /// The Pod is starting.
+    Starting,
+    /// The Pod cannot run.
+    Trouble(PodTrouble),
+    /// The agent runs.
+    Running,
+    /// A try has failed with these words, and another one follows.
+    Retried(String),
+    /// The agent has done its work.
+    Succeeded,
+    /// The agent has failed with these words, and every other try would.
+    Refused(String),
+    /// The last try has failed.
+    OutOfTries {
+        /// What the agent said.
+        why: String,
+        /// Whether the node of the Pod is lost as well.
+        node_lost: bool,
+    },
+    /// The node of the Pod does not answer.
+    NodeLost,
+}
+
+impl Cause {
+    /// The phase that follows from it.
+    pub fn phase(&self) -> Phase {
+        match self {
+            Cause::Forming | Cause::Paused | Cause::ImageUnknown => Phase::Pending,
+            Cause::Starting | Cause::Trouble(_) | Cause::Running | Cause::Retried(_) => Phase::Started,
+            Cause::Succeeded => Phase::Complete,
+            Cause::NoCluster
+            | Cause::VolumeOfMember
+            | Cause::Refused(_)
+            | Cause::OutOfTries { .. }
+            | Cause::NodeLost => Phase::Failed,
+        }
+    }
+}
+
 /// What happens next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
     /// The status says this, and the operator waits for news.
-    Say(Phase, Reason, String),
+    Say(Cause),
     /// Make the Pod.
     CreatePod,
     /// Delete the Pod.
@@ -106,7 +158,6 @@ pub enum Next {
 
 /// Decides.
 pub fn next(snapshot: &SnapshotView, now: Time) -> Next {
-    let say = |phase, reason, words: &str| Next::Say(phase, reason, words.to_owned());
     let pod = match &snapshot.pod {
         Some(pod) => pod,
         None if snapshot.ended => return Next::Done,
@@ -115,71 +166,76 @@ pub fn next(snapshot: &SnapshotView, now: Time) -> Next {
     if snapshot.ended {
         return Next::DeletePod;
     }
-    match &pod.last_words {
-        Some(LastWords::Stored) => {
-            say(Phase::Complete, Reason::SnapshotStored, "the snapshot is stored and verified")
-        }
-        Some(LastWords::Refused(why)) => say(Phase::Failed, Reason::SnapshotRefused, why),
+    let node_lost = pod.given_up().is_some_and(|at| at <= now);
+    Next::Say(match &pod.last_words {
+        Some(LastWords::Stored) => Cause::Succeeded,
+        Some(LastWords::Refused(why)) => Cause::Refused(why.clone()),
         // Another try may run by now, whose words are yet to come.
-        Some(LastWords::Failed(why)) if pod.tries >= TRIES && !pod.running => say(
-            Phase::Failed,
-            Reason::SnapshotFailed,
-            &format!("{TRIES} tries failed, the last one because {why}"),
-        ),
-        _ if pod.given_up().is_some_and(|at| at <= now) => say(
-            Phase::Failed,
-            Reason::SnapshotFailed,
-            "the Pod that takes the snapshot has been terminating for more than 5 minutes: its node does not answer",
-        ),
-        // Its node threw it out.
-        _ if pod.ended => Next::DeletePod,
-        Some(LastWords::Failed(why)) => {
-            say(Phase::Started, Reason::SnapshotRetried, &format!("{why}. The operator tries again"))
+        Some(LastWords::Failed(why)) if pod.tries >= TRIES && !pod.running => {
+            Cause::OutOfTries { why: why.clone(), node_lost }
         }
+        _ if node_lost => Cause::NodeLost,
+        // Its node threw it out.
+        _ if pod.ended => return Next::DeletePod,
+        Some(LastWords::Failed(why)) => Cause::Retried(why.clone()),
         None => match &pod.trouble {
-            Some(trouble) => say(Phase::Started, trouble.reason(), trouble.words()),
-            None if pod.running => {
-                say(Phase::Started, Reason::SnapshotRunning, "the snapshot is being taken")
-            }
-            None => say(
-                Phase::Started,
-                Reason::SnapshotStarting,
-                "the Pod that takes the snapshot is starting. If this lasts, see the Pod's events",
-            ),
+            Some(trouble) => Cause::Trouble(trouble.clone()),
+            None if pod.running => Cause::Running,
+            None => Cause::Starting,
         },
-    }
+    })
 }
 
 fn begin(snapshot: &SnapshotView) -> Next {
-    let say = |phase, reason, words: &str| Next::Say(phase, reason, words.to_owned());
     match snapshot.cluster {
-        ClusterState::Absent => say(
-            Phase::Failed,
+        ClusterState::Absent => Next::Say(Cause::NoCluster),
+        ClusterState::Forming => Next::Say(Cause::Forming),
+        ClusterState::Paused => Next::Say(Cause::Paused),
+        ClusterState::Formed if snapshot.into_member => Next::Say(Cause::VolumeOfMember),
+        ClusterState::Formed if !snapshot.image_known => Next::Say(Cause::ImageUnknown),
+        ClusterState::Formed => Next::CreatePod,
+    }
+}
+
+/// What the status of an EtcdSnapshot says.
+pub fn explain(cause: &Cause) -> (Reason, String) {
+    let say = |reason, words: &str| (reason, words.to_owned());
+    match cause {
+        Cause::Succeeded => say(Reason::SnapshotStored, "the snapshot is stored and verified"),
+        Cause::Refused(why) => say(Reason::SnapshotRefused, why),
+        Cause::OutOfTries { why, .. } => {
+            (Reason::SnapshotFailed, format!("{TRIES} tries failed, the last one because {why}"))
+        }
+        Cause::NodeLost => say(
+            Reason::SnapshotFailed,
+            "the Pod that takes the snapshot has been terminating for more than 5 minutes: its node does not answer",
+        ),
+        Cause::Retried(why) => (Reason::SnapshotRetried, format!("{why}. The operator tries again")),
+        Cause::Trouble(trouble) => say(trouble.reason(), trouble.words()),
+        Cause::Running => say(Reason::SnapshotRunning, "the snapshot is being taken"),
+        Cause::Starting => say(
+            Reason::SnapshotStarting,
+            "the Pod that takes the snapshot is starting. If this lasts, see the Pod's events",
+        ),
+        Cause::NoCluster => say(
             Reason::ClusterNotFound,
             "there is no EtcdCluster of the name in clusterRef. Create the EtcdSnapshot again with the right name",
         ),
-        ClusterState::Forming => say(
-            Phase::Pending,
-            Reason::NotFormed,
-            "the cluster has not formed. The snapshot is taken when it has",
-        ),
-        ClusterState::Paused => say(
-            Phase::Pending,
-            Reason::Paused,
-            "the cluster is paused. The snapshot is taken when it runs again",
-        ),
-        ClusterState::Formed if snapshot.into_member => say(
-            Phase::Failed,
+        Cause::Forming => {
+            say(Reason::NotFormed, "the cluster has not formed. The snapshot is taken when it has")
+        }
+        Cause::Paused => {
+            say(Reason::Paused, "the cluster is paused. The snapshot is taken when it runs again")
+        }
+        Cause::VolumeOfMember => say(
             Reason::SnapshotRefused,
             "the PersistentVolumeClaim in destination.pvc holds the data of a member. Create the EtcdSnapshot again with \
              another one",
         ),
-        ClusterState::Formed if !snapshot.image_known => say(
-            Phase::Pending,
+        Cause::ImageUnknown => say(
             Reason::OperatorImageUnknown,
             "the operator does not know its own image, which takes snapshots. Start it with --operator-image",
         ),
-        ClusterState::Formed => Next::CreatePod,
     }
 }
 
@@ -205,7 +261,7 @@ mod tests {
 
     fn said(snapshot: &SnapshotView) -> (Phase, Reason) {
         match next(snapshot, NOW) {
-            Next::Say(phase, reason, _) => (phase, reason),
+            Next::Say(cause) => (cause.phase(), explain(&cause).0),
             other => panic!("{other:?}"),
         }
     }
@@ -230,9 +286,9 @@ mod tests {
     #[test]
     fn a_failure_is_told_at_once_and_is_final_when_no_try_can_help() {
         let failed = |tries| view(Some(agent(tries, Some(LastWords::Failed("no route".into())))));
-        let Next::Say(Phase::Started, Reason::SnapshotRetried, words) = next(&failed(1), NOW) else {
-            panic!()
-        };
+        let Next::Say(cause) = next(&failed(1), NOW) else { panic!() };
+        let (reason, words) = explain(&cause);
+        assert_eq!((cause.phase(), reason), (Phase::Started, Reason::SnapshotRetried));
         assert!(words.starts_with("no route"), "{words}");
         assert_eq!(said(&failed(TRIES)), (Phase::Failed, Reason::SnapshotFailed));
         let mut late = failed(TRIES);

@@ -3,11 +3,7 @@
 use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation};
-use etcd_operator_core::{
-    prefix,
-    snapshot::{Next, SnapshotView},
-    time::Time,
-};
+use etcd_operator_core::{prefix, reason::Reason, snapshot::Cause};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::{
@@ -38,7 +34,7 @@ impl Steps for PrefixRestore {
 }
 
 impl AgentTask for EtcdPrefixRestore {
-    const NEXT: fn(&SnapshotView, Time) -> Next = prefix::next;
+    const EXPLAIN: fn(&Cause) -> (Reason, String) = prefix::explain;
 
     fn reported(&self) -> Option<&EtcdSnapshotStatus> {
         self.status.as_ref()

@@ -10,8 +10,7 @@ use etcd_operator_api::{
 use etcd_operator_core::{
     ids::Uid,
     reason::Reason,
-    snapshot::{AgentView, ClusterState, LastWords, Next, Phase, SnapshotView, next},
-    time,
+    snapshot::{AgentView, Cause, ClusterState, LastWords, Next, Phase, SnapshotView, explain, next},
     view::SnapshotState,
 };
 use etcd_operator_failpoints::Effect;
@@ -55,8 +54,8 @@ impl Steps for Snapshot {
 
 /// A kind for which the agent runs once in a Pod, between a cluster and a file.
 pub(crate) trait AgentTask: Stored {
-    /// Core's decision.
-    const NEXT: fn(&SnapshotView, time::Time) -> Next;
+    /// Core's words for this kind.
+    const EXPLAIN: fn(&Cause) -> (Reason, String);
 
     fn cluster(&self) -> &str {
         self.cluster_name().unwrap_or_default()
@@ -73,7 +72,7 @@ pub(crate) trait AgentTask: Stored {
 }
 
 impl AgentTask for EtcdSnapshot {
-    const NEXT: fn(&SnapshotView, time::Time) -> Next = next;
+    const EXPLAIN: fn(&Cause) -> (Reason, String) = explain;
 
     fn reported(&self) -> Option<&EtcdSnapshotStatus> {
         self.status.as_ref()
@@ -99,10 +98,11 @@ impl Tools {
         let uid = snapshot.uid().map(Uid::from);
         let pod = uid.and_then(|uid| self.stores.owned_by::<Pod>(&uid).into_iter().next());
         let (now, seen) = (from(Timestamp::now()), self.look(snapshot, pod.as_deref()));
-        match (K::NEXT)(&seen, now) {
+        match next(&seen, now) {
             Next::Done => Ok(After::End),
-            Next::Say(phase, reason, words) => {
-                let after = self.say(snapshot, pod.as_deref(), phase, reason, words).await?;
+            Next::Say(cause) => {
+                let (reason, words) = (K::EXPLAIN)(&cause);
+                let after = self.say(snapshot, pod.as_deref(), cause.phase(), reason, words).await?;
                 let due = seen.pod.as_ref().and_then(AgentView::given_up);
                 Ok(if after == After::Wait && due.is_some() { After::rest_until(due, now) } else { after })
             }
