@@ -47,21 +47,22 @@ fn sources(cluster: &EtcdCluster) -> Vec<Sources> {
     client.into_iter().chain(peer).collect()
 }
 
-/// Every Secret that a cluster and its members name.
-pub(crate) fn named<'a>(
-    cluster: Option<&EtcdCluster>,
-    members: impl Iterator<Item = &'a EtcdMember>,
-) -> BTreeSet<String> {
-    let of_ports = cluster.map(sources).unwrap_or_default();
-    let of_ports = of_ports.into_iter().flat_map(|port| port.copies.into_iter().chain([port.secret]));
-    let tls = members.filter_map(|member| member.spec.tls.as_ref());
-    let mounted = tls.flat_map(|tls| [&tls.client_server_secret_ref, &tls.peer_secret_ref]).flatten();
-    let mounted = mounted.map(|secret| secret.name.clone());
-    let passwords = cluster.into_iter().flat_map(credentials::named);
-    let passwords = passwords.chain(cluster.into_iter().flat_map(crate::users::named));
-    let signed = cluster.into_iter().flat_map(self_signed::named);
-    let own = cluster.and_then(operator_secret);
-    of_ports.chain(mounted).chain(own).chain(passwords).chain(signed).collect()
+/// Every Secret that a cluster names.
+pub(crate) fn named(cluster: &EtcdCluster) -> BTreeSet<String> {
+    let of_ports = sources(cluster).into_iter().flat_map(|port| port.copies.into_iter().chain([port.secret]));
+    of_ports
+        .chain(operator_secret(cluster))
+        .chain(credentials::named(cluster))
+        .chain(crate::users::named(cluster))
+        .chain(self_signed::named(cluster))
+        .collect()
+}
+
+/// Every Secret that these members mount.
+pub(crate) fn mounted<'a>(members: impl IntoIterator<Item = &'a EtcdMember>) -> BTreeSet<String> {
+    let tls = members.into_iter().filter_map(|member| member.spec.tls.as_ref());
+    let secrets = tls.flat_map(|tls| [&tls.client_server_secret_ref, &tls.peer_secret_ref]).flatten();
+    secrets.map(|secret| secret.name.clone()).collect()
 }
 
 /// The names of a cluster's copies.
@@ -86,7 +87,7 @@ pub(crate) fn with_versions(
         let ours = is_controlled_by(copy.metadata(), controller_uid(&member.metadata)?);
         copy.metadata().resource_version.clone().filter(|_| ours)
     };
-    let versions: Option<Vec<String>> = named(None, std::iter::once(member)).iter().map(version).collect();
+    let versions: Option<Vec<String>> = mounted([member]).iter().map(version).collect();
     if let Some(versions) = versions.filter(|versions| !versions.is_empty()) {
         pod.annotations
             .get_or_insert_default()

@@ -23,7 +23,7 @@ fn secret(password: &str, cluster: Option<&str>) -> Named {
 #[test]
 fn a_secret_that_does_not_name_the_cluster_is_not_used_and_looks_like_a_missing_one() {
     let db = cluster(json!({"users": [{"name": "app", "passwordSecretRef": {"name": "s"}}]}));
-    assert!(crate::certificates::named(Some(&db), std::iter::empty()).contains("s"));
+    assert!(crate::certificates::named(&db).contains("s"));
     let seen = |secret: Named| (view(&db, |_| secret.clone()), password(&db, "app", |_| secret.clone()));
     for text in [String::new(), "s3cret".to_owned(), "x".repeat(73), "x".repeat(300_000)] {
         for label in [None, Some("another")] {

@@ -128,15 +128,17 @@ impl Kubernetes {
         // Once the cluster has formed, only those matter that are its own and lack the reference.
         let unformed = |c: &Arc<EtcdCluster>| c.status.as_ref().is_none_or(|s| s.cluster_id.is_none());
         former.retain(|m| cluster.as_ref().is_some_and(|c| unformed(c) || adoption::is_due(m, c)));
-        let names = certificates::named(cluster.as_deref(), members.iter().map(|member| &**member));
+        let mounted = certificates::mounted(members.iter().map(|member| &**member));
+        let mut names = cluster.as_deref().map(certificates::named).unwrap_or_default();
+        names.extend(mounted.iter().cloned());
         let new = cluster.as_ref().filter(|c| unformed(c) && members.is_empty());
         for copy in new.map(|c| certificates::copy_names(c)).unwrap_or_default() {
             self.0.secrets.presume_absent(&key.namespace, copy);
         }
         self.0.secrets.named_by(key, names.clone());
         // A restore of Kubernetes objects may bring members after their cluster.
-        for mounted in certificates::named(None, members.iter().map(|member| &**member)) {
-            self.0.secrets.confirm(&key.namespace, mounted);
+        for name in mounted {
+            self.0.secrets.confirm(&key.namespace, name);
         }
         let secrets = names.into_iter().map(|name| (name.clone(), self.0.secrets.get(&key.namespace, &name)));
         let own = cluster.iter().flat_map(|cluster| owned::needed(cluster)).chain([Owned::Budget]);

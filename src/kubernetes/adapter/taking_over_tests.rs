@@ -94,7 +94,8 @@ impl World {
         let cluster = self.get::<EtcdCluster>("EtcdCluster", &self.key.name);
         let members: Vec<EtcdMember> =
             self.all("EtcdMember").map(|o| serde_json::from_value(o.clone()).unwrap()).collect();
-        let names = certificates::named(cluster.as_deref(), members.iter());
+        let mut names = cluster.as_deref().map(certificates::named).unwrap_or_default();
+        names.extend(certificates::mounted(members.iter()));
         let read = |name: &String| self.get("Secret", name).map(|s| Arc::new(Content::of(Secret::clone(&s))));
         let all = names.into_iter().map(|name| (read(&name).map_or(Named::Absent, Named::Present), name));
         all.map(|(secret, name)| (name, secret)).collect()
