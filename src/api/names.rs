@@ -323,12 +323,6 @@ pub fn client_url(scheme: Scheme, member: &str, service: &str, namespace: &str) 
     format!("{}://{}:{CLIENT_PORT}", scheme.as_str(), host(member, service, namespace))
 }
 
-/// A member's part of `--initial-cluster`: `<member>=<peer URL>`, once for each of its schemes.
-#[must_use]
-pub fn initial_cluster_entry(member: &str, peer_url: &str) -> String {
-    etcd_operator_core::ids::PeerUrl::from(peer_url).entries(member)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

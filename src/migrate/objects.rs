@@ -142,9 +142,11 @@ pub(crate) fn member(
 ) -> EtcdMember {
     let name = pod.name_any();
     let mut spec = EtcdMemberSpec::from_target(found.name(), token(found), &target(cluster));
-    let entries = live.list.members.iter().flat_map(|member| {
-        member.peer_urls.iter().map(|url| names::initial_cluster_entry(&member.name, url.0.as_str()))
-    });
+    let entries = live
+        .list
+        .members
+        .iter()
+        .flat_map(|member| member.peer_urls.iter().map(|url| url.entries(&member.name)));
     spec.initial_cluster = entries.collect::<Vec<_>>().join(",");
     let extra = cluster.spec.additional_metadata.clone().unwrap_or_default();
     let mut notes = labels::merged(BTreeMap::new(), &extra.annotations);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdMemberSpec, ObservedClusterSpec, labels, names};
 
-use etcd_operator_core::action::Part;
+use etcd_operator_core::{action::Part, ids::PeerUrl};
 use kube::ResourceExt as _;
 
 use super::{BuildError, Owner, address, extra};
@@ -107,8 +107,8 @@ pub fn member(
     let mut member = EtcdMember { metadata, spec, status: None };
     if new.seed {
         member.spec.restore = cluster.spec.bootstrap.as_ref().and_then(|bootstrap| bootstrap.restore.clone());
-        let url = address::peer_url(&member);
-        member.spec.initial_cluster = names::initial_cluster_entry(&name, &url);
+        let url = PeerUrl(address::peer_url(&member));
+        member.spec.initial_cluster = url.entries(&name);
     }
     Ok(member)
 }

@@ -1,6 +1,7 @@
 //! Builds the Pod of a sample restore: the two containers of a restore, with scratch space instead of a member's volume. Pure.
 
 use etcd_operator_api::{EtcdCluster, EtcdOptions, EtcdSnapshot, EtcdSnapshotSchedule, labels, names};
+use etcd_operator_core::ids::PeerUrl;
 use k8s_openapi::{
     api::core::v1::{EmptyDirVolumeSource, Pod, Volume},
     apimachinery::pkg::api::resource::Quantity,
@@ -50,7 +51,7 @@ pub fn verification_pod(
     let peer = format!("http://127.0.0.1:{}", names::PEER_PORT);
     given.set("ETCD_DATA_DIR", DATA_DIR);
     given.set("ETCD_MEMBER_NAME", MEMBER);
-    given.set("ETCD_INITIAL_CLUSTER", names::initial_cluster_entry(MEMBER, &peer));
+    given.set("ETCD_INITIAL_CLUSTER", PeerUrl(peer.clone()).entries(MEMBER));
     given.set("ETCD_INITIAL_CLUSTER_TOKEN", sample.uid);
     given.set("ETCD_PEER_URLS", peer);
     given.set("ETCD_CLIENT_PORT", names::CLIENT_PORT.to_string());
