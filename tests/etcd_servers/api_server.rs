@@ -110,7 +110,8 @@ async fn forward(connection: TcpStream, etcd: SocketAddr, cuts: &Cuts) -> io::Re
     loop {
         let cut = || cuts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if sent > CUT_AFTER && cut().is_ok() {
-            return Ok(());
+            // Dropping this half would not close the socket: the task above has the other.
+            return to_client.close().await.map_err(io::Error::other);
         }
         match from_etcd.read(&mut bytes).await? {
             0 => return to_client.close().await.map_err(io::Error::other),

@@ -6,7 +6,7 @@ use etcd_operator_testbed::ObjectStore;
 
 use crate::{
     server::{Server, version},
-    support::{Env, Folder, check, delete, fill, restore, save},
+    support::{Env, Folder, check, delete, fill_with, restore, save},
 };
 
 /// An object store, and how the agent is told of it.
@@ -53,7 +53,7 @@ async fn there_and_back(tls: bool) {
     let Some(store) = Store::start(tls).await else { return };
     let server = Server::seed(version("3.6"), &["--quota-backend-bytes=100000000"]).await;
     // More than a part of an upload.
-    let written = fill(&server, 12_000).await;
+    let written = fill_with(&server, 120, 100_000).await;
     let said = save(&server, &store.at("prod/db"), "one", "uid-1").unwrap();
     assert!(said.starts_with("snapshot uploaded: uri=\"s3://backups/prod/db/one.db\" size="), "{said}");
     let content = fs::read(store.store.file("prod/db/one.db")).unwrap();
@@ -64,7 +64,7 @@ async fn there_and_back(tls: bool) {
     assert!(fs::read(store.store.file("prod/db/one.db")).unwrap() == content, "it was replaced");
     let restored = Server::new(version("3.6"), "b", &[]);
     restore(&restored, version("3.6"), &store.at("prod/db/one.db")).unwrap();
-    check(restored, 12_000, written).await;
+    check(restored, 120, written).await;
 
     let gone = |name, uid, newest| delete(&store.at("prod/db"), name, uid, newest);
     save(&server, &store.at("prod/db"), "two", "uid-2").unwrap();

@@ -110,10 +110,15 @@ pub(crate) fn verify(scratch: &Server, place: &Env, name: &str, checksum: &str) 
 
 /// Writes keys, one of them with a lease, and returns the revision and the lease.
 pub(crate) async fn fill(server: &Server, keys: usize) -> (i64, i64) {
+    fill_with(server, keys, 1_000).await
+}
+
+/// The same with values of this size.
+pub(crate) async fn fill_with(server: &Server, keys: usize, bytes: usize) -> (i64, i64) {
     let mut client = server.raw().await;
     let lease = client.lease_grant(3_600, None).await.unwrap().id();
     for n in 0..keys {
-        client.put(format!("/registry/pods/{n}"), vec![b'x'; 1_000], None).await.unwrap();
+        client.put(format!("/registry/pods/{n}"), vec![b'x'; bytes], None).await.unwrap();
     }
     let options = PutOptions::new().with_lease(lease);
     let last = client.put("leased", "1", Some(options)).await.unwrap();

@@ -58,8 +58,9 @@ fn built() -> Option<(PathBuf, PathBuf)> {
 fn start(dir: &Path, program: &Path, args: &[String]) -> Child {
     let name = program.file_name().unwrap().to_string_lossy().into_owned();
     let log = fs::File::create(dir.join(format!("{name}.log"))).unwrap();
+    // After SIGTERM an API server waits a minute for open watches.
     Command::new("sh")
-        .args(["-c", r#""$@" & child=$!; read -r _; kill "$child"; wait "$child""#, "sh"])
+        .args(["-c", r#""$@" & child=$!; read -r _; kill -KILL "$child"; wait "$child""#, "sh"])
         .arg(program)
         .args(args)
         .env_clear()
