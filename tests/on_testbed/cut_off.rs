@@ -17,6 +17,8 @@ use crate::support::{LIMIT, Scene, VERSION, etcd, spec, trace};
 
 /// Long enough for everything that the operator could conclude from silence.
 const SILENCE: Duration = Duration::from_secs(90);
+/// Longer than the pause between two looks at a cluster.
+const QUIET: Duration = Duration::from_secs(35);
 
 /// Pods' UIDs by name.
 async fn pods(scene: &Scene) -> BTreeMap<String, Option<String>> {
@@ -25,8 +27,11 @@ async fn pods(scene: &Scene) -> BTreeMap<String, Option<String>> {
 
 #[tokio::test]
 async fn an_operator_that_alone_reaches_no_member_ends_no_pod_and_rolls_one_by_one_once_it_does() {
+    cut_off_from(["red"], QUIET).await;
+}
+
+async fn cut_off_from<const N: usize>(clusters: [&str; N], silence: Duration) {
     let scene = Scene::new("alone").await;
-    let clusters = ["red", "green", "blue"];
     for name in clusters {
         scene.create(&spec::to_upgrade(name, 3, VERSION)).await;
     }
@@ -47,7 +52,7 @@ async fn an_operator_that_alone_reaches_no_member_ends_no_pod_and_rolls_one_by_o
     for name in clusters {
         scene.edit(name, edit.clone()).await;
     }
-    tokio::time::sleep(SILENCE).await;
+    tokio::time::sleep(silence).await;
     assert_eq!(pods(&scene).await, before, "Pods were ended that serve");
     for (name, ..) in &watched {
         says(&scene, name, [conditions::AVAILABLE, "Unknown", "OperatorCutOff", ""]).await;
@@ -69,23 +74,32 @@ async fn an_operator_that_alone_reaches_no_member_ends_no_pod_and_rolls_one_by_o
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn an_api_server_that_goes_without_a_word_is_missed_for_two_minutes_at_most() {
-    let mut scene = Scene::without_operator("silent").await;
-    let link = Link::open(&scene.testbed, scene.namespace.name(), 4).await;
-    scene.start(&[link.variable()]).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    link.silence();
-    scene.scale("db", 2).await;
-    // A watch is given up after a minute. The next one may go to the same API server once more, over a connection that was idle.
-    let seen = "the operator sees an edit that it was not told of";
-    eventually(seen, Duration::from_secs(140), async || {
-        let members = scene.members().await.len();
-        if members == 2 { Ok(()) } else { Err(format!("{members} EtcdMembers")) }
-    })
-    .await
-    .unwrap();
-    converged(&scene, "db", 2, LIMIT).await;
-    scene.finish().await;
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_api_server_that_goes_without_a_word_is_missed_for_two_minutes_at_most() {
+        let mut scene = Scene::without_operator("silent").await;
+        let link = Link::open(&scene.testbed, scene.namespace.name(), 4).await;
+        scene.start(&[link.variable()]).await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        link.silence();
+        scene.scale("db", 2).await;
+        // A watch is given up after a minute. The next one may go to the same API server once more, over a connection that was idle.
+        let seen = "the operator sees an edit that it was not told of";
+        eventually(seen, Duration::from_secs(140), async || {
+            let members = scene.members().await.len();
+            if members == 2 { Ok(()) } else { Err(format!("{members} EtcdMembers")) }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 2, LIMIT).await;
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn an_operator_cut_off_from_three_clusters_for_minutes_ends_no_pod() {
+        cut_off_from(["red", "green", "blue"], SILENCE).await;
+    }
 }

@@ -9,33 +9,6 @@ use kube::api::DeleteParams;
 use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, trace};
 
-// The whole cluster goes, and nobody is left to be told.
-#[tokio::test]
-async fn a_cluster_deleted_while_no_operator_runs_is_let_go_by_the_next_one_without_a_word_to_etcd() {
-    let mut scene = Scene::new("gone").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let before = trace::check(&scene, &[]);
-    scene.stop().await;
-    scene.api::<EtcdCluster>().delete("db", &DeleteParams::background()).await.unwrap();
-    eventually("every EtcdMember is to go", LIMIT, async || {
-        let members = scene.members().await;
-        let going = members.iter().filter(|m| m.metadata.deletion_timestamp.is_some()).count();
-        if going == 3 { Ok(()) } else { Err(format!("{going} of {}", members.len())) }
-    })
-    .await
-    .unwrap();
-    scene.start(&[]).await;
-    eventually("nothing left of the cluster", LIMIT, async || {
-        let count = scene.count().await;
-        if count == [0, 0, 0, 0] { Ok(()) } else { Err(format!("{count:?}")) }
-    })
-    .await
-    .unwrap();
-    assert_eq!(trace::check(&scene, &[]), before, "the membership was changed for a cluster that is gone");
-    scene.finish().await;
-}
-
 #[tokio::test]
 async fn a_namespace_deleted_with_a_cluster_in_it_ends_and_nothing_is_made_in_it_again_and_again() {
     let mut scene = Scene::without_operator("end").await;
@@ -56,4 +29,39 @@ async fn a_namespace_deleted_with_a_cluster_in_it_ends_and_nothing_is_made_in_it
     assert!(refused.total() <= 4 * 9, "refused in a namespace that ends: {:?}", refused.counts());
     scene.finish().await;
     elsewhere.finish().await.unwrap();
+}
+
+mod slow {
+    use super::*;
+
+    // The whole cluster goes, and nobody is left to be told.
+    #[tokio::test]
+    async fn a_cluster_deleted_while_no_operator_runs_is_let_go_by_the_next_one_without_a_word_to_etcd() {
+        let mut scene = Scene::new("gone").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let before = trace::check(&scene, &[]);
+        scene.stop().await;
+        scene.api::<EtcdCluster>().delete("db", &DeleteParams::background()).await.unwrap();
+        eventually("every EtcdMember is to go", LIMIT, async || {
+            let members = scene.members().await;
+            let going = members.iter().filter(|m| m.metadata.deletion_timestamp.is_some()).count();
+            if going == 3 { Ok(()) } else { Err(format!("{going} of {}", members.len())) }
+        })
+        .await
+        .unwrap();
+        scene.start(&[]).await;
+        eventually("nothing left of the cluster", LIMIT, async || {
+            let count = scene.count().await;
+            if count == [0, 0, 0, 0] { Ok(()) } else { Err(format!("{count:?}")) }
+        })
+        .await
+        .unwrap();
+        assert_eq!(
+            trace::check(&scene, &[]),
+            before,
+            "the membership was changed for a cluster that is gone"
+        );
+        scene.finish().await;
+    }
 }

@@ -94,47 +94,57 @@ where
     states.iter().find(|s| is(&s.object)).unwrap_or_else(|| panic!("{name} was never so")).version()
 }
 
-#[tokio::test]
-async fn a_voter_is_labelled_after_the_floor_rose_and_the_floor_falls_after_one_has_lost_its_label() {
-    let scene = Scene::new("order").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    let budgets = History::<PodDisruptionBudget>::start(scene.api()).await;
-    let old = identities(&scene).await;
-    scene.scale("db", 4).await;
-    converged(&scene, "db", 4, LIMIT).await;
-    let new = scene.members().await.into_iter().map(|m| m.name_any()).find(|m| !old.contains_key(m)).unwrap();
-    let floor = |n| {
-        move |b: &PodDisruptionBudget| {
-            b.spec.as_ref().and_then(|s| s.min_available.clone()) == Some(IntOrString::Int(n))
-        }
-    };
-    let labelled = |p: &Pod| p.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER);
-    assert!(!labelled(&pods.of(&new)[0].object), "a learner has no label");
-    assert!(first(&budgets, "db", floor(3)) < first(&pods, &new, labelled), "the floor first");
+mod slow {
+    use super::*;
 
-    let shrinking = History::<PodDisruptionBudget>::start(scene.api()).await;
-    scene.scale("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let left: Vec<String> = scene
-        .api::<EtcdMember>()
-        .list(&Default::default())
-        .await
-        .unwrap()
-        .items
-        .iter()
-        .map(|m| m.name_any())
-        .collect();
-    let victim = old.keys().chain([&new]).find(|m| !left.contains(m)).unwrap();
-    let states = pods.of(victim);
-    let bare =
-        states.iter().rev().take_while(|s| !labelled(&s.object)).last().expect("it lost its label").version();
-    let stays = states.iter().any(|s| {
-        !labelled(&s.object) && s.version() >= bare && s.object.metadata.deletion_timestamp.is_none()
-    });
-    assert!(stays, "it lost its label only as it ended: {states:#?}");
-    assert!(bare < first(&shrinking, "db", floor(2)), "the label first");
-    trace::check(&scene, &[]);
-    scene.finish().await;
+    #[tokio::test]
+    async fn a_voter_is_labelled_after_the_floor_rose_and_the_floor_falls_after_one_has_lost_its_label() {
+        let scene = Scene::new("order").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        let budgets = History::<PodDisruptionBudget>::start(scene.api()).await;
+        let old = identities(&scene).await;
+        scene.scale("db", 4).await;
+        converged(&scene, "db", 4, LIMIT).await;
+        let new =
+            scene.members().await.into_iter().map(|m| m.name_any()).find(|m| !old.contains_key(m)).unwrap();
+        let floor = |n| {
+            move |b: &PodDisruptionBudget| {
+                b.spec.as_ref().and_then(|s| s.min_available.clone()) == Some(IntOrString::Int(n))
+            }
+        };
+        let labelled = |p: &Pod| p.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER);
+        assert!(!labelled(&pods.of(&new)[0].object), "a learner has no label");
+        assert!(first(&budgets, "db", floor(3)) < first(&pods, &new, labelled), "the floor first");
+
+        let shrinking = History::<PodDisruptionBudget>::start(scene.api()).await;
+        scene.scale("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let left: Vec<String> = scene
+            .api::<EtcdMember>()
+            .list(&Default::default())
+            .await
+            .unwrap()
+            .items
+            .iter()
+            .map(|m| m.name_any())
+            .collect();
+        let victim = old.keys().chain([&new]).find(|m| !left.contains(m)).unwrap();
+        let states = pods.of(victim);
+        let bare = states
+            .iter()
+            .rev()
+            .take_while(|s| !labelled(&s.object))
+            .last()
+            .expect("it lost its label")
+            .version();
+        let stays = states.iter().any(|s| {
+            !labelled(&s.object) && s.version() >= bare && s.object.metadata.deletion_timestamp.is_none()
+        });
+        assert!(stays, "it lost its label only as it ended: {states:#?}");
+        assert!(bare < first(&shrinking, "db", floor(2)), "the label first");
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
 }

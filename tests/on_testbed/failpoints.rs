@@ -125,25 +125,6 @@ async fn an_operator_that_ends_at_each_point_of_a_join_adds_one_voter_and_nothin
 }
 
 #[tokio::test]
-async fn an_operator_that_ends_at_each_point_of_two_departures_removes_both_and_nobody_else() {
-    let mut scene = Scene::without_operator("leave").await;
-    let made = Made::record(&scene).await;
-    scene.start(&[]).await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    scene.stop().await;
-    // The leader is sent away by hand, and one of the other two is one too many.
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    scene.api::<EtcdMember>().delete(&leader, &DeleteParams::default()).await.unwrap();
-    scene.scale("db", 1).await;
-    run(&mut scene, &points(&LEAVE), "db", 1).await;
-    assert_eq!(made.count(), [3, 3, 3, 2], "members, Pods, PVCs, Services");
-    let counts = trace::check(&scene, &[]);
-    assert_eq!(counts["member-remove"], 2, "{counts:?}");
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn an_operator_that_ends_at_each_point_of_a_roll_restarts_each_member_once() {
     let mut scene = Scene::without_operator("roll").await;
     let made = Made::record(&scene).await;
@@ -159,24 +140,47 @@ async fn an_operator_that_ends_at_each_point_of_a_roll_restarts_each_member_once
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn an_operator_that_loses_each_answer_once_still_grows_and_shrinks_a_cluster() {
-    let mut scene = Scene::without_operator("lost").await;
-    let made = Made::record(&scene).await;
-    let all: Vec<&str> = BOOTSTRAP.into_iter().chain(JOIN).chain(LEAVE).collect();
-    let env = lost(&all);
-    scene.start(&[("ETCD_OPERATOR_FAILPOINTS", &env)]).await;
-    scene.create(&spec::cluster("db", 2)).await;
-    converged(&scene, "db", 2, LIMIT).await;
-    assert_eq!(made.count(), [2, 2, 2, 2], "members, Pods, PVCs, Services");
-    scene.scale("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    assert_eq!(made.count(), [2, 2, 2, 2], "members, Pods, PVCs, Services");
-    let counts = trace::check(&scene, &[]);
-    assert_eq!(
-        (counts["member-add"], counts["member-promote"], counts["member-remove"]),
-        (1, 1, 1),
-        "{counts:?}"
-    );
-    scene.finish().await;
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_operator_that_ends_at_each_point_of_two_departures_removes_both_and_nobody_else() {
+        let mut scene = Scene::without_operator("leave").await;
+        let made = Made::record(&scene).await;
+        scene.start(&[]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        scene.stop().await;
+        // The leader is sent away by hand, and one of the other two is one too many.
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        scene.api::<EtcdMember>().delete(&leader, &DeleteParams::default()).await.unwrap();
+        scene.scale("db", 1).await;
+        run(&mut scene, &points(&LEAVE), "db", 1).await;
+        assert_eq!(made.count(), [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        let counts = trace::check(&scene, &[]);
+        assert_eq!(counts["member-remove"], 2, "{counts:?}");
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn an_operator_that_loses_each_answer_once_still_grows_and_shrinks_a_cluster() {
+        let mut scene = Scene::without_operator("lost").await;
+        let made = Made::record(&scene).await;
+        let all: Vec<&str> = BOOTSTRAP.into_iter().chain(JOIN).chain(LEAVE).collect();
+        let env = lost(&all);
+        scene.start(&[("ETCD_OPERATOR_FAILPOINTS", &env)]).await;
+        scene.create(&spec::cluster("db", 2)).await;
+        converged(&scene, "db", 2, LIMIT).await;
+        assert_eq!(made.count(), [2, 2, 2, 2], "members, Pods, PVCs, Services");
+        scene.scale("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(made.count(), [2, 2, 2, 2], "members, Pods, PVCs, Services");
+        let counts = trace::check(&scene, &[]);
+        assert_eq!(
+            (counts["member-add"], counts["member-promote"], counts["member-remove"]),
+            (1, 1, 1),
+            "{counts:?}"
+        );
+        scene.finish().await;
+    }
 }

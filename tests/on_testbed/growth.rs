@@ -97,161 +97,149 @@ async fn three_members_become_voters_one_after_the_other() {
     grows_to(3).await;
 }
 
-// 1→5 in one patch, while somebody writes, with a stranger in the learner's place midway.
-#[tokio::test]
-async fn five_members_become_voters_and_a_strange_learner_is_named_until_it_is_gone() {
-    let scene = Scene::new("grow5").await;
-    let door = Door::watch(&scene).await;
-    let stranger = "http://stranger.invalid:2380";
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.scale("db", 5).await;
-    eventually("two voters", LIMIT, async || {
-        let list = etcd::list(&scene, "db").await?;
-        if list.counts().0 >= 2 { Ok(()) } else { Err(format!("{list:?}")) }
-    })
-    .await
-    .unwrap();
-    eventually("a strange learner added", LIMIT, async || {
-        let args = ["member", "add", "stranger", "--learner", &format!("--peer-urls={stranger}")];
-        etcd::ask(&scene, "db", &args).await
-    })
-    .await
-    .unwrap();
-    let list = etcd::list(&scene, "db").await.unwrap();
-    let id =
-        list.members.iter().find(|m| m.peer_urls == [stranger]).expect("the stranger is listed").id.clone();
+mod slow {
+    use super::*;
 
-    let what = "a condition that names the stranger";
-    object(scene.api::<EtcdCluster>(), "db", what, LIMIT, |cluster| {
-        let cluster = cluster.ok_or("it is gone")?;
-        let status = cluster.status_or_default();
-        let found = conditions::find(&status.conditions, conditions::DEGRADED).filter(|c| {
-            c.status == "True"
-                && c.reason == "UnexplainedMember"
-                && c.message.contains(stranger)
-                && c.message.contains(&id)
-        });
-        found.map(drop).ok_or_else(|| words(cluster))
-    })
-    .await
-    .unwrap();
-    assert!(is(&scene.get("db").await, conditions::AVAILABLE), "{}", words(&scene.get("db").await));
-    etcd::ask(&scene, "db", &["member", "remove", &id]).await.unwrap();
+    // 1→5 in one patch, while somebody writes, with a stranger in the learner's place midway.
+    #[tokio::test]
+    async fn five_members_become_voters_and_a_strange_learner_is_named_until_it_is_gone() {
+        let scene = Scene::new("grow5").await;
+        let door = Door::watch(&scene).await;
+        let stranger = "http://stranger.invalid:2380";
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.scale("db", 5).await;
+        eventually("two voters", LIMIT, async || {
+            let list = etcd::list(&scene, "db").await?;
+            if list.counts().0 >= 2 { Ok(()) } else { Err(format!("{list:?}")) }
+        })
+        .await
+        .unwrap();
+        eventually("a strange learner added", LIMIT, async || {
+            let args = ["member", "add", "stranger", "--learner", &format!("--peer-urls={stranger}")];
+            etcd::ask(&scene, "db", &args).await
+        })
+        .await
+        .unwrap();
+        let list = etcd::list(&scene, "db").await.unwrap();
+        let id = list
+            .members
+            .iter()
+            .find(|m| m.peer_urls == [stranger])
+            .expect("the stranger is listed")
+            .id
+            .clone();
 
-    converged(&scene, "db", 5, LIMIT).await;
-    writer.finish(&scene).await;
-    door.check();
-    let counts = trace::check(&scene, &[stranger, &id]);
-    assert_eq!((counts["member-add"], counts["member-promote"]), (4, 4), "{counts:?}");
-    scene.finish().await;
-}
+        let what = "a condition that names the stranger";
+        object(scene.api::<EtcdCluster>(), "db", what, LIMIT, |cluster| {
+            let cluster = cluster.ok_or("it is gone")?;
+            let status = cluster.status_or_default();
+            let found = conditions::find(&status.conditions, conditions::DEGRADED).filter(|c| {
+                c.status == "True"
+                    && c.reason == "UnexplainedMember"
+                    && c.message.contains(stranger)
+                    && c.message.contains(&id)
+            });
+            found.map(drop).ok_or_else(|| words(cluster))
+        })
+        .await
+        .unwrap();
+        assert!(is(&scene.get("db").await, conditions::AVAILABLE), "{}", words(&scene.get("db").await));
+        etcd::ask(&scene, "db", &["member", "remove", &id]).await.unwrap();
 
-#[tokio::test]
-async fn a_change_of_mind_within_a_moment_leaves_no_member_that_nobody_owns() {
-    let scene = Scene::new("mind").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.scale("db", 4).await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    scene.scale("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
-
-    // And once more when the fourth has come as far as etcd's list.
-    scene.scale("db", 4).await;
-    eventually("a fourth member in etcd's list", LIMIT, async || {
-        let list = etcd::list(&scene, "db").await?;
-        if list.members.len() == 4 { Ok(()) } else { Err(format!("{list:?}")) }
-    })
-    .await
-    .unwrap();
-    scene.scale("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
-    scene.finish().await;
-}
-
-// The Pod of the first voter goes when there are two voters, on the way from 1 to 3.
-#[tokio::test]
-async fn the_first_pod_lost_between_two_voters_and_three_comes_back_with_its_data() {
-    let scene = Scene::new("first").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let first = scene.members().await.remove(0);
-    let volume = first.status.unwrap().pvc_uid;
-    let first = first.metadata.name.unwrap();
-    scene.scale("db", 3).await;
-    eventually("two voters", LIMIT, async || {
-        let list = etcd::list(&scene, "db").await?;
-        if list.counts().0 == 2 { Ok(()) } else { Err(format!("{list:?}")) }
-    })
-    .await
-    .unwrap();
-    scene.api::<Pod>().delete(&first, &DeleteParams::default()).await.unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    writer.finish(&scene).await;
-    let back = scene.api::<EtcdMember>().get(&first).await.unwrap();
-    assert_eq!(back.status.unwrap().pvc_uid, volume, "on the volume that it had");
-    let deletes = scene.requests().filter(|r| r.verb == "delete" && r.resource == "pods");
-    assert_eq!(deletes.total(), 0, "the operator itself deletes no Pod on the way up");
-    scene.finish().await;
-}
-
-// Two EtcdMembers are deleted in the same second, the leader's among them.
-#[tokio::test]
-async fn two_deleted_members_leave_one_after_the_other_and_are_replaced() {
-    let scene = Scene::new("pair").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let names: Vec<_> = scene.members().await.iter().map(ResourceExt::name_any).collect();
-    let other = names.iter().find(|n| **n != leader).unwrap();
-    for name in [&leader, other] {
-        scene.api::<EtcdMember>().delete(name, &DeleteParams::default()).await.unwrap();
+        converged(&scene, "db", 5, LIMIT).await;
+        writer.finish(&scene).await;
+        door.check();
+        let counts = trace::check(&scene, &[stranger, &id]);
+        assert_eq!((counts["member-add"], counts["member-promote"]), (4, 4), "{counts:?}");
+        scene.finish().await;
     }
-    eventually("two new members", LIMIT, async || {
-        let now: Vec<_> = scene.members().await.iter().map(ResourceExt::name_any).collect();
-        if now.contains(&leader) || now.contains(other) { Err(format!("{now:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
-    // A member that is asked to remove itself stops before it has answered.
-    let log = scene.operator_log();
-    let doubtful =
-        log.lines().find(|l| l.contains("etcd_operator::membership") && l.contains("whether etcd applied"));
-    assert_eq!(doubtful, None, "a change was left in doubt");
-    scene.finish().await;
-}
 
-// 3→1: the members that leave are gone with their volumes, and the last one stays.
-#[tokio::test]
-async fn a_cluster_shrinks_to_one_and_loses_nothing_that_was_written() {
-    let scene = Scene::new("shrink").await;
-    scene.cluster("db", 3).await;
-    let before = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let writer = Writer::start(&scene, "db").await;
-    scene.scale("db", 1).await;
-    let after = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
-    assert_eq!(before, after);
-    eventually("only what one member needs", LIMIT, async || {
-        let count = scene.count().await;
-        if count == [1, 1, 1, 2] { Ok(()) } else { Err(format!("{count:?}")) }
-    })
-    .await
-    .unwrap();
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!(counts["member-remove"], 2, "{counts:?}");
-    scene.finish().await;
+    #[tokio::test]
+    async fn a_change_of_mind_within_a_moment_leaves_no_member_that_nobody_owns() {
+        let scene = Scene::new("mind").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.scale("db", 4).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        scene.scale("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+
+        // And once more when the fourth has come as far as etcd's list.
+        scene.scale("db", 4).await;
+        eventually("a fourth member in etcd's list", LIMIT, async || {
+            let list = etcd::list(&scene, "db").await?;
+            if list.members.len() == 4 { Ok(()) } else { Err(format!("{list:?}")) }
+        })
+        .await
+        .unwrap();
+        scene.scale("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        scene.finish().await;
+    }
+
+    // The Pod of the first voter goes when there are two voters, on the way from 1 to 3.
+    #[tokio::test]
+    async fn the_first_pod_lost_between_two_voters_and_three_comes_back_with_its_data() {
+        let scene = Scene::new("first").await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let first = scene.members().await.remove(0);
+        let volume = first.status.unwrap().pvc_uid;
+        let first = first.metadata.name.unwrap();
+        scene.scale("db", 3).await;
+        eventually("two voters", LIMIT, async || {
+            let list = etcd::list(&scene, "db").await?;
+            if list.counts().0 == 2 { Ok(()) } else { Err(format!("{list:?}")) }
+        })
+        .await
+        .unwrap();
+        scene.api::<Pod>().delete(&first, &DeleteParams::default()).await.unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        writer.finish(&scene).await;
+        let back = scene.api::<EtcdMember>().get(&first).await.unwrap();
+        assert_eq!(back.status.unwrap().pvc_uid, volume, "on the volume that it had");
+        let deletes = scene.requests().filter(|r| r.verb == "delete" && r.resource == "pods");
+        assert_eq!(deletes.total(), 0, "the operator itself deletes no Pod on the way up");
+        scene.finish().await;
+    }
+
+    // Two EtcdMembers are deleted in the same second, the leader's among them.
+    #[tokio::test]
+    async fn two_deleted_members_leave_one_after_the_other_and_are_replaced() {
+        let scene = Scene::new("pair").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let names: Vec<_> = scene.members().await.iter().map(ResourceExt::name_any).collect();
+        let other = names.iter().find(|n| **n != leader).unwrap();
+        for name in [&leader, other] {
+            scene.api::<EtcdMember>().delete(name, &DeleteParams::default()).await.unwrap();
+        }
+        eventually("two new members", LIMIT, async || {
+            let now: Vec<_> = scene.members().await.iter().map(ResourceExt::name_any).collect();
+            if now.contains(&leader) || now.contains(other) { Err(format!("{now:?}")) } else { Ok(()) }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
+        // A member that is asked to remove itself stops before it has answered.
+        let log = scene.operator_log();
+        let doubtful = log
+            .lines()
+            .find(|l| l.contains("etcd_operator::membership") && l.contains("whether etcd applied"));
+        assert_eq!(doubtful, None, "a change was left in doubt");
+        scene.finish().await;
+    }
 }

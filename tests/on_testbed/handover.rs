@@ -93,25 +93,6 @@ fn writes(log: &str) -> usize {
 }
 
 #[tokio::test]
-async fn the_second_operator_waits_and_takes_over_when_the_first_is_killed_in_the_middle_of_a_growth() {
-    let mut scene = Scene::without_operator("two").await;
-    scene.start(&[FIRST]).await;
-    held_by(&scene, FIRST.1, TAKEOVER).await;
-    let second = scene.another(&[SECOND]);
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.scale("db", 3).await;
-    two_voters(&scene).await;
-    assert_eq!(writes(&second.log().unwrap()), 0, "it acts without the Lease");
-
-    let mut first = scene.operator.replace(second).unwrap();
-    first.kill().await.unwrap();
-    held_by(&scene, SECOND.1, TAKEOVER).await;
-    whole(scene, writer).await;
-}
-
-#[tokio::test]
 async fn an_operator_that_ends_when_asked_hands_its_lease_over_at_once() {
     let mut scene = Scene::without_operator("hand").await;
     scene.start(&[FIRST]).await;
@@ -121,28 +102,6 @@ async fn an_operator_that_ends_when_asked_hands_its_lease_over_at_once() {
     assert!(first.stop().await.unwrap().success());
     let took = held_by(&scene, SECOND.1, TAKEOVER).await;
     assert!(took < Duration::from_secs(12), "a Lease that was given back was taken after {took:?}");
-    scene.finish().await;
-}
-
-#[tokio::test]
-async fn a_restarted_container_resumes_its_own_lease_at_once() {
-    let mut scene = Scene::without_operator("same").await;
-    scene.start(&[FIRST]).await;
-    held_by(&scene, FIRST.1, TAKEOVER).await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    scene.operator().restart_with(&[FIRST]).await.unwrap();
-    let start = Instant::now();
-    scene.scale("db", 2).await;
-    eventually("the restarted operator at work", Duration::from_secs(10), async || {
-        let count = scene.count().await;
-        if count[0] == 2 { Ok(()) } else { Err(format!("{count:?}")) }
-    })
-    .await
-    .unwrap();
-    assert!(start.elapsed() < Duration::from_secs(10));
-    converged(&scene, "db", 2, LIMIT).await;
-    trace::check(&scene, &[]);
     scene.finish().await;
 }
 
@@ -192,4 +151,49 @@ async fn an_operator_cut_off_from_the_api_server_stops_in_time_and_its_successor
 
     held_by(&scene, SECOND.1, TAKEOVER).await;
     whole(scene, writer).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_second_operator_waits_and_takes_over_when_the_first_is_killed_in_the_middle_of_a_growth() {
+        let mut scene = Scene::without_operator("two").await;
+        scene.start(&[FIRST]).await;
+        held_by(&scene, FIRST.1, TAKEOVER).await;
+        let second = scene.another(&[SECOND]);
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.scale("db", 3).await;
+        two_voters(&scene).await;
+        assert_eq!(writes(&second.log().unwrap()), 0, "it acts without the Lease");
+
+        let mut first = scene.operator.replace(second).unwrap();
+        first.kill().await.unwrap();
+        held_by(&scene, SECOND.1, TAKEOVER).await;
+        whole(scene, writer).await;
+    }
+
+    #[tokio::test]
+    async fn a_restarted_container_resumes_its_own_lease_at_once() {
+        let mut scene = Scene::without_operator("same").await;
+        scene.start(&[FIRST]).await;
+        held_by(&scene, FIRST.1, TAKEOVER).await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        scene.operator().restart_with(&[FIRST]).await.unwrap();
+        let start = Instant::now();
+        scene.scale("db", 2).await;
+        eventually("the restarted operator at work", Duration::from_secs(10), async || {
+            let count = scene.count().await;
+            if count[0] == 2 { Ok(()) } else { Err(format!("{count:?}")) }
+        })
+        .await
+        .unwrap();
+        assert!(start.elapsed() < Duration::from_secs(10));
+        converged(&scene, "db", 2, LIMIT).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
 }

@@ -67,13 +67,9 @@ async fn a_member_whose_data_directory_was_emptied_is_replaced_the_first_one_as_
     scene.finish().await;
 }
 
-/// Each version that the testbed has.
-const VERSIONS: [&str; 3] = ["3.5.35", "3.6.16", "3.7.3"];
-
-// In the words of each version.
 #[tokio::test]
 async fn a_member_whose_log_is_damaged_is_replaced_and_its_words_are_passed_on() {
-    futures::future::join_all(VERSIONS.map(one_damaged)).await;
+    one_damaged("3.6.16").await;
 }
 
 async fn one_damaged(version: &str) {
@@ -96,83 +92,6 @@ async fn one_damaged(version: &str) {
     scene.finish().await;
 }
 
-// It still serves, so its replacement votes first.
-#[tokio::test]
-async fn a_member_whose_volume_was_deleted_under_it_serves_until_its_replacement_votes() {
-    let scene = Scene::new("pvc").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let clusters = scene.history().await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    let (victim, _) = etcd::leader(&scene, "db").await.unwrap();
-    let start = Instant::now();
-    let volumes = scene.api::<PersistentVolumeClaim>();
-    volumes.delete(&names::pvc(&victim), &DeleteParams::default()).await.unwrap();
-    replaced(&scene, &victim, 3, start).await;
-    assert_told(&scene, &clusters, "VolumeTerminating", &victim).await;
-    assert_eq!(pods.objects(), 4, "one Pod was made, the replacement's");
-    let few = clusters.first(|c| c.status_or_default().ready_members < 3);
-    assert!(few.is_none(), "fewer than three served: {few:?}");
-    writer.finish(&scene).await;
-    // A refused one is sent again.
-    let sent: Vec<String> = trace::sent_so_far(&scene).into_iter().map(|(change, _)| change).collect();
-    let removed = sent.iter().position(|c| c == "member-remove").expect("it was removed");
-    assert!(!sent[removed..].iter().any(|c| c == "member-promote"), "it went first: {sent:?}");
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-promote"], counts["member-remove"]), (3, 1), "{counts:?}");
-    scene.finish().await;
-}
-
-// Etcd's word counts; what it has removed can never come back.
-#[tokio::test]
-async fn a_member_that_somebody_removed_from_etcd_is_replaced() {
-    let scene = Scene::new("removed").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let ids = identities(&scene).await;
-    let (victim, [_, id, _]) = ids.into_iter().find(|(name, _)| *name != leader).unwrap();
-    let id = id.expect("a member ID");
-    let start = Instant::now();
-    // etcd refuses until its voters have been connected for a while.
-    eventually("removed", LIMIT, async || etcd::ask(&scene, "db", &["member", "remove", &id]).await)
-        .await
-        .unwrap();
-    replaced(&scene, &victim, 3, start).await;
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[&id]);
-    assert_eq!((counts["member-add"], counts.get("member-remove")), (3, None), "{counts:?}");
-    scene.finish().await;
-}
-
-// No quorum, no replacement, however clear the evidence is.
-#[tokio::test]
-async fn two_emptied_members_of_three_are_told_and_nobody_is_removed() {
-    let scene = Scene::new("both").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let before = identities(&scene).await;
-    let victims: Vec<String> = before.keys().take(2).cloned().collect();
-    data::wipe_all(&victims);
-    says(&scene, "db", [conditions::AVAILABLE, "False", "QuorumLost", ""]).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "DataDirectoryEmpty", "no member is replaced"]).await;
-    eventually("three ends of each process", LIMIT, async || {
-        let pods = scene.pods().await.into_iter().filter(|p| victims.contains(&p.name_any()));
-        let ends: Vec<i32> =
-            pods.filter_map(|p| Some(p.status?.container_statuses?.pop()?.restart_count)).collect();
-        if ends.iter().all(|n| *n >= 3) { Ok(()) } else { Err(format!("{ends:?}")) }
-    })
-    .await
-    .unwrap();
-    says(&scene, "db", [conditions::DEGRADED, "True", "DataDirectoryEmpty", "no member is replaced"]).await;
-    assert_eq!(identities(&scene).await, before);
-    let going = |m: &EtcdMember| m.metadata.deletion_timestamp.is_some();
-    assert!(!scene.members().await.iter().any(going), "somebody is on the way out");
-    scene.finish().await;
-}
-
 /// Waits until the member's container has been started so many times more and is ready.
 async fn back(scene: &Scene, member: &str, restarts: i32) {
     eventually(&format!("{member} back after {restarts} ends"), LIMIT, async || {
@@ -188,26 +107,119 @@ async fn back(scene: &Scene, member: &str, restarts: i32) {
     .unwrap();
 }
 
-#[tokio::test]
-async fn a_member_that_serves_again_after_each_of_six_ends_is_never_replaced() {
-    let scene = Scene::new("often").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let before = identities(&scene).await;
-    let writer = Writer::start(&scene, "db").await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let victim = before.keys().find(|name| **name != leader).unwrap().clone();
-    // With peer TLS it may have ended before DNS knew its address.
-    let status = scene.api::<Pod>().get(&victim).await.unwrap().status.unwrap();
-    let earlier = status.container_statuses.unwrap()[0].restart_count;
-    for end in 1..=6 {
-        frozen::kill(std::slice::from_ref(&victim));
-        back(&scene, &victim, earlier + end).await;
+mod slow {
+    use super::*;
+
+    // It still serves, so its replacement votes first.
+    #[tokio::test]
+    async fn a_member_whose_volume_was_deleted_under_it_serves_until_its_replacement_votes() {
+        let scene = Scene::new("pvc").await;
+        scene.cluster("db", 3).await;
         converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let clusters = scene.history().await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        let (victim, _) = etcd::leader(&scene, "db").await.unwrap();
+        let start = Instant::now();
+        let volumes = scene.api::<PersistentVolumeClaim>();
+        volumes.delete(&names::pvc(&victim), &DeleteParams::default()).await.unwrap();
+        replaced(&scene, &victim, 3, start).await;
+        assert_told(&scene, &clusters, "VolumeTerminating", &victim).await;
+        assert_eq!(pods.objects(), 4, "one Pod was made, the replacement's");
+        let few = clusters.first(|c| c.status_or_default().ready_members < 3);
+        assert!(few.is_none(), "fewer than three served: {few:?}");
+        writer.finish(&scene).await;
+        // A refused one is sent again.
+        let sent: Vec<String> = trace::sent_so_far(&scene).into_iter().map(|(change, _)| change).collect();
+        let removed = sent.iter().position(|c| c == "member-remove").expect("it was removed");
+        assert!(!sent[removed..].iter().any(|c| c == "member-promote"), "it went first: {sent:?}");
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-promote"], counts["member-remove"]), (3, 1), "{counts:?}");
+        scene.finish().await;
     }
-    assert_eq!(identities(&scene).await, before, "its identity or its volume is another one");
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
-    scene.finish().await;
+
+    // Etcd's word counts; what it has removed can never come back.
+    #[tokio::test]
+    async fn a_member_that_somebody_removed_from_etcd_is_replaced() {
+        let scene = Scene::new("removed").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let ids = identities(&scene).await;
+        let (victim, [_, id, _]) = ids.into_iter().find(|(name, _)| *name != leader).unwrap();
+        let id = id.expect("a member ID");
+        let start = Instant::now();
+        // etcd refuses until its voters have been connected for a while.
+        eventually("removed", LIMIT, async || etcd::ask(&scene, "db", &["member", "remove", &id]).await)
+            .await
+            .unwrap();
+        replaced(&scene, &victim, 3, start).await;
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[&id]);
+        assert_eq!((counts["member-add"], counts.get("member-remove")), (3, None), "{counts:?}");
+        scene.finish().await;
+    }
+
+    // No quorum, no replacement, however clear the evidence is.
+    #[tokio::test]
+    async fn two_emptied_members_of_three_are_told_and_nobody_is_removed() {
+        let scene = Scene::new("both").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let before = identities(&scene).await;
+        let victims: Vec<String> = before.keys().take(2).cloned().collect();
+        data::wipe_all(&victims);
+        says(&scene, "db", [conditions::AVAILABLE, "False", "QuorumLost", ""]).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "DataDirectoryEmpty", "no member is replaced"])
+            .await;
+        eventually("three ends of each process", LIMIT, async || {
+            let pods = scene.pods().await.into_iter().filter(|p| victims.contains(&p.name_any()));
+            let ends: Vec<i32> =
+                pods.filter_map(|p| Some(p.status?.container_statuses?.pop()?.restart_count)).collect();
+            if ends.iter().all(|n| *n >= 3) { Ok(()) } else { Err(format!("{ends:?}")) }
+        })
+        .await
+        .unwrap();
+        says(&scene, "db", [conditions::DEGRADED, "True", "DataDirectoryEmpty", "no member is replaced"])
+            .await;
+        assert_eq!(identities(&scene).await, before);
+        let going = |m: &EtcdMember| m.metadata.deletion_timestamp.is_some();
+        assert!(!scene.members().await.iter().any(going), "somebody is on the way out");
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn a_member_that_serves_again_after_each_of_six_ends_is_never_replaced() {
+        let scene = Scene::new("often").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let before = identities(&scene).await;
+        let writer = Writer::start(&scene, "db").await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let victim = before.keys().find(|name| **name != leader).unwrap().clone();
+        // With peer TLS it may have ended before DNS knew its address.
+        let status = scene.api::<Pod>().get(&victim).await.unwrap().status.unwrap();
+        let earlier = status.container_statuses.unwrap()[0].restart_count;
+        for end in 1..=6 {
+            frozen::kill(std::slice::from_ref(&victim));
+            back(&scene, &victim, earlier + end).await;
+            converged(&scene, "db", 3, LIMIT).await;
+        }
+        assert_eq!(identities(&scene).await, before, "its identity or its volume is another one");
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn a_damaged_log_is_known_by_the_words_of_3_5() {
+        one_damaged("3.5.35").await;
+    }
+
+    #[tokio::test]
+    async fn a_damaged_log_is_known_by_the_words_of_3_7() {
+        one_damaged("3.7.3").await;
+    }
 }

@@ -136,41 +136,6 @@ async fn a_member_never_starts_on_another_volume_of_the_same_name() {
     scene.finish().await;
 }
 
-// A sweep deletes every EtcdMember. Each is replaced before it goes, so the data never leaves the cluster.
-#[tokio::test]
-async fn all_members_deleted_at_once_are_replaced_one_by_one_and_the_condition_says_so() {
-    let scene = Scene::new("sweep").await;
-    scene.cluster("db", 3).await;
-    let before = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let writer = Writer::start(&scene, "db").await;
-    let old = identities(&scene).await;
-    let clusters = scene.history().await;
-    let (default, all) = (DeleteParams::default(), ListParams::default());
-    scene.api::<EtcdMember>().delete_collection(&default, &all).await.unwrap();
-    eventually("three other members", LIMIT, async || {
-        let now = identities(&scene).await;
-        if now.keys().any(|name| old.contains_key(name)) { Err(format!("{now:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
-    let after = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    assert_eq!(before, after, "it is the same cluster");
-    let said = |seen: &etcd_operator_api::EtcdCluster| {
-        let status = seen.status_or_default();
-        conditions::find(&status.conditions, conditions::DEGRADED)
-            .is_some_and(|c| c.status == "True" && c.reason == "LastMemberKept")
-    };
-    assert!(clusters.first(said).is_some(), "nothing was said about it");
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!(
-        (counts["member-add"], counts["member-promote"], counts["member-remove"]),
-        (5, 5, 3),
-        "{counts:?}"
-    );
-    scene.finish().await;
-}
-
 // The replacement cannot start, so the one that is left stays, whatever was asked for.
 #[tokio::test]
 async fn the_last_volume_is_kept_while_nothing_can_take_its_place() {
@@ -203,4 +168,43 @@ async fn the_last_volume_is_kept_while_nothing_can_take_its_place() {
     writer.finish(&scene).await;
     trace::check(&scene, &[]);
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    // A sweep deletes every EtcdMember. Each is replaced before it goes, so the data never leaves the cluster.
+    #[tokio::test]
+    async fn all_members_deleted_at_once_are_replaced_one_by_one_and_the_condition_says_so() {
+        let scene = Scene::new("sweep").await;
+        scene.cluster("db", 3).await;
+        let before = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let writer = Writer::start(&scene, "db").await;
+        let old = identities(&scene).await;
+        let clusters = scene.history().await;
+        let (default, all) = (DeleteParams::default(), ListParams::default());
+        scene.api::<EtcdMember>().delete_collection(&default, &all).await.unwrap();
+        eventually("three other members", LIMIT, async || {
+            let now = identities(&scene).await;
+            if now.keys().any(|name| old.contains_key(name)) { Err(format!("{now:?}")) } else { Ok(()) }
+        })
+        .await
+        .unwrap();
+        let after = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        assert_eq!(before, after, "it is the same cluster");
+        let said = |seen: &etcd_operator_api::EtcdCluster| {
+            let status = seen.status_or_default();
+            conditions::find(&status.conditions, conditions::DEGRADED)
+                .is_some_and(|c| c.status == "True" && c.reason == "LastMemberKept")
+        };
+        assert!(clusters.first(said).is_some(), "nothing was said about it");
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!(
+            (counts["member-add"], counts["member-promote"], counts["member-remove"]),
+            (5, 5, 3),
+            "{counts:?}"
+        );
+        scene.finish().await;
+    }
 }

@@ -1,6 +1,8 @@
 //! The operator on a real Kubernetes. Each test has a namespace and an operator of its own, so that they run side by
 //! side in one testbed; those in [`alone`] need nodes, or all namespaces, for themselves.
 //!
+//! Tests in a module named `slow` run only in `make test-slow`: see docs/test-levels.md.
+//!
 //! `make testbed` starts one that stays; `make on-testbed TEST=name` then runs the tests whose name contains that.
 
 #![allow(

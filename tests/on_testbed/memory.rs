@@ -2,13 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, StorageSpec, conditions, labels};
+use etcd_operator_api::{EtcdCluster, StorageMedium, StorageSpec, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kube::ResourceExt as _;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
-use serde_json::json;
+use kube::api::DeleteParams;
 
 use crate::support::converged::{REPLACED, converged, says};
 use crate::support::history::History;
@@ -84,50 +82,33 @@ async fn a_member_in_memory_survives_its_process_and_is_replaced_when_its_pod_is
     scene.finish().await;
 }
 
-// Two of three are one too many, and whoever is left is kept.
-#[tokio::test]
-async fn two_members_in_memory_lost_at_once_are_told_and_nobody_is_removed() {
-    let scene = Scene::new("two").await;
-    scene.create(&in_memory(3)).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let before = identities(&scene).await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    let victims: Vec<&String> = before.keys().take(2).collect();
-    // Between two deletions the operator may see one member lost and the quorum of the others, and begin to replace it.
-    scene.annotate("db", labels::RECONCILE_PAUSED, Some("true")).await;
-    says(&scene, "db", [conditions::PROGRESSING, "False", "ReconcilePaused", ""]).await;
-    for name in &victims {
-        scene.api::<Pod>().delete(name, &DeleteParams::default().grace_period(0)).await.unwrap();
-    }
-    says(&scene, "db", [conditions::AVAILABLE, "False", "QuorumLost", ""]).await;
-    scene.annotate("db", labels::RECONCILE_PAUSED, None).await;
-    says(&scene, "db", [conditions::AVAILABLE, "False", "QuorumLost", ""]).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "MemoryLost", "no member is replaced"]).await;
-    tokio::time::sleep(Duration::from_secs(35)).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "MemoryLost", "no member is replaced"]).await;
-    assert_eq!(identities(&scene).await, before, "nobody is removed, and nobody made");
-    assert!(scene.members().await.iter().all(|m| m.metadata.deletion_timestamp.is_none()));
-    assert_eq!(pods.objects(), 3, "a Pod without its data was started again");
-    scene.finish().await;
-}
+mod slow {
+    use super::*;
 
-#[tokio::test]
-async fn a_cluster_in_memory_cannot_be_paused() {
-    let scene = Scene::new("nopause").await;
-    let clusters = scene.api::<EtcdCluster>();
-    let refused = |error: kube::Error| match error {
-        kube::Error::Api(status) => {
-            assert_eq!(status.code, 422, "{status:?}");
-            assert!(status.message.contains("Memory"), "{}", status.message);
+    // Two of three are one too many, and whoever is left is kept.
+    #[tokio::test]
+    async fn two_members_in_memory_lost_at_once_are_told_and_nobody_is_removed() {
+        let scene = Scene::new("two").await;
+        scene.create(&in_memory(3)).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let before = identities(&scene).await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        let victims: Vec<&String> = before.keys().take(2).collect();
+        // Between two deletions the operator may see one member lost and the quorum of the others, and begin to replace it.
+        scene.annotate("db", labels::RECONCILE_PAUSED, Some("true")).await;
+        says(&scene, "db", [conditions::PROGRESSING, "False", "ReconcilePaused", ""]).await;
+        for name in &victims {
+            scene.api::<Pod>().delete(name, &DeleteParams::default().grace_period(0)).await.unwrap();
         }
-        other => panic!("{other}"),
-    };
-    refused(clusters.create(&PostParams::default(), &in_memory(0)).await.unwrap_err());
-    scene.create(&in_memory(1)).await;
-    let zero = Patch::Merge(json!({"spec": {"replicas": 0}}));
-    refused(clusters.patch("db", &PatchParams::default(), &zero).await.unwrap_err());
-    converged(&scene, "db", 1, LIMIT).await;
-    let member: EtcdMember = scene.members().await.remove(0);
-    assert!(!member.spec.dormant, "{}", member.name_any());
-    scene.finish().await;
+        says(&scene, "db", [conditions::AVAILABLE, "False", "QuorumLost", ""]).await;
+        scene.annotate("db", labels::RECONCILE_PAUSED, None).await;
+        says(&scene, "db", [conditions::AVAILABLE, "False", "QuorumLost", ""]).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "MemoryLost", "no member is replaced"]).await;
+        tokio::time::sleep(Duration::from_secs(35)).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "MemoryLost", "no member is replaced"]).await;
+        assert_eq!(identities(&scene).await, before, "nobody is removed, and nobody made");
+        assert!(scene.members().await.iter().all(|m| m.metadata.deletion_timestamp.is_none()));
+        assert_eq!(pods.objects(), 3, "a Pod without its data was started again");
+        scene.finish().await;
+    }
 }

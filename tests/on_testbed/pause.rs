@@ -85,46 +85,6 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     scene.finish().await;
 }
 
-// The numbers in between, and each time the one volume.
-#[tokio::test]
-async fn a_cluster_that_is_woken_for_one_and_paused_again_still_grows_to_five() {
-    let scene = Scene::new("nap").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.scale("db", 0).await;
-    let slept = paused(&scene).await;
-    scene.scale("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    scene.scale("db", 0).await;
-    assert_eq!(paused(&scene).await, slept);
-    scene.scale("db", 5).await;
-    converged(&scene, "db", 5, LIMIT).await;
-    assert_eq!(identities(&scene).await.get(&slept.0), Some(&slept.1));
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    scene.finish().await;
-}
-
-// There is no data yet, and nothing promises any.
-#[tokio::test]
-async fn a_cluster_that_is_created_paused_makes_no_member_until_one_is_wanted() {
-    let scene = Scene::new("none").await;
-    scene.cluster("db", 0).await;
-    for (kind, status) in [
-        (conditions::AVAILABLE, "False"),
-        (conditions::PROGRESSING, "False"),
-        (conditions::DEGRADED, "False"),
-    ] {
-        says(&scene, "db", [kind, status, "Paused", "no data yet"]).await;
-    }
-    assert_eq!(scene.count().await[..3], [0, 0, 0], "members, Pods, PVCs");
-    scene.scale("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
-    scene.finish().await;
-}
-
 // A change of mind while a member is on its way in, and another one while everybody sleeps.
 #[tokio::test]
 async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwhile() {
@@ -159,66 +119,110 @@ async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwh
     scene.finish().await;
 }
 
-// What slept on it cannot wake, and nobody else is made in its place.
-#[tokio::test]
-async fn a_volume_that_is_deleted_while_its_member_sleeps_is_told_and_nothing_starts_over_it() {
-    let scene = Scene::new("gone").await;
-    scene.cluster("db", 1).await;
-    let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
-    scene.scale("db", 0).await;
-    let (name, _) = paused(&scene).await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    let (volumes, volume) = (scene.api::<PersistentVolumeClaim>(), names::pvc(&name));
-    volumes.delete(&volume, &DeleteParams::default()).await.unwrap();
-    says(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", &volume]).await;
-    scene.scale("db", 3).await;
-    eventually("the member awake", LIMIT, async || {
-        if scene.members().await[0].spec.dormant { Err("asleep".to_owned()) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
-    says(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", "no member is replaced"]).await;
-    says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
-    assert_eq!(pods.objects(), 0, "something was started");
-    assert_eq!(scene.count().await, [1, 0, 0, 2], "members, Pods, PVCs, Services");
-    assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
-    scene.finish().await;
-}
-
 /// Pods' UIDs by member.
 async fn pod_uids(scene: &Scene) -> BTreeMap<String, Option<String>> {
     scene.pods().await.into_iter().map(|p| (p.name_any(), p.uid())).collect()
 }
 
-// A person says stop, and still sees what is.
-#[tokio::test]
-async fn an_operator_told_to_keep_its_hands_off_changes_nothing_and_its_status_stays_true() {
-    let scene = Scene::new("hands").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.annotate("db", labels::RECONCILE_PAUSED, Some("true")).await;
-    says(&scene, "db", [conditions::PROGRESSING, "False", "ReconcilePaused", ""]).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let victim = identities(&scene).await.into_keys().find(|name| *name != leader).unwrap();
-    let old = pod_uids(&scene).await;
-    scene.api::<Pod>().delete(&victim, &DeleteParams::default()).await.unwrap();
-    scene.edit("db", json!({"spec": {"replicas": 1, "resources": {"requests": {"cpu": "60m"}}}})).await;
-    says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "2 of 3"]).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "MembersUnhealthy", &victim]).await;
-    tokio::time::sleep(QUIET).await;
-    let mut rest = old.clone();
-    rest.remove(&victim);
-    assert_eq!(pod_uids(&scene).await, rest);
-    assert_eq!(scene.members().await.len(), 3);
-    assert!(scene.members().await.iter().all(|m: &EtcdMember| m.metadata.deletion_timestamp.is_none()));
+mod slow {
+    use super::*;
 
-    scene.annotate("db", labels::RECONCILE_PAUSED, None).await;
-    let cluster: EtcdCluster = converged(&scene, "db", 1, LIMIT).await;
-    assert_eq!(cluster.spec.replicas, 1);
-    let left = pod(&scene, &scene.members().await[0].name_any()).await;
-    assert!(left.is_some() && !old.values().any(|uid| *uid == left), "it has the new resources");
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    scene.finish().await;
+    // The numbers in between, and each time the one volume.
+    #[tokio::test]
+    async fn a_cluster_that_is_woken_for_one_and_paused_again_still_grows_to_five() {
+        let scene = Scene::new("nap").await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.scale("db", 0).await;
+        let slept = paused(&scene).await;
+        scene.scale("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        scene.scale("db", 0).await;
+        assert_eq!(paused(&scene).await, slept);
+        scene.scale("db", 5).await;
+        converged(&scene, "db", 5, LIMIT).await;
+        assert_eq!(identities(&scene).await.get(&slept.0), Some(&slept.1));
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
+
+    // There is no data yet, and nothing promises any.
+    #[tokio::test]
+    async fn a_cluster_that_is_created_paused_makes_no_member_until_one_is_wanted() {
+        let scene = Scene::new("none").await;
+        scene.cluster("db", 0).await;
+        for (kind, status) in [
+            (conditions::AVAILABLE, "False"),
+            (conditions::PROGRESSING, "False"),
+            (conditions::DEGRADED, "False"),
+        ] {
+            says(&scene, "db", [kind, status, "Paused", "no data yet"]).await;
+        }
+        assert_eq!(scene.count().await[..3], [0, 0, 0], "members, Pods, PVCs");
+        scene.scale("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
+        scene.finish().await;
+    }
+
+    // What slept on it cannot wake, and nobody else is made in its place.
+    #[tokio::test]
+    async fn a_volume_that_is_deleted_while_its_member_sleeps_is_told_and_nothing_starts_over_it() {
+        let scene = Scene::new("gone").await;
+        scene.cluster("db", 1).await;
+        let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+        scene.scale("db", 0).await;
+        let (name, _) = paused(&scene).await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        let (volumes, volume) = (scene.api::<PersistentVolumeClaim>(), names::pvc(&name));
+        volumes.delete(&volume, &DeleteParams::default()).await.unwrap();
+        says(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", &volume]).await;
+        scene.scale("db", 3).await;
+        eventually("the member awake", LIMIT, async || {
+            if scene.members().await[0].spec.dormant { Err("asleep".to_owned()) } else { Ok(()) }
+        })
+        .await
+        .unwrap();
+        says(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", "no member is replaced"]).await;
+        says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
+        assert_eq!(pods.objects(), 0, "something was started");
+        assert_eq!(scene.count().await, [1, 0, 0, 2], "members, Pods, PVCs, Services");
+        assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
+        scene.finish().await;
+    }
+
+    // A person says stop, and still sees what is.
+    #[tokio::test]
+    async fn an_operator_told_to_keep_its_hands_off_changes_nothing_and_its_status_stays_true() {
+        let scene = Scene::new("hands").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.annotate("db", labels::RECONCILE_PAUSED, Some("true")).await;
+        says(&scene, "db", [conditions::PROGRESSING, "False", "ReconcilePaused", ""]).await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let victim = identities(&scene).await.into_keys().find(|name| *name != leader).unwrap();
+        let old = pod_uids(&scene).await;
+        scene.api::<Pod>().delete(&victim, &DeleteParams::default()).await.unwrap();
+        scene.edit("db", json!({"spec": {"replicas": 1, "resources": {"requests": {"cpu": "60m"}}}})).await;
+        says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "2 of 3"]).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "MembersUnhealthy", &victim]).await;
+        tokio::time::sleep(QUIET).await;
+        let mut rest = old.clone();
+        rest.remove(&victim);
+        assert_eq!(pod_uids(&scene).await, rest);
+        assert_eq!(scene.members().await.len(), 3);
+        assert!(scene.members().await.iter().all(|m: &EtcdMember| m.metadata.deletion_timestamp.is_none()));
+
+        scene.annotate("db", labels::RECONCILE_PAUSED, None).await;
+        let cluster: EtcdCluster = converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(cluster.spec.replicas, 1);
+        let left = pod(&scene, &scene.members().await[0].name_any()).await;
+        assert!(left.is_some() && !old.values().any(|uid| *uid == left), "it has the new resources");
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
 }

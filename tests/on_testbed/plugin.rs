@@ -132,32 +132,6 @@ async fn every_command(scene: Scene) -> String {
     session
 }
 
-// Nothing tells it where certificates and password are. None of the certificates is good for `localhost`.
-#[tokio::test]
-async fn the_plugin_finds_certificates_and_password_by_itself() {
-    tls::on();
-    let scene = Scene::new("secrets").await;
-    auth::wish(&scene, "s3cret-passw0rd").await;
-    scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(auth::with_root()))).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let member = scene.members().await[1].name_any();
-    let (file, etcdctl) = tools(&scene);
-    let alone = ["pause", "resume", "restart", "replace-member", "recover", "completion", "shell"];
-    let asks = |command: &String| {
-        !command.ends_with("--watch") && !alone.iter().any(|other| command.starts_with(other))
-    };
-    for command in commands().into_iter().filter(asks) {
-        let words = words(&command, &member, &file, &etcdctl);
-        let (result, text) = plugin(&scene, &words).await;
-        println!("$ kubectl etcd {command}\n{text}");
-        let allowed = if command.starts_with("doctor") { 2 } else { 0 };
-        assert!(result.unwrap() <= allowed, "{command}: {text}");
-        assert!(!text.contains("s3cret"), "{command}: {text}");
-    }
-    std::fs::remove_file(file).unwrap();
-    scene.finish().await;
-}
-
 /// Without an operator, nothing repairs a fault before the doctor has seen it.
 pub(crate) async fn doctor_after_edits() {
     let mut scene = Scene::new("doctor").await;
@@ -179,4 +153,34 @@ pub(crate) async fn doctor_after_edits() {
     assert_eq!(code.unwrap(), 3);
     scene.start(&[]).await;
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    // Nothing tells it where certificates and password are. None of the certificates is good for `localhost`.
+    #[tokio::test]
+    async fn the_plugin_finds_certificates_and_password_by_itself() {
+        tls::on();
+        let scene = Scene::new("secrets").await;
+        auth::wish(&scene, "s3cret-passw0rd").await;
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(auth::with_root()))).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let member = scene.members().await[1].name_any();
+        let (file, etcdctl) = tools(&scene);
+        let alone = ["pause", "resume", "restart", "replace-member", "recover", "completion", "shell"];
+        let asks = |command: &String| {
+            !command.ends_with("--watch") && !alone.iter().any(|other| command.starts_with(other))
+        };
+        for command in commands().into_iter().filter(asks) {
+            let words = words(&command, &member, &file, &etcdctl);
+            let (result, text) = plugin(&scene, &words).await;
+            println!("$ kubectl etcd {command}\n{text}");
+            let allowed = if command.starts_with("doctor") { 2 } else { 0 };
+            assert!(result.unwrap() <= allowed, "{command}: {text}");
+            assert!(!text.contains("s3cret"), "{command}: {text}");
+        }
+        std::fs::remove_file(file).unwrap();
+        scene.finish().await;
+    }
 }

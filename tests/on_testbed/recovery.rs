@@ -92,18 +92,8 @@ async fn ids(scene: &Scene, names: &[String]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_cluster_of_3_5_comes_back_from_the_member_that_is_named_and_grows_again() {
-    comes_back("3.5.35").await;
-}
-
-#[tokio::test]
 async fn a_cluster_of_3_6_comes_back_from_the_member_that_is_named_and_grows_again() {
     comes_back("3.6.16").await;
-}
-
-#[tokio::test]
-async fn a_cluster_of_3_7_comes_back_from_the_member_that_is_named_and_grows_again() {
-    comes_back("3.7.3").await;
 }
 
 async fn comes_back(version: &str) {
@@ -154,53 +144,6 @@ async fn comes_back(version: &str) {
     let before = (identities(&scene).await, scene.count().await);
     tokio::time::sleep(QUIET).await;
     assert_eq!((identities(&scene).await, scene.count().await), before);
-    scene.finish().await;
-}
-
-#[tokio::test]
-async fn a_request_is_refused_while_it_is_wrong_and_loses_nothing() {
-    let scene = Scene::new("norecover").await;
-    scene.cluster("db", 5).await;
-    converged(&scene, "db", 5, LIMIT).await;
-    let all = members(&scene, "db").await;
-    let [a, b, c, behind, ahead] = all.as_slice() else { panic!("{all:?}") };
-    refused(&scene, "db", behind, "hold a quorum").await;
-
-    // One member misses what the others are told, and then only two of five are left. A member that starts without a
-    // quorum answers nobody, so it is cut off and not stopped. It stays cut off from the other one until it was
-    // refused: that one was the leader, and what waits in its queues would be taken even after it is none any more.
-    let cut_off = scene.api::<Pod>().get(behind).await.unwrap();
-    let cut_off = cut_off.status.and_then(|s| s.pod_ip).expect("an address");
-    let partition = Partition::of(&cut_off).unwrap();
-    for n in 0..20 {
-        put(&scene, "db", &format!("late/{n}"), "1").await;
-    }
-    let victims = [a.clone(), b.clone(), c.clone()];
-    let strangers = ids(&scene, &victims).await;
-    lose(&scene, "db", &victims).await;
-    let before = (identities(&scene).await, pod(&scene, behind).await, pod(&scene, ahead).await);
-    // The request of before still stands, in the same words.
-    tokio::time::sleep(QUIET).await;
-    says(&scene, "db", [conditions::SPEC_WARNINGS, "True", "RecoveryRefused", "hold a quorum"]).await;
-    refused(&scene, "db", "db-nobody", "there is no member db-nobody").await;
-    refused(&scene, "db", a, "is lost").await;
-    let words = format!("Name {ahead}");
-    refused(&scene, "db", &format!("{behind} please"), &words).await;
-    assert!(told(&scene, "db").await.contains("RecoveryRefused"));
-    let now = (identities(&scene).await, pod(&scene, behind).await, pod(&scene, ahead).await);
-    assert_eq!(now, before, "a request that is refused changes nothing");
-
-    partition.heal().unwrap();
-    recover(&scene, "db", ahead).await;
-    recovered(&scene, "db").await;
-    converged(&scene, "db", 5, LIMIT).await;
-    for n in 0..20 {
-        assert!(holds(&scene, "db", &format!("late/{n}")).await, "late/{n} was acknowledged");
-    }
-    let mut strangers = strangers;
-    strangers.extend(before.0[behind][1].clone());
-    let strangers: Vec<&str> = strangers.iter().map(String::as_str).collect();
-    trace::check(&scene, &strangers);
     scene.finish().await;
 }
 
@@ -269,4 +212,65 @@ async fn a_recovery_outlives_an_operator_that_dies_at_each_of_its_steps() {
     let strangers: Vec<&str> = strangers.iter().map(String::as_str).collect();
     trace::check(&scene, &strangers);
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_of_3_5_comes_back_from_the_member_that_is_named_and_grows_again() {
+        comes_back("3.5.35").await;
+    }
+
+    #[tokio::test]
+    async fn a_cluster_of_3_7_comes_back_from_the_member_that_is_named_and_grows_again() {
+        comes_back("3.7.3").await;
+    }
+
+    #[tokio::test]
+    async fn a_request_is_refused_while_it_is_wrong_and_loses_nothing() {
+        let scene = Scene::new("norecover").await;
+        scene.cluster("db", 5).await;
+        converged(&scene, "db", 5, LIMIT).await;
+        let all = members(&scene, "db").await;
+        let [a, b, c, behind, ahead] = all.as_slice() else { panic!("{all:?}") };
+        refused(&scene, "db", behind, "hold a quorum").await;
+
+        // One member misses what the others are told, and then only two of five are left. A member that starts without a
+        // quorum answers nobody, so it is cut off and not stopped. It stays cut off from the other one until it was
+        // refused: that one was the leader, and what waits in its queues would be taken even after it is none any more.
+        let cut_off = scene.api::<Pod>().get(behind).await.unwrap();
+        let cut_off = cut_off.status.and_then(|s| s.pod_ip).expect("an address");
+        let partition = Partition::of(&cut_off).unwrap();
+        for n in 0..20 {
+            put(&scene, "db", &format!("late/{n}"), "1").await;
+        }
+        let victims = [a.clone(), b.clone(), c.clone()];
+        let strangers = ids(&scene, &victims).await;
+        lose(&scene, "db", &victims).await;
+        let before = (identities(&scene).await, pod(&scene, behind).await, pod(&scene, ahead).await);
+        // The request of before still stands, in the same words.
+        tokio::time::sleep(QUIET).await;
+        says(&scene, "db", [conditions::SPEC_WARNINGS, "True", "RecoveryRefused", "hold a quorum"]).await;
+        refused(&scene, "db", "db-nobody", "there is no member db-nobody").await;
+        refused(&scene, "db", a, "is lost").await;
+        let words = format!("Name {ahead}");
+        refused(&scene, "db", &format!("{behind} please"), &words).await;
+        assert!(told(&scene, "db").await.contains("RecoveryRefused"));
+        let now = (identities(&scene).await, pod(&scene, behind).await, pod(&scene, ahead).await);
+        assert_eq!(now, before, "a request that is refused changes nothing");
+
+        partition.heal().unwrap();
+        recover(&scene, "db", ahead).await;
+        recovered(&scene, "db").await;
+        converged(&scene, "db", 5, LIMIT).await;
+        for n in 0..20 {
+            assert!(holds(&scene, "db", &format!("late/{n}")).await, "late/{n} was acknowledged");
+        }
+        let mut strangers = strangers;
+        strangers.extend(before.0[behind][1].clone());
+        let strangers: Vec<&str> = strangers.iter().map(String::as_str).collect();
+        trace::check(&scene, &strangers);
+        scene.finish().await;
+    }
 }

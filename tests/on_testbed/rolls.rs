@@ -113,111 +113,6 @@ async fn labels_and_annotations_reach_every_object_in_place_and_go_when_the_spec
     scene.finish().await;
 }
 
-// What `kubectl etcd restart` asks for.
-#[tokio::test]
-async fn a_requested_restart_reaches_each_member_once_though_the_operator_is_killed_and_the_request_repeated()
-{
-    let mut scene = Scene::without_operator("again").await;
-    scene.start(&[SAME]).await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let members = identities(&scene).await;
-    let writer = Writer::start(&scene, "db").await;
-    let roll = Roll::watch(&scene).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    scene.annotate("db", labels::RESTARTED_AT, Some("noon")).await;
-    for n in [1, 3] {
-        eventually(&format!("{n} on the way out"), LIMIT, async || {
-            let order = roll.restarted();
-            if order.len() >= n { Ok(()) } else { Err(format!("{order:?}")) }
-        })
-        .await
-        .unwrap();
-        scene.operator().kill().await.unwrap();
-        scene.operator().restart_with(&[SAME]).await.unwrap();
-    }
-    converged(&scene, "db", 3, LIMIT).await;
-    roll.check(&leader);
-    scene.annotate("db", labels::RESTARTED_AT, None).await;
-    scene.annotate("db", labels::RESTARTED_AT, Some("noon")).await;
-    tokio::time::sleep(QUIET).await;
-    assert_eq!(roll.made(), 3, "the same request restarts nobody again");
-    assert_eq!(identities(&scene).await, members);
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    scene.finish().await;
-}
-
-// The permit on the member outlives the operator.
-#[tokio::test]
-async fn an_operator_killed_in_the_middle_of_a_roll_ends_it_and_restarts_nobody_twice() {
-    let mut scene = Scene::without_operator("kill").await;
-    scene.start(&[SAME]).await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let members = identities(&scene).await;
-    let writer = Writer::start(&scene, "db").await;
-    let roll = Roll::watch(&scene).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    scene.edit("db", cpu("70m")).await;
-    for n in 1..=3 {
-        eventually(&format!("{n} on the way out"), LIMIT, async || {
-            let order = roll.restarted();
-            if order.len() >= n { Ok(()) } else { Err(format!("{order:?}")) }
-        })
-        .await
-        .unwrap();
-        scene.operator().kill().await.unwrap();
-        scene.operator().restart_with(&[SAME]).await.unwrap();
-    }
-    converged(&scene, "db", 3, LIMIT).await;
-    roll.check(&leader);
-    assert_eq!(identities(&scene).await, members);
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    scene.finish().await;
-}
-
-// A person decides when; whatever Pod comes next is made from the new spec, and only the others are restarted
-// when that is allowed again.
-#[tokio::test]
-async fn with_on_delete_only_who_is_deleted_takes_up_the_new_spec_and_the_others_when_restarts_are_allowed_again()
- {
-    let scene = Scene::new("ondelete").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let old = requests(&scene).await;
-    let roll = Roll::watch(&scene).await;
-    scene.edit("db", json!({"spec": {"updateStrategy": {"type": "OnDelete"}}})).await;
-    scene.edit("db", cpu("70m")).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!((roll.made(), requests(&scene).await), (0, old.clone()));
-    let victim = old.keys().next().unwrap();
-    let uid = pod(&scene, victim).await;
-    scene.api::<Pod>().delete(victim, &DeleteParams::default()).await.unwrap();
-    eventually("another Pod", LIMIT, async || {
-        let now = pod(&scene, victim).await;
-        if now.is_some() && now != uid { Ok(()) } else { Err(format!("{now:?}")) }
-    })
-    .await
-    .unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    let mut wanted = old.clone();
-    wanted.insert(victim.clone(), "70m".to_owned());
-    assert_eq!((roll.made(), requests(&scene).await), (1, wanted));
-    scene.edit("db", json!({"spec": {"updateStrategy": {"type": "RollingUpdate"}}})).await;
-    eventually("all have it", LIMIT, async || {
-        let now = requests(&scene).await;
-        if now.values().all(|cpu| cpu == "70m") { Ok(()) } else { Err(format!("{now:?}")) }
-    })
-    .await
-    .unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(roll.made(), 3, "the one that had it already was left alone");
-    roll.one_permit_at_a_time();
-    scene.finish().await;
-}
-
 /// A policy that gives every Pod of a namespace a CPU limit, until it is dropped.
 struct Limits(String);
 
@@ -294,4 +189,113 @@ async fn what_an_admission_policy_does_to_pods_is_no_reason_to_restart_them() {
     assert_eq!(roll.made(), 1);
     drop(limits);
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    // What `kubectl etcd restart` asks for.
+    #[tokio::test]
+    async fn a_requested_restart_reaches_each_member_once_though_the_operator_is_killed_and_the_request_repeated()
+     {
+        let mut scene = Scene::without_operator("again").await;
+        scene.start(&[SAME]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let members = identities(&scene).await;
+        let writer = Writer::start(&scene, "db").await;
+        let roll = Roll::watch(&scene).await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        scene.annotate("db", labels::RESTARTED_AT, Some("noon")).await;
+        for n in [1, 3] {
+            eventually(&format!("{n} on the way out"), LIMIT, async || {
+                let order = roll.restarted();
+                if order.len() >= n { Ok(()) } else { Err(format!("{order:?}")) }
+            })
+            .await
+            .unwrap();
+            scene.operator().kill().await.unwrap();
+            scene.operator().restart_with(&[SAME]).await.unwrap();
+        }
+        converged(&scene, "db", 3, LIMIT).await;
+        roll.check(&leader);
+        scene.annotate("db", labels::RESTARTED_AT, None).await;
+        scene.annotate("db", labels::RESTARTED_AT, Some("noon")).await;
+        tokio::time::sleep(QUIET).await;
+        assert_eq!(roll.made(), 3, "the same request restarts nobody again");
+        assert_eq!(identities(&scene).await, members);
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
+
+    // The permit on the member outlives the operator.
+    #[tokio::test]
+    async fn an_operator_killed_in_the_middle_of_a_roll_ends_it_and_restarts_nobody_twice() {
+        let mut scene = Scene::without_operator("kill").await;
+        scene.start(&[SAME]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let members = identities(&scene).await;
+        let writer = Writer::start(&scene, "db").await;
+        let roll = Roll::watch(&scene).await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        scene.edit("db", cpu("70m")).await;
+        for n in 1..=3 {
+            eventually(&format!("{n} on the way out"), LIMIT, async || {
+                let order = roll.restarted();
+                if order.len() >= n { Ok(()) } else { Err(format!("{order:?}")) }
+            })
+            .await
+            .unwrap();
+            scene.operator().kill().await.unwrap();
+            scene.operator().restart_with(&[SAME]).await.unwrap();
+        }
+        converged(&scene, "db", 3, LIMIT).await;
+        roll.check(&leader);
+        assert_eq!(identities(&scene).await, members);
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
+
+    // A person decides when; whatever Pod comes next is made from the new spec, and only the others are restarted
+    // when that is allowed again.
+    #[tokio::test]
+    async fn with_on_delete_only_who_is_deleted_takes_up_the_new_spec_and_the_others_when_restarts_are_allowed_again()
+     {
+        let scene = Scene::new("ondelete").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let old = requests(&scene).await;
+        let roll = Roll::watch(&scene).await;
+        scene.edit("db", json!({"spec": {"updateStrategy": {"type": "OnDelete"}}})).await;
+        scene.edit("db", cpu("70m")).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!((roll.made(), requests(&scene).await), (0, old.clone()));
+        let victim = old.keys().next().unwrap();
+        let uid = pod(&scene, victim).await;
+        scene.api::<Pod>().delete(victim, &DeleteParams::default()).await.unwrap();
+        eventually("another Pod", LIMIT, async || {
+            let now = pod(&scene, victim).await;
+            if now.is_some() && now != uid { Ok(()) } else { Err(format!("{now:?}")) }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        let mut wanted = old.clone();
+        wanted.insert(victim.clone(), "70m".to_owned());
+        assert_eq!((roll.made(), requests(&scene).await), (1, wanted));
+        scene.edit("db", json!({"spec": {"updateStrategy": {"type": "RollingUpdate"}}})).await;
+        eventually("all have it", LIMIT, async || {
+            let now = requests(&scene).await;
+            if now.values().all(|cpu| cpu == "70m") { Ok(()) } else { Err(format!("{now:?}")) }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(roll.made(), 3, "the one that had it already was left alone");
+        roll.one_permit_at_a_time();
+        scene.finish().await;
+    }
 }

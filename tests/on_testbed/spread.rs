@@ -37,37 +37,41 @@ async fn three_members_have_a_node_and_a_zone_each_also_after_five_had_to_share(
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn a_cluster_with_every_option_of_etcds_process_forms_and_serves() {
-    let scene = Scene::new("options").await;
-    let cluster = spec::cluster_with("db", 3, |spec| {
-        spec.options = Some(EtcdOptions {
-            heartbeat_interval_ms: Some(200),
-            election_timeout_ms: Some(2_000),
-            max_request_bytes: Some(16_384),
-            max_txn_ops: Some(1),
-            max_snapshots: Some(1),
-            max_wals: Some(1),
-            log_level: Some(LogLevel::Debug),
-            metrics: Some(MetricsDetail::Extensive),
-            ..Default::default()
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_with_every_option_of_etcds_process_forms_and_serves() {
+        let scene = Scene::new("options").await;
+        let cluster = spec::cluster_with("db", 3, |spec| {
+            spec.options = Some(EtcdOptions {
+                heartbeat_interval_ms: Some(200),
+                election_timeout_ms: Some(2_000),
+                max_request_bytes: Some(16_384),
+                max_txn_ops: Some(1),
+                max_snapshots: Some(1),
+                max_wals: Some(1),
+                log_level: Some(LogLevel::Debug),
+                metrics: Some(MetricsDetail::Extensive),
+                ..Default::default()
+            });
+            spec.priority_class_name = Some("system-cluster-critical".to_owned());
+            spec.tolerations = vec![Toleration { operator: Some("Exists".to_owned()), ..Default::default() }];
+            spec.node_selector = [("kubernetes.io/os".to_owned(), "linux".to_owned())].into();
         });
-        spec.priority_class_name = Some("system-cluster-critical".to_owned());
-        spec.tolerations = vec![Toleration { operator: Some("Exists".to_owned()), ..Default::default() }];
-        spec.node_selector = [("kubernetes.io/os".to_owned(), "linux".to_owned())].into();
-    });
-    scene.create(&cluster).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    for pod in scene.pods().await {
-        let pod = pod.spec.unwrap();
-        assert_eq!(pod.priority_class_name.as_deref(), Some("system-cluster-critical"));
-        assert!(
-            pod.tolerations
-                .iter()
-                .flatten()
-                .any(|t| t.operator.as_deref() == Some("Exists") && t.key.is_none())
-        );
-        assert_eq!(pod.node_selector.unwrap()["kubernetes.io/os"], "linux");
+        scene.create(&cluster).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        for pod in scene.pods().await {
+            let pod = pod.spec.unwrap();
+            assert_eq!(pod.priority_class_name.as_deref(), Some("system-cluster-critical"));
+            assert!(
+                pod.tolerations
+                    .iter()
+                    .flatten()
+                    .any(|t| t.operator.as_deref() == Some("Exists") && t.key.is_none())
+            );
+            assert_eq!(pod.node_selector.unwrap()["kubernetes.io/os"], "linux");
+        }
+        scene.finish().await;
     }
-    scene.finish().await;
 }

@@ -72,33 +72,37 @@ async fn no_cluster_forms_beside_the_orphaned_member_of_a_former_one() {
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn a_cluster_grows_while_another_tool_undoes_each_repair_of_a_label() {
-    let scene = Scene::new("contested").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let name = scene.members().await.remove(0).name_any();
-    let undo = async || {
-        let repaired = |pod: Option<&Pod>| match pod.and_then(|pod| pod.labels().get("team")) {
-            Some(team) if team == "blue" => Ok(()),
-            other => Err(format!("{other:?}")),
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_grows_while_another_tool_undoes_each_repair_of_a_label() {
+        let scene = Scene::new("contested").await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let name = scene.members().await.remove(0).name_any();
+        let undo = async || {
+            let repaired = |pod: Option<&Pod>| match pod.and_then(|pod| pod.labels().get("team")) {
+                Some(team) if team == "blue" => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+            object(scene.api(), &name, "the label is repaired", LIMIT, repaired).await.unwrap();
+            let red = Patch::Merge(json!({"metadata": {"labels": {"team": "red"}}}));
+            scene.api::<Pod>().patch(&name, &PatchParams::default(), &red).await.unwrap();
         };
-        object(scene.api(), &name, "the label is repaired", LIMIT, repaired).await.unwrap();
-        let red = Patch::Merge(json!({"metadata": {"labels": {"team": "red"}}}));
-        scene.api::<Pod>().patch(&name, &PatchParams::default(), &red).await.unwrap();
-    };
-    scene.edit("db", json!({"spec": {"additionalMetadata": {"labels": {"team": "blue"}}}})).await;
-    undo().await;
-    scene.scale("db", 2).await;
-    // The pause between repairs doubles from ten seconds, so this many take longer than any limit here.
-    let fight = async {
-        for _ in 0..8 {
-            undo().await;
+        scene.edit("db", json!({"spec": {"additionalMetadata": {"labels": {"team": "blue"}}}})).await;
+        undo().await;
+        scene.scale("db", 2).await;
+        // The pause between repairs doubles from ten seconds, so this many take longer than any limit here.
+        let fight = async {
+            for _ in 0..8 {
+                undo().await;
+            }
+        };
+        tokio::select! {
+            () = fight => panic!("the operator repairs the label without a pause"),
+            _ = converged(&scene, "db", 2, LIMIT) => {}
         }
-    };
-    tokio::select! {
-        () = fight => panic!("the operator repairs the label without a pause"),
-        _ = converged(&scene, "db", 2, LIMIT) => {}
+        scene.finish().await;
     }
-    scene.finish().await;
 }

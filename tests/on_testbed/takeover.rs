@@ -19,8 +19,8 @@ use crate::support::writer::Writer;
 use crate::support::{LIMIT, SETTLE, Scene, etcd};
 use crate::unfinished::{changes, objects, promised};
 
-/// Ten times the pause between two looks at a settled cluster.
-const QUIET: Duration = Duration::from_secs(300);
+/// Longer than the pause between two looks at a settled cluster.
+const QUIET: Duration = Duration::from_secs(35);
 
 /// Does what the Go operator did, one object after the other, and leaves its records behind.
 pub(crate) async fn play(scene: &Scene, objects: &[Value]) {
@@ -200,6 +200,10 @@ pub(crate) async fn settled(scene: &Scene, name: &str, n: i32) {
 
 #[tokio::test]
 async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_resume() {
+    Box::pin(taken_over(QUIET)).await;
+}
+
+async fn taken_over(quiet: Duration) {
     let mut scene = Scene::without_operator("go").await;
     for objects in [go_operator::running(), go_operator::edited(), go_operator::paused()] {
         play(&scene, &objects).await;
@@ -212,7 +216,7 @@ async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_r
     settled(&scene, "running", 3).await;
     settled(&scene, "edited", 1).await;
     says(&scene, "paused", [conditions::AVAILABLE, "False", "Paused", ""]).await;
-    tokio::time::sleep(QUIET).await;
+    tokio::time::sleep(quiet).await;
     assert_eq!(pods(&scene).await, before, "a Pod was restarted, ended or made");
     let changed = changes(&scene, &had).await;
     assert!(changed.is_subset(&promised()), "{changed:?}");
@@ -237,4 +241,13 @@ async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_r
     .await
     .unwrap();
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn clusters_of_the_go_operator_are_not_restarted_in_five_minutes() {
+        Box::pin(taken_over(Duration::from_secs(300))).await;
+    }
 }

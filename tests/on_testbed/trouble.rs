@@ -162,27 +162,6 @@ fn foreign_service(name: &str) -> Service {
     serde_json::from_value(object).unwrap()
 }
 
-// Names are taken, never objects.
-#[tokio::test]
-async fn a_foreign_service_of_our_name_is_named_and_left_alone_until_it_is_gone() {
-    let scene = Scene::new("svc").await;
-    let services = scene.api::<Service>();
-    for name in ["db", "db-client"] {
-        services.create(&PostParams::default(), &foreign_service(name)).await.unwrap();
-    }
-    let theirs = services.get("db").await.unwrap();
-    scene.cluster("db", 1).await;
-    says(&scene, conditions::DEGRADED, "True", "ForeignObject", "Service db").await;
-    assert_eq!(scene.count().await, [0, 0, 0, 2], "members, Pods, PVCs, Services");
-    assert_eq!(services.get("db").await.unwrap().resource_version(), theirs.resource_version());
-    services.delete("db", &DeleteParams::default()).await.unwrap();
-    // Members go on without the client Service; only clients have to wait.
-    says(&scene, conditions::DEGRADED, "True", "ForeignObject", "Service db-client").await;
-    services.delete("db-client", &DeleteParams::default()).await.unwrap();
-    converged(&scene, "db", 1, LIMIT).await;
-    scene.finish().await;
-}
-
 #[tokio::test]
 async fn a_foreign_volume_of_our_name_is_never_mounted() {
     let mut scene = Scene::without_operator("pvc").await;
@@ -327,19 +306,44 @@ async fn a_cluster_without_quorum_says_so_within_seconds_and_comes_back_by_itsel
     scene.finish().await;
 }
 
-// All processes stand still, as those of a machine that swaps.
-#[tokio::test]
-async fn a_cluster_whose_members_all_stopped_answering_is_called_unreachable_within_seconds() {
-    let scene = Scene::new("still").await;
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let member = scene.members().await.remove(0).name_any();
-    let frozen = Frozen::all(&[member]);
-    says(&scene, conditions::AVAILABLE, "False", "ClusterUnreachable", "").await;
-    let status = scene.get("db").await.status_or_default();
-    assert_eq!(status.ready_members, 0);
-    drop(frozen);
-    converged(&scene, "db", 1, LIMIT).await;
-    assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
-    scene.finish().await;
+mod slow {
+    use super::*;
+
+    // Names are taken, never objects.
+    #[tokio::test]
+    async fn a_foreign_service_of_our_name_is_named_and_left_alone_until_it_is_gone() {
+        let scene = Scene::new("svc").await;
+        let services = scene.api::<Service>();
+        for name in ["db", "db-client"] {
+            services.create(&PostParams::default(), &foreign_service(name)).await.unwrap();
+        }
+        let theirs = services.get("db").await.unwrap();
+        scene.cluster("db", 1).await;
+        says(&scene, conditions::DEGRADED, "True", "ForeignObject", "Service db").await;
+        assert_eq!(scene.count().await, [0, 0, 0, 2], "members, Pods, PVCs, Services");
+        assert_eq!(services.get("db").await.unwrap().resource_version(), theirs.resource_version());
+        services.delete("db", &DeleteParams::default()).await.unwrap();
+        // Members go on without the client Service; only clients have to wait.
+        says(&scene, conditions::DEGRADED, "True", "ForeignObject", "Service db-client").await;
+        services.delete("db-client", &DeleteParams::default()).await.unwrap();
+        converged(&scene, "db", 1, LIMIT).await;
+        scene.finish().await;
+    }
+
+    // All processes stand still, as those of a machine that swaps.
+    #[tokio::test]
+    async fn a_cluster_whose_members_all_stopped_answering_is_called_unreachable_within_seconds() {
+        let scene = Scene::new("still").await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let member = scene.members().await.remove(0).name_any();
+        let frozen = Frozen::all(&[member]);
+        says(&scene, conditions::AVAILABLE, "False", "ClusterUnreachable", "").await;
+        let status = scene.get("db").await.status_or_default();
+        assert_eq!(status.ready_members, 0);
+        drop(frozen);
+        converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
+        scene.finish().await;
+    }
 }

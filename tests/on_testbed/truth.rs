@@ -15,40 +15,6 @@ use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, QUOTA, Scene, quota, spec, trace};
 
-// No member runs, none is let in again, and the neighbour is in trouble of its own.
-#[tokio::test]
-async fn a_cluster_of_which_nobody_runs_says_so_while_its_pods_are_refused() {
-    let mut scene = Scene::new("truth").await;
-    scene.expect_refusals();
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.create(&spec::cluster_with("other", 1, |spec| spec.version = "3.6.96".to_owned())).await;
-    says(&scene, "other", [conditions::DEGRADED, "True", "ImagePullFailed", "other-"]).await;
-
-    let quotas = quota(&scene, 1).await;
-    let before = identities(&scene).await;
-    let ours = ListParams::default().labels(&format!("{}=db", labels::CLUSTER));
-    scene.api::<Pod>().delete_collection(&DeleteParams::default(), &ours).await.unwrap();
-    says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "ObjectRefused", "exceeded quota"]).await;
-    says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
-    says(&scene, "other", [conditions::DEGRADED, "True", "ImagePullFailed", "other-"]).await;
-    let status = scene.get("db").await.status_or_default();
-    assert_eq!((status.ready_members, status.broken_members), (0, 3));
-    assert_eq!(identities(&scene).await, before, "nobody was replaced for it");
-
-    quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
-    scene.api::<EtcdCluster>().delete("other", &DeleteParams::background()).await.unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    let now = identities(&scene).await;
-    assert!(now.iter().all(|(name, who)| before.get(name) == Some(who)), "{before:?}, then {now:?}");
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
-    scene.finish().await;
-}
-
 /// Lets no Pod be made in the namespace any more, and returns when the API server acts on it.
 async fn forbid_pods(scene: &Scene, message: &str) {
     let name = scene.namespace.name();
@@ -111,4 +77,42 @@ async fn a_pod_that_a_policy_refuses_is_told_in_its_words_and_made_as_soon_as_it
     let counts = trace::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts["member-promote"]), (1, 1), "{counts:?}");
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    // No member runs, none is let in again, and the neighbour is in trouble of its own.
+    #[tokio::test]
+    async fn a_cluster_of_which_nobody_runs_says_so_while_its_pods_are_refused() {
+        let mut scene = Scene::new("truth").await;
+        scene.expect_refusals();
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.create(&spec::cluster_with("other", 1, |spec| spec.version = "3.6.96".to_owned())).await;
+        says(&scene, "other", [conditions::DEGRADED, "True", "ImagePullFailed", "other-"]).await;
+
+        let quotas = quota(&scene, 1).await;
+        let before = identities(&scene).await;
+        let ours = ListParams::default().labels(&format!("{}=db", labels::CLUSTER));
+        scene.api::<Pod>().delete_collection(&DeleteParams::default(), &ours).await.unwrap();
+        says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "ObjectRefused", "exceeded quota"]).await;
+        says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
+        says(&scene, "other", [conditions::DEGRADED, "True", "ImagePullFailed", "other-"]).await;
+        let status = scene.get("db").await.status_or_default();
+        assert_eq!((status.ready_members, status.broken_members), (0, 3));
+        assert_eq!(identities(&scene).await, before, "nobody was replaced for it");
+
+        quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
+        scene.api::<EtcdCluster>().delete("other", &DeleteParams::background()).await.unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        let now = identities(&scene).await;
+        assert!(now.iter().all(|(name, who)| before.get(name) == Some(who)), "{before:?}, then {now:?}");
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+        scene.finish().await;
+    }
 }

@@ -49,7 +49,8 @@ async fn refused(scene: &Scene, version: &str, words: &str) {
     set_version(scene, version).await;
     says(scene, "db", [conditions::PROGRESSING, "False", "VersionStepRefused", words]).await;
     says(scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", ""]).await;
-    tokio::time::sleep(QUIET).await;
+    // An accepted version would reach the first member at once, not at the next look.
+    tokio::time::sleep(Duration::from_secs(10)).await;
     says(scene, "db", [conditions::PROGRESSING, "False", "VersionStepRefused", words]).await;
     assert_eq!((pods.objects(), running(scene).await), (3, before));
 }
@@ -81,64 +82,6 @@ async fn a_cluster_goes_from_3_5_to_3_7_by_3_6_and_neither_skips_a_minor_nor_goe
     converged(&scene, "db", 3, LIMIT).await;
     let gap = writer.finish(&scene).await;
     println!("the longest time without a write was {gap:?}");
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
-    scene.finish().await;
-}
-
-// The operator is away while two versions run side by side.
-#[tokio::test]
-async fn an_upgrade_that_outlives_its_operator_is_ended_by_the_next_one() {
-    let mut scene = Scene::new("away").await;
-    scene.create(&spec::to_upgrade("db", 3, VERSION)).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let members = identities(&scene).await;
-    let writer = Writer::start(&scene, "db").await;
-    let roll = Roll::watch(&scene).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    set_version(&scene, "3.7.3").await;
-    eventually("one is on 3.7", LIMIT, async || {
-        let now = running(&scene).await;
-        if now.values().any(|v| v.as_deref() == Some("3.7.3")) { Ok(()) } else { Err(format!("{now:?}")) }
-    })
-    .await
-    .unwrap();
-    scene.stop().await;
-    // Two versions serve side by side for as long as it takes.
-    written(&writer, 20).await;
-    scene.start(&[]).await;
-    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
-    roll.check(&leader);
-    assert_eq!(identities(&scene).await, members);
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    scene.finish().await;
-}
-
-#[tokio::test]
-async fn a_version_that_cannot_be_pulled_stops_at_the_first_member_and_an_edit_brings_it_back() {
-    let scene = Scene::new("nopull").await;
-    scene.cluster("db", 3).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let members = identities(&scene).await;
-    let version = scene.get("db").await.spec.version;
-    let writer = Writer::start(&scene, "db").await;
-    let roll = Roll::watch(&scene).await;
-    set_version(&scene, "3.6.99").await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "ImagePullFailed", "3.6.99"]).await;
-    says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "2 of 3"]).await;
-    tokio::time::sleep(QUIET).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "ImagePullFailed", "3.6.99"]).await;
-    assert_eq!((roll.restarted().len(), roll.made()), (1, 1), "{:?}", roll.restarted());
-    let taken_up = scene.members().await.into_iter().filter(|m| m.spec.version != version).count();
-    assert_eq!(taken_up, 1, "members that were to run 3.6.99");
-    set_version(&scene, &version).await;
-    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
-    assert_eq!((roll.restarted().len(), roll.made()), (1, 2), "{:?}", roll.restarted());
-    assert!(roll.fewest_up() >= 2);
-    roll.one_permit_at_a_time();
-    assert_eq!(identities(&scene).await, members);
-    writer.finish(&scene).await;
     let counts = trace::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
     scene.finish().await;
@@ -184,4 +127,66 @@ async fn no_member_gets_a_new_version_before_the_snapshot_is_stored_whatever_kee
         "it is of the old version"
     );
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    // The operator is away while two versions run side by side.
+    #[tokio::test]
+    async fn an_upgrade_that_outlives_its_operator_is_ended_by_the_next_one() {
+        let mut scene = Scene::new("away").await;
+        scene.create(&spec::to_upgrade("db", 3, VERSION)).await;
+        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let members = identities(&scene).await;
+        let writer = Writer::start(&scene, "db").await;
+        let roll = Roll::watch(&scene).await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        set_version(&scene, "3.7.3").await;
+        eventually("one is on 3.7", LIMIT, async || {
+            let now = running(&scene).await;
+            if now.values().any(|v| v.as_deref() == Some("3.7.3")) { Ok(()) } else { Err(format!("{now:?}")) }
+        })
+        .await
+        .unwrap();
+        scene.stop().await;
+        // Two versions serve side by side for as long as it takes.
+        written(&writer, 20).await;
+        scene.start(&[]).await;
+        assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
+        roll.check(&leader);
+        assert_eq!(identities(&scene).await, members);
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn a_version_that_cannot_be_pulled_stops_at_the_first_member_and_an_edit_brings_it_back() {
+        let scene = Scene::new("nopull").await;
+        scene.cluster("db", 3).await;
+        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let members = identities(&scene).await;
+        let version = scene.get("db").await.spec.version;
+        let writer = Writer::start(&scene, "db").await;
+        let roll = Roll::watch(&scene).await;
+        set_version(&scene, "3.6.99").await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "ImagePullFailed", "3.6.99"]).await;
+        says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "2 of 3"]).await;
+        tokio::time::sleep(QUIET).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "ImagePullFailed", "3.6.99"]).await;
+        assert_eq!((roll.restarted().len(), roll.made()), (1, 1), "{:?}", roll.restarted());
+        let taken_up = scene.members().await.into_iter().filter(|m| m.spec.version != version).count();
+        assert_eq!(taken_up, 1, "members that were to run 3.6.99");
+        set_version(&scene, &version).await;
+        assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
+        assert_eq!((roll.restarted().len(), roll.made()), (1, 2), "{:?}", roll.restarted());
+        assert!(roll.fewest_up() >= 2);
+        roll.one_permit_at_a_time();
+        assert_eq!(identities(&scene).await, members);
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+        scene.finish().await;
+    }
 }

@@ -82,56 +82,61 @@ async fn volumes_grow_one_at_a_time_and_nobody_is_restarted() {
     scene.finish().await;
 }
 
-// With a class that cannot grow it is told, once, and nothing else waits for it.
-#[tokio::test]
-async fn volumes_that_cannot_grow_are_told_and_new_members_get_the_new_size() {
-    let mut scene = Scene::new("fixed").await;
-    scene.expect_refusals();
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let old = sizes(&scene).await;
-    let writer = Writer::start(&scene, "db").await;
-    scene.edit("db", size("2Gi")).await;
-    let volume = old.keys().next().unwrap();
-    says(&scene, "db", [conditions::DEGRADED, "True", "VolumeCannotGrow", volume]).await;
-    says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", ""]).await;
-    scene.scale("db", 2).await;
-    eventually("two voters", LIMIT, async || {
-        let list = etcd::list(&scene, "db").await?;
-        if list.counts() == (2, 0) { Ok(()) } else { Err(format!("{list:?}")) }
-    })
-    .await
-    .unwrap();
-    let now = sizes(&scene).await;
-    assert_eq!(now.get(volume), old.get(volume));
-    let new = now.iter().find(|(name, _)| *name != volume).expect("another volume");
-    assert_eq!(new.1.0, "2Gi");
-    // And a change that needs another Pod is not held back by it either.
-    let roll = Roll::watch(&scene).await;
-    scene.edit("db", json!({"spec": {"resources": {"requests": {"cpu": "70m"}}}})).await;
-    eventually("two Pods made anew", LIMIT, async || {
-        if roll.made() == 2 { Ok(()) } else { Err(format!("{:?}", roll.restarted())) }
-    })
-    .await
-    .unwrap();
-    says(&scene, "db", [conditions::DEGRADED, "True", "VolumeCannotGrow", volume]).await;
-    says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", "all 2"]).await;
-    let asked =
-        || scene.requests().filter(|r| r.verb == "patch" && r.resource == "persistentvolumeclaims").total();
-    let (before, clusters) = (asked(), scene.history().await);
-    tokio::time::sleep(QUIET).await;
-    assert!(
-        (before + 1..=before + 2).contains(&asked()),
-        "it is asked for now and then: {before}, {}",
-        asked()
-    );
-    let other = clusters.first(|cluster| {
-        let status = cluster.status_or_default();
-        conditions::find(&status.conditions, conditions::DEGRADED)
-            .is_none_or(|c| c.reason != "VolumeCannotGrow")
-    });
-    assert!(other.is_none(), "it was told, not told, and told again: {other:?}");
-    writer.finish(&scene).await;
-    trace::check(&scene, &[]);
-    scene.finish().await;
+mod slow {
+    use super::*;
+
+    // With a class that cannot grow it is told, once, and nothing else waits for it.
+    #[tokio::test]
+    async fn volumes_that_cannot_grow_are_told_and_new_members_get_the_new_size() {
+        let mut scene = Scene::new("fixed").await;
+        scene.expect_refusals();
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let old = sizes(&scene).await;
+        let writer = Writer::start(&scene, "db").await;
+        scene.edit("db", size("2Gi")).await;
+        let volume = old.keys().next().unwrap();
+        says(&scene, "db", [conditions::DEGRADED, "True", "VolumeCannotGrow", volume]).await;
+        says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", ""]).await;
+        scene.scale("db", 2).await;
+        eventually("two voters", LIMIT, async || {
+            let list = etcd::list(&scene, "db").await?;
+            if list.counts() == (2, 0) { Ok(()) } else { Err(format!("{list:?}")) }
+        })
+        .await
+        .unwrap();
+        let now = sizes(&scene).await;
+        assert_eq!(now.get(volume), old.get(volume));
+        let new = now.iter().find(|(name, _)| *name != volume).expect("another volume");
+        assert_eq!(new.1.0, "2Gi");
+        // And a change that needs another Pod is not held back by it either.
+        let roll = Roll::watch(&scene).await;
+        scene.edit("db", json!({"spec": {"resources": {"requests": {"cpu": "70m"}}}})).await;
+        eventually("two Pods made anew", LIMIT, async || {
+            if roll.made() == 2 { Ok(()) } else { Err(format!("{:?}", roll.restarted())) }
+        })
+        .await
+        .unwrap();
+        says(&scene, "db", [conditions::DEGRADED, "True", "VolumeCannotGrow", volume]).await;
+        says(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", "all 2"]).await;
+        let asked = || {
+            scene.requests().filter(|r| r.verb == "patch" && r.resource == "persistentvolumeclaims").total()
+        };
+        let (before, clusters) = (asked(), scene.history().await);
+        tokio::time::sleep(QUIET).await;
+        assert!(
+            (before + 1..=before + 2).contains(&asked()),
+            "it is asked for now and then: {before}, {}",
+            asked()
+        );
+        let other = clusters.first(|cluster| {
+            let status = cluster.status_or_default();
+            conditions::find(&status.conditions, conditions::DEGRADED)
+                .is_none_or(|c| c.reason != "VolumeCannotGrow")
+        });
+        assert!(other.is_none(), "it was told, not told, and told again: {other:?}");
+        writer.finish(&scene).await;
+        trace::check(&scene, &[]);
+        scene.finish().await;
+    }
 }

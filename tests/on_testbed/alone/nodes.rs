@@ -128,58 +128,62 @@ async fn a_lost_node_costs_the_cluster_one_member_until_it_is_back_and_a_reboot_
     scene.finish().await;
 }
 
-// Nobody runs and nobody can report it.
-#[tokio::test]
-async fn a_cluster_that_lost_every_node_says_so_and_comes_back_with_them() {
-    let scene = Scene::new("dark").await;
-    three_on_three_nodes(&scene).await;
-    let before = identities(&scene).await;
-    let id = scene.get("db").await.status_or_default().cluster_id;
-    let writer = Writer::start(&scene, "db").await;
-    let down = Down::all(scene.testbed.nodes()).await;
-    says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
-    says(&scene, "db", [conditions::DEGRADED, "True", "QuorumLost", ""]).await;
-    assert_eq!(scene.get("db").await.status_or_default().ready_members, 0);
-    assert_eq!(identities(&scene).await, before, "nobody was replaced for it");
-    assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
-    down.start().await;
-    all_ready(&scene.testbed).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
-    assert_eq!(identities(&scene).await, before, "back on their volumes");
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
-    scene.finish().await;
-}
+mod slow {
+    use super::*;
 
-// For whoever has said for how long a node may be gone. Its volume is on that node and on no other.
-#[tokio::test]
-async fn a_member_whose_node_is_gone_for_good_is_replaced_after_the_time_that_was_set() {
-    let mut scene = Scene::without_operator("gone").await;
-    scene.start(&[("ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", "60s")]).await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let victim = scene.pods().await.remove(0).metadata.name.unwrap();
-    let node = node_of(&scene, &victim).await;
-    let name = node.name();
-    let down = Down::all(vec![node]).await;
-    Api::<KubeNode>::all(scene.testbed.client()).delete(&name, &DeleteParams::default()).await.unwrap();
-    let told = [conditions::DEGRADED, "True", "PodUnschedulable", "node affinity"];
-    says_within(&scene, "db", told, COLLECTED + NOTICED).await;
-    eventually("it is replaced", LIMIT, async || {
-        let names: Vec<_> = scene.members().await.into_iter().filter_map(|m| m.metadata.name).collect();
-        if names.contains(&victim) || names.len() < 3 { Err(format!("{names:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    writes_go_on(&writer).await;
-    writer.finish(&scene).await;
-    let counts = trace::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts["member-remove"]), (3, 1), "{counts:?}");
-    down.start().await;
-    all_ready(&scene.testbed).await;
-    scene.finish().await;
+    // Nobody runs and nobody can report it.
+    #[tokio::test]
+    async fn a_cluster_that_lost_every_node_says_so_and_comes_back_with_them() {
+        let scene = Scene::new("dark").await;
+        three_on_three_nodes(&scene).await;
+        let before = identities(&scene).await;
+        let id = scene.get("db").await.status_or_default().cluster_id;
+        let writer = Writer::start(&scene, "db").await;
+        let down = Down::all(scene.testbed.nodes()).await;
+        says(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
+        says(&scene, "db", [conditions::DEGRADED, "True", "QuorumLost", ""]).await;
+        assert_eq!(scene.get("db").await.status_or_default().ready_members, 0);
+        assert_eq!(identities(&scene).await, before, "nobody was replaced for it");
+        assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        down.start().await;
+        all_ready(&scene.testbed).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
+        assert_eq!(identities(&scene).await, before, "back on their volumes");
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+        scene.finish().await;
+    }
+
+    // For whoever has said for how long a node may be gone. Its volume is on that node and on no other.
+    #[tokio::test]
+    async fn a_member_whose_node_is_gone_for_good_is_replaced_after_the_time_that_was_set() {
+        let mut scene = Scene::without_operator("gone").await;
+        scene.start(&[("ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", "60s")]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let victim = scene.pods().await.remove(0).metadata.name.unwrap();
+        let node = node_of(&scene, &victim).await;
+        let name = node.name();
+        let down = Down::all(vec![node]).await;
+        Api::<KubeNode>::all(scene.testbed.client()).delete(&name, &DeleteParams::default()).await.unwrap();
+        let told = [conditions::DEGRADED, "True", "PodUnschedulable", "node affinity"];
+        says_within(&scene, "db", told, COLLECTED + NOTICED).await;
+        eventually("it is replaced", LIMIT, async || {
+            let names: Vec<_> = scene.members().await.into_iter().filter_map(|m| m.metadata.name).collect();
+            if names.contains(&victim) || names.len() < 3 { Err(format!("{names:?}")) } else { Ok(()) }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        writes_go_on(&writer).await;
+        writer.finish(&scene).await;
+        let counts = trace::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts["member-remove"]), (3, 1), "{counts:?}");
+        down.start().await;
+        all_ready(&scene.testbed).await;
+        scene.finish().await;
+    }
 }

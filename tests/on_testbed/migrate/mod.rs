@@ -196,13 +196,6 @@ async fn a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on() {
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn a_release_of_the_bitnami_chart_is_migrated_under_load_and_restarts_on_its_data() {
-    let (scene, writer, _) = Box::pin(migrated(Source::Bitnami, false)).await;
-    writer.finish(&scene).await;
-    scene.finish().await;
-}
-
 // The test starts itself again, with what a Pod has and in a mount namespace of its own.
 #[tokio::test]
 async fn the_tool_needs_only_a_service_account() {
@@ -230,4 +223,15 @@ async fn the_tool_needs_only_a_service_account() {
     let said = sh(&scene, &script).await;
     assert!(said.contains("There is no cluster of the old API"), "{said}");
     scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_release_of_the_bitnami_chart_is_migrated_under_load_and_restarts_on_its_data() {
+        let (scene, writer, _) = Box::pin(migrated(Source::Bitnami, false)).await;
+        writer.finish(&scene).await;
+        scene.finish().await;
+    }
 }
