@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use etcd_operator_core::time::Time;
+use etcd_operator_core::{cluster::STEADY_LOOK, time::Time};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// Reads the time in milliseconds since the Unix epoch.
@@ -50,15 +50,35 @@ impl Clock {
         (self.now)()
     }
 
-    /// `d` more or less by up to a fifth, so that a thousand actors that started together spread out.
+    /// `d` more or less by up to a fifth, so that a thousand actors that started together spread out. A long wait ends at a
+    /// full second: waking the process for each actor costs more than their work.
     pub(crate) fn jittered(&self, d: Duration) -> Duration {
         let mut chance = self.chance.lock().unwrap_or_else(PoisonError::into_inner);
-        d.mul_f64(chance.random_range(0.8..1.2))
+        let wait = d.mul_f64(chance.random_range(0.8..1.2));
+        if d < STEADY_LOOK {
+            return wait;
+        }
+        let beyond = Duration::from_millis((self.now() + wait).0 % 1_000);
+        wait.saturating_sub(beyond).max(d.mul_f64(0.8))
     }
 }
 
 impl fmt::Debug for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Clock({:?})", self.now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thousand_actors_at_rest_wake_the_process_once_a_second() {
+        let clock = Clock::seeded(Duration::from_secs(100), 1);
+        let waits: BTreeSet<_> = (0..1_000).map(|_| clock.jittered(STEADY_LOOK).as_millis()).collect();
+        assert_eq!(waits, (24_000..36_000).step_by(1_000).collect());
     }
 }

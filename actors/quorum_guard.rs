@@ -129,7 +129,8 @@ impl Actor for QuorumGuard {
                 state.turn_pending = false;
                 let key = &state.args.key;
                 let span = tracing::info_span!("guard", namespace = %key.namespace, cluster = %key.name);
-                state.turn(&myself).instrument(span).await;
+                // Boxed, so that a guard at rest needs no memory for it.
+                Box::pin(state.turn(&myself).instrument(span)).await;
             }
             GuardMsg::Defragmented(ended) => {
                 let (question, target, answer, look) = *ended;
