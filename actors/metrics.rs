@@ -82,6 +82,7 @@ impl Metrics {
         // Prometheus does not see the first step of a counter that appears with it.
         inner.process.api_calls_delayed();
         inner.process.starts_delayed();
+        inner.process.idle_connections_closed();
         inner.process.replacements_delayed();
         for actor in ["supervisor", "guard", "member"] {
             inner.process.actor_restarts(actor);
@@ -203,6 +204,11 @@ impl Metrics {
     /// The work on a cluster begins later, because that on many others begins.
     pub(crate) fn start_delayed(&self) {
         self.0.process.starts_delayed().inc();
+    }
+
+    /// A connection to a member was closed, because many others are idle.
+    pub fn idle_connection_closed(&self) {
+        self.0.process.idle_connections_closed().inc();
     }
 
     /// A replacement has to wait for those of other clusters.

@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     code
 }
 
-/// A connection to each member stays open, and many container runtimes allow 1024 files unless more are asked for.
+/// A connection to each member may be open, and many container runtimes allow 1024 files unless more are asked for.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

@@ -152,6 +152,8 @@ metrics! {
         Counter api_calls_delayed() 0;
         /// Clusters whose first look was delayed by --max-starts-per-second
         Counter starts_delayed() 0;
+        /// Connections to members that were closed by --max-idle-connections
+        Counter idle_connections_closed() 0;
         /// Tries to replace a member that were put off by --max-concurrent-replacements
         Counter replacements_delayed() 0;
         /// Time until a member's etcd answered. Code is none if it did not

@@ -3,6 +3,7 @@
 
 use std::{
     collections::HashMap,
+    fmt,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -14,8 +15,8 @@ use tonic::transport::Channel;
 
 use crate::dial::{Dialer, TlsConfig};
 
-/// How often the table is searched for unused channels, at most.
-const SWEEP: Duration = Duration::from_secs(30);
+/// A channel that was not used for this long is idle. The table is searched for those this often, at most.
+const SWEEP: Duration = Duration::from_secs(1);
 
 /// How long a TLS channel is used. Only a handshake shows which certificate a member presents, and nothing tells when the
 /// kubelet has renewed its files.
@@ -27,19 +28,24 @@ const REDIAL: Duration = Duration::from_secs(300);
 /// A channel is dropped when the Pod at its name or address is another one, when its Pod is gone
 /// ([`Channels::forget`]), when
 /// the certificates changed, when a call over it was not answered, and when it was not used for
-/// [`crate::Deadlines::idle`]. The lock is held for map operations only.
-#[derive(Debug)]
+/// [`crate::Deadlines::idle`]. A call that is under way keeps its connection. The lock is held for map operations only.
 pub struct Channels {
     table: Mutex<Table>,
+    most_idle: usize,
+    closed: Box<dyn Fn() + Send + Sync>,
 }
 
-#[derive(Debug)]
+impl fmt::Debug for Channels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Channels({})", self.len())
+    }
+}
+
 struct Table {
     entries: HashMap<Uid, Entry>,
     swept: Instant,
 }
 
-#[derive(Debug)]
 struct Entry {
     address: SocketAddr,
     server_name: String,
@@ -58,7 +64,14 @@ impl Default for Channels {
 impl Channels {
     /// No channels yet.
     pub fn new() -> Self {
-        Self { table: Mutex::new(Table { entries: HashMap::new(), swept: Instant::now() }) }
+        Self::keeping(usize::MAX, || {})
+    }
+
+    /// Keeps at most so many idle channels without TLS, and calls `closed` for each further one that it drops. Those with TLS
+    /// stay: a handshake is expensive, and the certificates may be gone or expired by the next look.
+    pub fn keeping(most_idle: usize, closed: impl Fn() + Send + Sync + 'static) -> Self {
+        let table = Mutex::new(Table { entries: HashMap::new(), swept: Instant::now() });
+        Self { table, most_idle, closed: Box::new(closed) }
     }
 
     /// The channel to this target's Pod, made if there is none. Needs a Tokio runtime.
@@ -68,6 +81,11 @@ impl Channels {
         if now.duration_since(table.swept) >= SWEEP.min(dialer.deadlines().idle) {
             let idle = dialer.deadlines().idle;
             table.entries.retain(|_, e| now.duration_since(e.used) < idle);
+            let mut room = 0..self.most_idle;
+            let surplus = table.entries.extract_if(|_, e| {
+                e.tls.is_none() && now.duration_since(e.used) >= SWEEP && room.next().is_none()
+            });
+            surplus.for_each(|_| (self.closed)());
             table.swept = now;
         }
         let tls = dialer.tls(target);
@@ -129,6 +147,8 @@ impl Channels {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use etcd_operator_core::seen::Expected;
 
     use super::*;
@@ -169,6 +189,26 @@ mod tests {
         channels.get(&dialer, &target(1, "a")).unwrap();
         channels.forget(&"a".into());
         assert!(channels.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_channels_beyond_the_limit_are_closed_and_counted_unless_they_have_tls() {
+        let tls = Arc::new(TlsConfig { ca: String::new(), identity: None });
+        for (certificates, surplus) in [(None, 7), (Some(tls), 0)] {
+            let closed = Arc::new(AtomicUsize::new(0));
+            let count = closed.clone();
+            let channels = Channels::keeping(2, move || _ = count.fetch_add(1, Ordering::Relaxed));
+            let dialer = Dialer::new(Deadlines::default(), Arc::new(certificates));
+            for n in 0..10 {
+                channels.get(&dialer, &target(n, &n.to_string())).unwrap();
+            }
+            // One stays in use.
+            for _ in 0..2 {
+                tokio::time::advance(SWEEP / 2).await;
+                channels.get(&dialer, &target(0, "0")).unwrap();
+            }
+            assert_eq!((channels.len(), closed.load(Ordering::Relaxed)), (10 - surplus, surplus));
+        }
     }
 
     #[tokio::test(start_paused = true)]

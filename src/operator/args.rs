@@ -56,6 +56,11 @@ pub(crate) struct Args {
     #[arg(long, default_value = "200")]
     pub(crate) max_starts_per_second: NonZeroU32,
 
+    /// Maximum number of connections to members without TLS that stay open between checks. Each takes about 70 kB. The operator
+    /// connects to further members for each check. Connections with TLS always stay open.
+    #[arg(long, default_value = "150")]
+    pub(crate) max_idle_connections: usize,
+
     /// Replace a member after its node has been gone for this long, such as 30m or 2h. Minimum 1m. 0 disables it. A node
     /// that is only down looks the same, so set it longer than your longest repair.
     #[arg(long, env = "ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", default_value = "0", value_parser = duration)]

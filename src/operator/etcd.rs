@@ -34,8 +34,13 @@ pub(super) struct ProcessEtcd {
 }
 
 impl ProcessEtcd {
-    pub(super) fn new(kubernetes: Kubernetes, clock: Clock, metrics: Metrics) -> Self {
-        Self { channels: Arc::new(Channels::new()), kubernetes, clock, metrics, sessions: Mutex::default() }
+    pub(super) fn new(
+        channels: Arc<Channels>,
+        kubernetes: Kubernetes,
+        clock: Clock,
+        metrics: Metrics,
+    ) -> Self {
+        Self { channels, kubernetes, clock, metrics, sessions: Mutex::default() }
     }
 
     /// The one place where a cluster's certificates and its login meet its etcd.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use etcd_operator_actors::{Clock, LaunchError, Metrics, Replacements, Starts};
 use etcd_operator_core::reason::Reason;
+use etcd_operator_etcd::Channels;
 use etcd_operator_kubernetes::{
     calls::Calls,
     client,
@@ -87,6 +88,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         max_concurrent_replacements,
         max_api_calls,
         max_starts_per_second,
+        max_idle_connections,
         replace_lost_node_after,
         cluster_domain,
         self_signed_lifetime,
@@ -145,6 +147,10 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         let metrics = metrics.clone();
         move || metrics.delayed()
     });
+    let channels = Arc::new(Channels::keeping(max_idle_connections, {
+        let metrics = metrics.clone();
+        move || metrics.idle_connection_closed()
+    }));
     let image = match operator_image {
         Some(image) => Some(image),
         None => own_image(&Reader::new(api.clone(), calls.clone())).await,
@@ -177,6 +183,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         metrics,
         replacements: Replacements::new(max_concurrent_replacements),
         lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
+        channels,
         starts: Starts::new(max_starts_per_second),
         listeners: Mutex::default(),
     };

@@ -10,6 +10,7 @@ use std::{
 
 use etcd_operator_actors::{Clock, Context, Metrics, News, Replacements, Running, Starts};
 use etcd_operator_api::names;
+use etcd_operator_etcd::Channels;
 use etcd_operator_kubernetes::{
     Kubernetes,
     adoption::{Adoption, Adoptions},
@@ -54,6 +55,7 @@ pub(super) struct Work {
     pub(super) clock: Clock,
     pub(super) metrics: Metrics,
     pub(super) replacements: Replacements,
+    pub(super) channels: Arc<Channels>,
     pub(super) starts: Starts,
     pub(super) lost_node_after: Option<Duration>,
     /// Of each shard that is worked on.
@@ -158,8 +160,10 @@ impl Work {
         let kubernetes =
             Kubernetes::new(stores.clone(), secrets, reader, writer, events.clone(), settings.clone());
         let ownership = ownership.clone();
+        let etcd =
+            ProcessEtcd::new(self.channels.clone(), kubernetes.clone(), clock.clone(), metrics.clone());
         let context = Arc::new(Context {
-            etcd: Arc::new(ProcessEtcd::new(kubernetes.clone(), clock.clone(), metrics.clone())),
+            etcd: Arc::new(etcd),
             reads: Arc::new(kubernetes.clone()),
             writes: Arc::new(kubernetes),
             clock: clock.clone(),
