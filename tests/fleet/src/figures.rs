@@ -88,6 +88,7 @@ const ROWS: &[Row] = &[
     row("writes for each cluster", None, |r| Some(number(r.writes) / number(r.clusters))),
     row("CPU of the cold start, s", None, |r| Some(r.cpu)),
     row("peak memory, MB", Some((150.0, 1)), |r| Some(r.peak)),
+    row("minutes at rest", None, |r| Some(r.rest_minutes)),
     row("memory at rest, MB", Some((100.0, 1)), |r| Some(r.resting)),
     row("CPU at rest, % of a core", Some((3.0, 1)), |r| Some(r.rest_cpu)),
     count("writes at rest, without Leases", |r| Some(number(r.rest_writes))),
@@ -114,6 +115,7 @@ pub(crate) const GROWING: &[Figure] = &[
     ("CPU at rest", "%", |r| r.rest_cpu),
     ("restart", "s", |r| r.restart),
     ("healing", "s", |r| r.healed),
+    ("rolling", "s", |r| r.rolled),
 ];
 
 impl Figures {
@@ -161,7 +163,7 @@ impl Figures {
         if let Some((name, times)) = self.steepest() {
             lines.push(format!("\nGrowth of {name}: {times:.2} times linear. Everything else grows less"));
         }
-        lines.push("apart: a namespace for each cluster".to_owned());
+        lines.push("No cluster has TLS. apart: a namespace for each cluster".to_owned());
         for run in &self.runs {
             let wrote = run.rest_kinds.iter().chain(&run.restart_kinds);
             let wrote: Vec<String> = wrote.map(|(what, n)| format!("{n} {what}")).collect();

@@ -166,7 +166,6 @@ impl Bench {
         run.refused = requests.filter(|r| r.code >= 400).total();
         run.kinds = requests.counts();
         run.cpu = self.process.cpu()?.as_secs_f64();
-        run.peak = self.process.memory("VmHWM")?;
         Ok(())
     }
 
@@ -180,6 +179,7 @@ impl Bench {
         run.rest_writes = requests.writes();
         run.rest_kinds = requests.filter(|r| r.verb != "watch").counts();
         run.resting = self.process.memory("VmRSS")?;
+        run.peak = self.process.memory("VmHWM")?;
         say(&format!("at rest: {:.1} % of a core, {:.0} MB", run.rest_cpu, run.resting));
         Ok(())
     }
@@ -260,10 +260,10 @@ impl Bench {
     }
 }
 
-/// So many clusters, evenly spread over the fleet.
+/// So many clusters, evenly spread over the fleet up to its end, which an operator reaches last.
 fn spread(fleet: &Fleet, wanted: usize) -> Vec<Place> {
     let step = (fleet.clusters / wanted.max(1)).max(1);
-    fleet.places().step_by(step).take(wanted).collect()
+    fleet.places().skip(step - 1).step_by(step).take(wanted).collect()
 }
 
 /// A bare client writes what the operator wrote, for as many clusters: returns the seconds until all is written and every
