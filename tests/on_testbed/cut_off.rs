@@ -18,7 +18,7 @@ use crate::support::{LIMIT, Scene, VERSION, etcd, spec, trace};
 /// Long enough for everything that the operator could conclude from silence.
 const SILENCE: Duration = Duration::from_secs(90);
 /// Longer than the pause between two looks at a cluster.
-const QUIET: Duration = Duration::from_secs(35);
+const QUIET: Duration = Duration::from_secs(40);
 
 /// Pods' UIDs by name.
 async fn pods(scene: &Scene) -> BTreeMap<String, Option<String>> {

@@ -20,7 +20,7 @@ use crate::support::{LIMIT, SETTLE, Scene, etcd};
 use crate::unfinished::{changes, objects, promised};
 
 /// Longer than the pause between two looks at a settled cluster.
-const QUIET: Duration = Duration::from_secs(35);
+const QUIET: Duration = Duration::from_secs(40);
 
 /// Does what the Go operator did, one object after the other, and leaves its records behind.
 pub(crate) async fn play(scene: &Scene, objects: &[Value]) {
