@@ -1,7 +1,7 @@
 //! The objects that a cluster owns beside its members: how they are seen, and the effects on them. Each effect passes the one
 //! gate. A new object is an arm in [`recipe`].
 
-use std::{any::Any, sync::Arc};
+use std::sync::Arc;
 
 use etcd_operator_api::{AdditionalMetadata, EtcdCluster, names};
 use etcd_operator_core::{
@@ -27,7 +27,7 @@ use crate::{
         service::{client_service, headless_service},
     },
     ports::{ClusterKey, KubeWrites as _, Outcome},
-    stores::Stored,
+    stores::{Kept, Stored},
 };
 
 /// How one object of a cluster is named and built.
@@ -87,24 +87,24 @@ fn any_budget(cluster: &EtcdCluster) -> Result<PodDisruptionBudget, BuildError> 
 #[derive(Clone)]
 pub(super) enum Own {
     /// It is there.
-    Object(Arc<dyn Any + Send + Sync>),
+    Object(Kept),
     /// Its kind has no answer yet, or is not installed.
     Unseen(ObjectState),
 }
 
 impl Own {
-    /// Whether it is the very same. A stored object is never changed, only replaced.
+    /// Whether it is the very same.
     pub(super) fn is(&self, other: &Self) -> bool {
         match (self, other) {
-            (Own::Object(a), Own::Object(b)) => Arc::ptr_eq(a, b),
+            (Own::Object(a), Own::Object(b)) => a.is(b),
             (Own::Unseen(a), Own::Unseen(b)) => a == b,
             _ => false,
         }
     }
 
-    pub(super) fn get<K: Stored>(&self) -> Option<&K> {
+    pub(super) fn get<K: Stored>(&self) -> Option<Arc<K>> {
         match self {
-            Own::Object(object) => object.downcast_ref(),
+            Own::Object(object) => object.open(),
             Own::Unseen(_) => None,
         }
     }
@@ -139,7 +139,7 @@ impl<K: OwnedKind> AnyRecipe for Recipe<K> {
     fn find(&self, kubernetes: &Kubernetes, key: &ClusterKey) -> Option<Own> {
         let unseen = match kubernetes.0.stores.is_served::<K>() {
             Some(true) => {
-                return kubernetes.find::<K>(&key.namespace, &(self.name)(&key.name)).map(|o| Own::Object(o));
+                return kubernetes.kept::<K>(&key.namespace, &(self.name)(&key.name)).map(Own::Object);
             }
             Some(false) => ObjectState::NotInstalled,
             None => ObjectState::Unknown,
@@ -157,6 +157,7 @@ impl<K: OwnedKind> AnyRecipe for Recipe<K> {
             (Some(_), Some(Own::Unseen(state))) => (*state, Vec::new()),
             (Some(wanted), live) => {
                 let live = live.and_then(Own::get::<K>);
+                let live = live.as_deref();
                 let untidy = untidy(object, live.map(Resource::meta), wanted.meta(), owner);
                 (owned::state(live, &wanted, owner), untidy)
             }
@@ -207,6 +208,7 @@ pub(super) fn budget_state(live: Option<&Own>, cluster: &EtcdCluster) -> (Budget
         return (BudgetState::Unknown, Vec::new());
     };
     let live = live.and_then(Own::get::<PodDisruptionBudget>);
+    let live = live.as_deref();
     let untidy = untidy(Owned::Budget, live.map(Resource::meta), wanted.meta(), owner);
     (budget::state(live, &wanted, owner), untidy)
 }

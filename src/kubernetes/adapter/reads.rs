@@ -31,7 +31,7 @@ use crate::{
     ports::{ClusterKey, KubeReads},
     secrets::Named,
     self_signed,
-    stores::Stored,
+    stores::{Kept, Stored},
     upgrades, users, view,
 };
 
@@ -109,12 +109,13 @@ impl Kubernetes {
         key: &ClusterKey,
         member: &MemberName,
         name: &str,
-    ) -> Result<Option<Arc<K>>, ApiFailure> {
+    ) -> Result<Option<Kept>, ApiFailure> {
         let live = self.0.reader.get::<K>(&key.namespace, name).await?;
-        Ok(live.map(|live| match self.0.stores.get::<K>(&key.namespace, name) {
+        let live = live.map(|live| match self.0.stores.kept::<K>(&key.namespace, name) {
             Some(_) => Arc::new(live),
             None => self.note(Wants::Member(member.to_string()), live),
-        }))
+        });
+        Ok(live.map(Kept::whole))
     }
 
     /// `former` must be read before `members`. Else a member that gets its owner in between is in neither.
@@ -156,8 +157,8 @@ impl Kubernetes {
 
     fn shown_member(&self, key: &ClusterKey, object: Arc<EtcdMember>) -> ShownMember {
         let name = object.name_any();
-        let pod = self.find(&key.namespace, &name);
-        let pvc = self.find(&key.namespace, &names::pvc(&name));
+        let pod = self.kept::<Pod>(&key.namespace, &name);
+        let pvc = self.kept::<PersistentVolumeClaim>(&key.namespace, &names::pvc(&name));
         // The volume, or the Pod with its memory, that was there is not gone because a label of it is. That of a member on
         // its way out is looked for too, since it may have to serve until its replacement does; but it counts as gone
         // meanwhile, so that a departure does not wait for a read each time that it has deleted a volume itself.
@@ -235,7 +236,7 @@ fn issuer(shown: &Shown, cluster: &EtcdCluster, port: Port, settings: &PodSettin
     // What cert-manager says of one that is missing explains more.
     let first = all.iter().filter(|of| asked(of)).min_by_key(|of| written(of));
     let live = |of| shown.own.get(&Owned::Certificate(of)).and_then(Own::get);
-    first.map_or(Issuer::User, |of| certificate::issuer(*of, &name, live(*of)))
+    first.map_or(Issuer::User, |of| certificate::issuer(*of, &name, live(*of).as_deref()))
 }
 
 fn former_member(object: &EtcdMember) -> FormerMember {
@@ -247,11 +248,13 @@ fn view_of_member(shown: &ShownMember, secrets: &BTreeMap<String, Named>) -> See
     let object = &*shown.object;
     let member = view::member(object);
     let unknown = |memory| shown.data_unknown && member.memory == memory;
-    let pvc = match &shown.pvc {
+    let live_pod = shown.pod.as_ref().and_then(Kept::open::<Pod>);
+    let live_pvc = shown.pvc.as_ref().and_then(Kept::open::<PersistentVolumeClaim>);
+    let pvc = match &live_pvc {
         None if unknown(false) => Presence::Unknown,
         found => present(found.as_ref().map(|p| view::pvc(p, object))),
     };
-    let pod = match &shown.pod {
+    let pod = match &live_pod {
         None if unknown(true) => Presence::Unknown,
         found => present(found.as_ref().map(|p| view::pod(p, object))),
     };
@@ -259,8 +262,8 @@ fn view_of_member(shown: &ShownMember, secrets: &BTreeMap<String, Named>) -> See
     let get = |name: &str| secrets.get(name).cloned().unwrap_or_default();
     let of_pod = certificates::with_versions(wanted.clone(), object, get);
     let untidy = [
-        untidy(Owned::Pod, shown.pod.as_ref().map(|p| &p.metadata), &of_pod, uid),
-        untidy(Owned::Pvc, shown.pvc.as_ref().map(|p| &p.metadata), &wanted, uid),
+        untidy(Owned::Pod, live_pod.as_ref().map(|p| &p.metadata), &of_pod, uid),
+        untidy(Owned::Pvc, live_pvc.as_ref().map(|p| &p.metadata), &wanted, uid),
     ];
     SeenMember { pvc, pod, untidy: untidy.concat(), member }
 }

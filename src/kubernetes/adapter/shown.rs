@@ -8,10 +8,9 @@ use std::{
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshot};
 use etcd_operator_core::{ids::Uid, seen::SeenCluster, view::Owned};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
 use super::owned::Own;
-use crate::secrets::Named;
+use crate::{secrets::Named, stores::Kept};
 
 /// Everything that a view of one cluster depends on. A stored object is never changed, only replaced.
 pub(super) struct Shown {
@@ -30,8 +29,8 @@ pub(super) struct Shown {
 /// One member's part of [`Shown`].
 pub(super) struct ShownMember {
     pub(super) object: Arc<EtcdMember>,
-    pub(super) pod: Option<Arc<Pod>>,
-    pub(super) pvc: Option<Arc<PersistentVolumeClaim>>,
+    pub(super) pod: Option<Kept>,
+    pub(super) pvc: Option<Kept>,
     /// What holds its data, its PVC or its Pod, is not shown, and it is not known yet whether it is there.
     pub(super) data_unknown: bool,
 }
@@ -45,8 +44,8 @@ impl Shown {
     fn is(&self, other: &Self) -> bool {
         let members = || self.members.iter().zip(&other.members);
         let former = || self.former.iter().zip(&other.former);
-        same(self.cluster.as_ref(), other.cluster.as_ref())
-            && same(self.snapshot.as_ref(), other.snapshot.as_ref())
+        same(self.cluster.as_ref(), other.cluster.as_ref(), Arc::ptr_eq)
+            && same(self.snapshot.as_ref(), other.snapshot.as_ref(), Arc::ptr_eq)
             && self.own.len() == other.own.len()
             && self.own.iter().all(|(object, own)| other.own.get(object).is_some_and(|other| own.is(other)))
             && self.members.len() == other.members.len()
@@ -64,15 +63,15 @@ impl Shown {
 impl ShownMember {
     fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.object, &other.object)
-            && same(self.pod.as_ref(), other.pod.as_ref())
-            && same(self.pvc.as_ref(), other.pvc.as_ref())
+            && same(self.pod.as_ref(), other.pod.as_ref(), Kept::is)
+            && same(self.pvc.as_ref(), other.pvc.as_ref(), Kept::is)
             && self.data_unknown == other.data_unknown
     }
 }
 
-fn same<T>(a: Option<&Arc<T>>, b: Option<&Arc<T>>) -> bool {
+fn same<T>(a: Option<&T>, b: Option<&T>, is: fn(&T, &T) -> bool) -> bool {
     match (a, b) {
-        (Some(a), Some(b)) => Arc::ptr_eq(a, b),
+        (Some(a), Some(b)) => is(a, b),
         (None, None) => true,
         _ => false,
     }
@@ -118,6 +117,7 @@ mod tests {
 
     use etcd_operator_api::EtcdClusterSpec;
     use etcd_operator_core::view::{BudgetState, FormerMember, ObjectState, Presence, ServiceKind};
+    use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
     use super::*;
@@ -132,6 +132,10 @@ mod tests {
         Arc::new(serde_json::from_value(object).unwrap())
     }
 
+    fn kept() -> Kept {
+        Kept::whole(Arc::<Pod>::default())
+    }
+
     fn snapshot() -> EtcdSnapshot {
         let spec = json!({"clusterRef": {"name": "c"}, "destination": {}});
         EtcdSnapshot::new("s", serde_json::from_value(spec).unwrap())
@@ -139,12 +143,11 @@ mod tests {
 
     fn shown() -> Shown {
         let cluster = EtcdCluster::new("c", EtcdClusterSpec::new("3.6.16"));
-        let member =
-            ShownMember { object: member(), pod: Some(Arc::default()), pvc: None, data_unknown: false };
+        let member = ShownMember { object: member(), pod: Some(kept()), pvc: None, data_unknown: false };
         Shown {
             cluster: Some(Arc::new(cluster)),
             snapshot: None,
-            own: BTreeMap::from([(HEADLESS, Own::Object(Arc::new(1)))]),
+            own: BTreeMap::from([(HEADLESS, Own::Object(kept()))]),
             members: vec![member],
             former: vec![],
             secrets: BTreeMap::from([("s".into(), Named::Absent)]),
@@ -204,14 +207,14 @@ mod tests {
         let changes: [fn(&mut Shown); 12] = [
             |s| s.cluster = s.cluster.take().map(|c| Arc::new((*c).clone())),
             |s| s.snapshot = Some(Arc::new(snapshot())),
-            |s| drop(s.own.insert(HEADLESS, Own::Object(Arc::new(1)))),
+            |s| drop(s.own.insert(HEADLESS, Own::Object(kept()))),
             |s| drop(s.own.insert(HEADLESS, Own::Unseen(ObjectState::NotInstalled))),
             |s| s.own.clear(),
-            |s| drop(s.own.insert(Owned::Budget, Own::Object(Arc::new(1)))),
+            |s| drop(s.own.insert(Owned::Budget, Own::Object(kept()))),
             |s| s.members.clear(),
             |s| s.members[0].object = member(),
-            |s| s.members[0].pod = Some(Arc::default()),
-            |s| s.members[0].pvc = Some(Arc::default()),
+            |s| s.members[0].pod = Some(kept()),
+            |s| s.members[0].pvc = Some(kept()),
             |s| s.members[0].data_unknown = true,
             |s| drop(s.secrets.insert("s".into(), Named::Unknown)),
         ];

@@ -106,8 +106,15 @@ impl World {
         let members = self.all("EtcdMember").map(|o| {
             let object: Arc<EtcdMember> = Arc::new(serde_json::from_value(o.clone()).unwrap());
             let name = object.name_any();
-            let pvc = self.get("PersistentVolumeClaim", &names::pvc(&name));
-            ShownMember { pod: self.get("Pod", &name), pvc, data_unknown: false, object }
+            let pvc = self
+                .get::<PersistentVolumeClaim>("PersistentVolumeClaim", &names::pvc(&name))
+                .map(Kept::whole);
+            ShownMember {
+                pod: self.get::<Pod>("Pod", &name).map(Kept::whole),
+                pvc,
+                data_unknown: false,
+                object,
+            }
         });
         Shown {
             cluster: self.get("EtcdCluster", name),
@@ -115,11 +122,11 @@ impl World {
             own: BTreeMap::from_iter(
                 [
                     self.get::<Service>("Service", &names::headless_service(name))
-                        .map(|live| (Owned::Service(ServiceKind::Headless), Own::Object(live))),
+                        .map(|live| (Owned::Service(ServiceKind::Headless), Own::Object(Kept::whole(live)))),
                     self.get::<Service>("Service", &names::client_service(name))
-                        .map(|live| (Owned::Service(ServiceKind::Client), Own::Object(live))),
+                        .map(|live| (Owned::Service(ServiceKind::Client), Own::Object(Kept::whole(live)))),
                     self.get::<PodDisruptionBudget>("PodDisruptionBudget", &names::disruption_budget(name))
-                        .map(|live| (Owned::Budget, Own::Object(live))),
+                        .map(|live| (Owned::Budget, Own::Object(Kept::whole(live)))),
                 ]
                 .into_iter()
                 .flatten(),
@@ -205,14 +212,14 @@ impl World {
             ClusterAction::Repair(object @ Owned::Service(kind)) => {
                 let live = shown.own[&object].get::<Service>().unwrap();
                 let wanted = service(cluster, kind, None).unwrap();
-                let change = Service::repair(live, &wanted).unwrap();
+                let change = Service::repair(&live, &wanted).unwrap();
                 self.patch("Service", &wanted.name_any(), &change);
             }
             ClusterAction::PutBudget { min_available, .. } => {
                 let wanted = disruption_budget(cluster, min_available, None).unwrap();
                 match shown.own.get(&Owned::Budget).and_then(Own::get::<PodDisruptionBudget>) {
                     Some(live) => {
-                        let change = PodDisruptionBudget::repair(live, &wanted).unwrap();
+                        let change = PodDisruptionBudget::repair(&live, &wanted).unwrap();
                         self.patch("PodDisruptionBudget", &wanted.name_any(), &change);
                     }
                     None => self.objects.push(json!(wanted)),
@@ -243,7 +250,7 @@ impl World {
             MemberDecision::Act(action) => {
                 let done = action.name();
                 if let MemberAction::PatchPod { instruction, voter_label, .. } = action {
-                    let live = &shown.pod.as_ref().unwrap().metadata;
+                    let live = &shown.pod.as_ref().and_then(Kept::open::<Pod>).unwrap().metadata;
                     self.patch("Pod", &name, &pod_change(live, &shown.object, &instruction, voter_label));
                 }
                 Some(done)

@@ -3,7 +3,6 @@
 //! lost its labels by hand. Owns that memory and the reads that keep it true. Decides nothing.
 
 use std::{
-    any::Any,
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -13,7 +12,7 @@ use etcd_operator_api::{EtcdCluster, EtcdMember};
 use kube::ResourceExt as _;
 
 use super::Kubernetes;
-use crate::stores::{Kind, Stored, Stores, Touched};
+use crate::stores::{Kept, Kind, Stored, Stores, Touched};
 
 /// How often an object that was found is looked at again. A person who has cleared the way waits for this.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -30,7 +29,7 @@ enum Found {
     /// The API server has not been asked yet.
     Nothing,
     /// It is there.
-    Object(Arc<dyn Any + Send + Sync>),
+    Object(Kept),
     /// It is not there.
     Missing,
 }
@@ -52,7 +51,7 @@ impl Wants {
             Wants::Cluster(owner) => stores.get::<EtcdCluster>(namespace, owner).is_some(),
             Wants::Member(owner) => stores.get::<EtcdMember>(namespace, owner).is_some(),
         };
-        there && stores.get::<K>(namespace, name).is_none()
+        there && stores.kept::<K>(namespace, name).is_none()
     }
 
     /// The news that more is known about this object.
@@ -73,10 +72,10 @@ impl Unseen {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn get<K: Stored>(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+    fn get<K: Stored>(&self, namespace: &str, name: &str) -> Option<Kept> {
         let at = (K::KIND, namespace.to_owned(), name.to_owned());
         self.with(|memory| match memory.get(&at) {
-            Some(Found::Object(object)) => object.clone().downcast().ok(),
+            Some(Found::Object(object)) => Some(object.clone()),
             _ => None,
         })
     }
@@ -85,7 +84,12 @@ impl Unseen {
 impl Kubernetes {
     /// The object of that name, if the watch shows it or a live read found it.
     pub(super) fn find<K: Stored>(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
-        self.0.stores.get(namespace, name).or_else(|| self.0.unseen.get(namespace, name))
+        self.kept::<K>(namespace, name)?.open()
+    }
+
+    /// The same, not opened yet.
+    pub(super) fn kept<K: Stored>(&self, namespace: &str, name: &str) -> Option<Kept> {
+        self.0.stores.kept::<K>(namespace, name).or_else(|| self.0.unseen.get::<K>(namespace, name))
     }
 
     /// An object with a needed name is there, and the watch does not show it. It is looked at
@@ -93,7 +97,7 @@ impl Kubernetes {
     pub(super) fn note<K: Stored>(&self, wanted: Wants, live: K) -> Arc<K> {
         let at = (K::KIND, live.namespace().unwrap_or_default(), live.name_any());
         let live = Arc::new(live);
-        self.look_after::<K>(wanted, at, Found::Object(live.clone()), AGAIN);
+        self.look_after::<K>(wanted, at, Found::Object(Kept::whole(live.clone())), AGAIN);
         live
     }
 
@@ -125,7 +129,7 @@ impl Kubernetes {
                     return;
                 }
                 let found = match parts.reader.get::<K>(&at.1, &at.2).await {
-                    Ok(Some(live)) => Found::Object(Arc::new(live)),
+                    Ok(Some(live)) => Found::Object(Kept::whole(Arc::new(live))),
                     Ok(None) => {
                         pause = MISSING;
                         Found::Missing

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    marker::PhantomData,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
@@ -11,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use tokio::time::Instant;
 
-use super::kinds::Watched;
+use super::{kept::Kept, kinds::Watched};
 use crate::objects::controller_uid;
 
 /// Namespace and name.
@@ -19,11 +20,12 @@ pub(crate) type Key = (String, String);
 
 #[derive(Debug)]
 struct Inner<K> {
-    objects: HashMap<Key, Arc<K>>,
+    /// The indexes share these keys.
+    objects: HashMap<Arc<Key>, Kept>,
     /// By [`owner_of`]. Sorted, so that lookups come out in one order.
-    by_owner: HashMap<String, Vec<Key>>,
+    by_owner: HashMap<String, Vec<Arc<Key>>>,
     /// By namespace and cluster name.
-    by_cluster: HashMap<Key, Vec<Key>>,
+    by_cluster: HashMap<Key, Vec<Arc<Key>>>,
     /// What does not decode, with the reason.
     unreadable: BTreeMap<Key, String>,
     /// The UIDs of objects that are gone, and since when. The answer to a write may come after the news that its object is
@@ -35,6 +37,7 @@ struct Inner<K> {
     listed: Option<Instant>,
     /// When the last answers to our writes came. A list that was begun before does not have them.
     answered: HashMap<Key, Instant>,
+    kind: PhantomData<K>,
 }
 
 /// No list takes longer.
@@ -106,6 +109,7 @@ impl<K> Default for Cache<K> {
             is_served: None,
             listed: None,
             answered: HashMap::new(),
+            kind: PhantomData,
         }))
     }
 }
@@ -121,39 +125,43 @@ impl<K: Watched> Cache<K> {
     }
 
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+        self.kept(namespace, name)?.open()
+    }
+
+    pub(crate) fn kept(&self, namespace: &str, name: &str) -> Option<Kept> {
         self.read().objects.get(&(namespace.to_owned(), name.to_owned())).cloned()
     }
 
     /// Whether an object has this UID. It costs what is stored.
     pub(crate) fn has_uid(&self, uid: &str) -> bool {
-        self.read().objects.values().any(|object| object.meta().uid.as_deref() == Some(uid))
+        self.all().iter().any(|object| object.meta().uid.as_deref() == Some(uid))
     }
 
     /// In no order.
     pub(crate) fn all(&self) -> Vec<Arc<K>> {
-        self.read().objects.values().cloned().collect()
+        self.read().objects.values().filter_map(Kept::open).collect()
     }
 
     /// Sorted by namespace and name.
     pub(crate) fn owned_by(&self, uid: &str) -> Vec<Arc<K>> {
         let inner = self.read();
         let keys = inner.by_owner.get(uid).into_iter().flatten();
-        keys.filter_map(|key| inner.objects.get(key)).cloned().collect()
+        keys.filter_map(|key| inner.get(key)).collect()
     }
 
     /// Sorted by name. It costs what is stored.
     pub(crate) fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         let inner = self.read();
-        let mut found: Vec<_> = inner.objects.iter().filter(|((of, _), _)| of == namespace).collect();
+        let mut found: Vec<_> = inner.objects.iter().filter(|(key, _)| key.0 == namespace).collect();
         found.sort_by_key(|(key, _)| *key);
-        found.into_iter().map(|(_, object)| object.clone()).collect()
+        found.into_iter().filter_map(|(_, object)| object.open()).collect()
     }
 
     /// Sorted by name.
     pub(crate) fn of_cluster(&self, namespace: &str, cluster: &str) -> Vec<Arc<K>> {
         let inner = self.read();
         let keys = inner.by_cluster.get(&(namespace.to_owned(), cluster.to_owned())).into_iter().flatten();
-        keys.filter_map(|key| inner.objects.get(key)).cloned().collect()
+        keys.filter_map(|key| inner.get(key)).collect()
     }
 
     pub(crate) fn unreadable(&self) -> Vec<(Key, String)> {
@@ -166,22 +174,22 @@ impl<K: Watched> Cache<K> {
 
     /// Stores what a list shows, unless a write of ours has brought something later. Returns the object that it replaces, or
     /// an error if it is the very same.
-    pub(crate) fn list(&self, object: Arc<K>, list: &Relist) -> Result<Option<Arc<K>>, Same> {
+    pub(crate) fn list(&self, object: &K, list: &Relist) -> Result<Option<Arc<K>>, Same> {
         let mut inner = self.write();
         // All others may have an earlier version than before: an API server whose data was restored begins again.
-        let since = inner.came_since(list, &key_of(&*object));
+        let since = inner.came_since(list, &key_of(object));
         inner.insert(object, |new, old| {
             if since { is_later(new, old) } else { new.resource_version != old.resource_version }
         })
     }
 
     /// Stores what a watch shows, unless a write of ours has brought something later.
-    pub(crate) fn insert(&self, object: Arc<K>) -> Result<Option<Arc<K>>, Same> {
+    pub(crate) fn insert(&self, object: &K) -> Result<Option<Arc<K>>, Same> {
         self.write().insert(object, is_later)
     }
 
     /// Stores what the API server answered to a write that was sent at `sent`, unless the watch has shown something later.
-    pub(crate) fn answered(&self, object: Arc<K>, sent: Instant) -> Result<Option<Arc<K>>, Same> {
+    pub(crate) fn answered(&self, object: &K, sent: Instant) -> Result<Option<Arc<K>>, Same> {
         let mut inner = self.write();
         let now = Instant::now();
         let recent = |since: &Instant| now.duration_since(*since) <= timeouts::API_CALL;
@@ -190,7 +198,7 @@ impl<K: Watched> Cache<K> {
             return Err(Same);
         }
         inner.answered.retain(|_, at| now.duration_since(*at) < LONGEST_LIST);
-        inner.answered.insert(key_of(&*object), now);
+        inner.answered.insert(key_of(object), now);
         inner.insert(object, is_later)
     }
 
@@ -201,8 +209,8 @@ impl<K: Watched> Cache<K> {
         let now = Instant::now();
         inner.gone.retain(|_, since| now.duration_since(*since) <= timeouts::API_CALL);
         inner.gone.extend(uid.map(|uid| (uid.to_owned(), now)));
-        let another = |old: &Arc<K>| uid.is_some() && old.meta().uid.as_deref() != uid;
-        if inner.objects.get(key).is_some_and(another) {
+        let another = |old: Arc<K>| uid.is_some() && old.meta().uid.as_deref() != uid;
+        if inner.get(key).is_some_and(another) {
             return None;
         }
         inner.remove(key)
@@ -237,15 +245,19 @@ impl<K: Watched> Cache<K> {
         let came_later = |key: &Key| {
             let later =
                 |meta: &ObjectMeta| meta.deletion_timestamp.is_none() && version(meta) > Some(list.newest);
-            inner.came_since(list, key) && inner.objects.get(key).is_some_and(|object| later(object.meta()))
+            inner.came_since(list, key) && inner.get(key).is_some_and(|object| later(object.meta()))
         };
-        let keys = inner.objects.keys().chain(inner.unreadable.keys());
+        let keys = inner.objects.keys().map(Arc::as_ref).chain(inner.unreadable.keys());
         let in_scope = keys.filter(|key| scope.is_none_or(|namespace| key.0 == namespace));
         in_scope.filter(|key| !list.present.contains(*key) && !came_later(key)).cloned().collect()
     }
 }
 
 impl<K: Watched> Inner<K> {
+    fn get(&self, key: &Key) -> Option<Arc<K>> {
+        self.objects.get(key)?.open()
+    }
+
     /// Whether the answer to a write of ours came after this list was begun.
     fn came_since(&self, list: &Relist, key: &Key) -> bool {
         self.answered.get(key).is_some_and(|at| *at >= list.begun)
@@ -253,28 +265,28 @@ impl<K: Watched> Inner<K> {
 
     fn insert(
         &mut self,
-        object: Arc<K>,
+        object: &K,
         is_news: impl Fn(&ObjectMeta, &ObjectMeta) -> bool,
     ) -> Result<Option<Arc<K>>, Same> {
-        let key = key_of(&*object);
-        self.unreadable.remove(&key);
+        let key = Arc::new(key_of(object));
+        self.unreadable.remove(key.as_ref());
         object.meta().uid.as_ref().map(|uid| self.gone.remove(uid));
-        let (new, old) = (object.meta(), self.objects.get(&key));
+        let (new, old) = (object.meta(), self.get(&key));
         if old.is_some_and(|old| old.meta().uid == new.uid && !is_news(new, old.meta())) {
             return Err(Same);
         }
         let old = self.remove(&key);
-        put_in(&mut self.by_owner, owner_of(&*object), &key);
+        put_in(&mut self.by_owner, owner_of(object), &key);
         if let Some(cluster) = object.cluster_name() {
             let cluster = (key.0.clone(), cluster.to_owned());
             put_in(&mut self.by_cluster, cluster, &key);
         }
-        self.objects.insert(key, object);
+        self.objects.insert(key, Kept::of(object));
         Ok(old)
     }
 
     fn remove(&mut self, key: &Key) -> Option<Arc<K>> {
-        let old = self.objects.remove(key)?;
+        let old = self.objects.remove(key)?.open::<K>()?;
         take_out(&mut self.by_owner, &owner_of(&*old), key);
         if let Some(cluster) = old.cluster_name() {
             take_out(&mut self.by_cluster, &(key.0.clone(), cluster.to_owned()), key);
@@ -284,7 +296,7 @@ impl<K: Watched> Inner<K> {
 }
 
 /// Keeps the entry sorted. Most have one key, for which a tree would take ten times the memory.
-fn put_in<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Key>>, at: I, key: &Key) {
+fn put_in<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Arc<Key>>>, at: I, key: &Arc<Key>) {
     let keys = index.entry(at).or_insert_with(|| Vec::with_capacity(1));
     if let Err(place) = keys.binary_search(key) {
         keys.insert(place, key.clone());
@@ -292,9 +304,9 @@ fn put_in<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Key>>, at: I, key:
 }
 
 /// Empty entries go, so that a fleet that comes and goes leaves nothing behind.
-fn take_out<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Key>>, at: &I, key: &Key) {
+fn take_out<I: std::hash::Hash + Eq>(index: &mut HashMap<I, Vec<Arc<Key>>>, at: &I, key: &Key) {
     if let Some(keys) = index.get_mut(at) {
-        if let Ok(place) = keys.binary_search(key) {
+        if let Ok(place) = keys.binary_search_by(|other| other.as_ref().cmp(key)) {
             keys.remove(place);
         }
         if keys.is_empty() {

@@ -19,7 +19,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::Resource;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Shared, Starter, Touched, Unreadable, cache::Cache};
 use crate::{objects::DATA_DIR_FLAG, owned::certificate::Certificate};
@@ -30,6 +30,7 @@ pub trait Watched:
     + Clone
     + Debug
     + DeserializeOwned
+    + Serialize
     + Send
     + Sync
     + 'static
@@ -96,7 +97,7 @@ macro_rules! kinds {
             pub(super) fn everything(&self) -> Vec<Touched> {
                 let mut all = Vec::new();
                 $(if <$kind>::OWN {
-                    all.extend(self.caches.$name.all().iter().map(|object| self.news_of(object)));
+                    all.extend(self.caches.$name.all().iter().map(|object| self.news_of(&**object)));
                 })+
                 all
             }

@@ -6,6 +6,7 @@
 
 mod cache;
 mod feed;
+mod kept;
 mod kinds;
 mod watch;
 
@@ -34,6 +35,7 @@ pub use kinds::{Kind, Stored, Watched};
 use watch::{Progress, Watch};
 
 pub(crate) use cache::Key;
+pub(crate) use kept::Kept;
 pub(crate) use watch::Backoff;
 
 /// An object that does not decode as this version of the API.
@@ -194,6 +196,11 @@ impl Stores {
     /// The object of that name, pruned. Of a kind that is not our own only if it carries our label.
     pub fn get<K: Stored>(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         K::cache(&self.shared.caches).get(namespace, name)
+    }
+
+    /// The same, for a reader that first asks whether it has changed.
+    pub(crate) fn kept<K: Stored>(&self, namespace: &str, name: &str) -> Option<Kept> {
+        K::cache(&self.shared.caches).kept(namespace, name)
     }
 
     /// Whether the API server serves the kind: one that is optional may not be installed. None until it has answered.

@@ -461,21 +461,21 @@ fn a_list_that_began_before_a_write_of_ours_does_not_take_its_answer_back() {
         let mut object = member(name, "c", "o");
         object["metadata"]["resourceVersion"] = json!(version.to_string());
         crate::patch::apply(&mut object, &json!({ "metadata": more }));
-        Arc::new(serde_json::from_value::<EtcdMember>(object).unwrap())
+        serde_json::from_value::<EtcdMember>(object).unwrap()
     };
     let cache = cache::Cache::<EtcdMember>::default();
     let before = tokio::time::Instant::now();
-    let _ = cache.answered(object("earlier", 3, json!({})), before);
+    let _ = cache.answered(&object("earlier", 3, json!({})), before);
     let mut list = cache::Relist::begin();
     for (name, version, more) in [
         ("listed", 9, json!({})),
         ("created", 8, json!({})),
         ("deleted", 7, json!({"deletionTimestamp": "2026-01-01T00:00:00Z"})),
     ] {
-        assert!(cache.answered(object(name, version, more), before).is_ok());
+        assert!(cache.answered(&object(name, version, more), before).is_ok());
     }
-    list.shows(&*object("listed", 5, json!({})));
-    assert!(cache.list(object("listed", 5, json!({})), &list).is_err(), "it is older");
+    list.shows(&object("listed", 5, json!({})));
+    assert!(cache.list(&object("listed", 5, json!({})), &list).is_err(), "it is older");
     let gone: Vec<String> = cache.missing_from(None, &list).into_iter().map(|key| key.1).collect();
     assert_eq!(gone.len(), 2, "{gone:?}");
     assert!(gone.contains(&"earlier".into()) && gone.contains(&"deleted".into()), "{gone:?}");

@@ -119,10 +119,10 @@ impl<K: Stored> Watch<K> {
         let cache = K::cache(&self.shared.caches);
         match object {
             Ok(object) => {
-                let object = kept(object);
+                let object = pruned(object);
                 let replaced = match list {
-                    Some(list) => cache.list(object.clone(), list),
-                    None => cache.insert(object.clone()),
+                    Some(list) => cache.list(&object, list),
+                    None => cache.insert(&object),
                 };
                 self.shared.tell_of(&object, replaced);
             }
@@ -153,11 +153,10 @@ impl<K: Stored> Watch<K> {
 }
 
 /// What is kept of an object.
-fn kept<K: Stored>(mut object: K) -> Arc<K> {
+fn pruned<K: Stored>(mut object: K) -> K {
     kinds::meta(object.meta_mut());
     object.prune();
-    // A copy has no spare capacity. The lists of the original do, and one place for a volume or a container takes kilobytes.
-    Arc::new(object.clone())
+    object
 }
 
 impl Shared {
@@ -167,8 +166,8 @@ impl Shared {
         let ours =
             |(key, value): (&String, &String)| key == labels::MANAGED_BY && value == labels::MANAGED_BY_VALUE;
         if K::OWN || object.meta().labels.iter().flatten().any(ours) {
-            let object = kept(object);
-            let replaced = K::cache(&self.caches).answered(object.clone(), sent);
+            let object = pruned(object);
+            let replaced = K::cache(&self.caches).answered(&object, sent);
             self.tell_of(&object, replaced);
         }
     }
@@ -176,23 +175,23 @@ impl Shared {
     /// The object of that name is gone.
     pub(crate) fn removed<K: Stored>(&self, key: &Key, uid: Option<&str>) {
         if let Some(old) = K::cache(&self.caches).remove(key, uid) {
-            self.tell(&old);
+            self.tell(&*old);
         }
     }
 
     /// Only what is different is news: a relist shows everything again.
-    fn tell_of<K: Stored>(&self, object: &Arc<K>, replaced: Result<Option<Arc<K>>, Same>) {
+    fn tell_of<K: Stored>(&self, object: &K, replaced: Result<Option<Arc<K>>, Same>) {
         if let Ok(old) = replaced {
-            old.iter().chain([object]).for_each(|object| self.tell(object));
+            old.as_deref().into_iter().chain([object]).for_each(|object| self.tell(object));
         }
     }
 
-    fn tell<K: Stored>(&self, object: &Arc<K>) {
+    fn tell<K: Stored>(&self, object: &K) {
         self.feed.push(self.news_of(object));
     }
 
-    pub(super) fn news_of<K: Stored>(&self, object: &Arc<K>) -> Touched {
-        let (namespace, name) = key_of(&**object);
+    pub(super) fn news_of<K: Stored>(&self, object: &K) -> Touched {
+        let (namespace, name) = key_of(object);
         let owner = object
             .meta()
             .owner_references
