@@ -167,6 +167,8 @@ impl Actor for ClusterSupervisor {
         message: SupervisorMsg,
         state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
+        let span = state.span.clone();
+        let inside = span.enter();
         match message {
             SupervisorMsg::Wake => {
                 state.context.metrics.woke("supervisor", state.me.arrived());
@@ -186,7 +188,7 @@ impl Actor for ClusterSupervisor {
             SupervisorMsg::DefragStatusWritten(result) => state.defrag_status_written(result),
             SupervisorMsg::Panicked(words) => return Err(words.into()),
         }
-        let span = state.span.clone();
+        drop(inside);
         state.turn(&myself).instrument(span).await
     }
 

@@ -84,6 +84,8 @@ pub(crate) struct GuardArgs {
 /// A guard's state.
 pub(crate) struct GuardState {
     args: GuardArgs,
+    /// On every log line of this guard.
+    span: tracing::Span,
     memory: GuardMemory,
     questions: BTreeMap<Uid, Question>,
     tasks: Tasks,
@@ -107,6 +109,7 @@ impl Actor for QuorumGuard {
         args.board.with(|memory| memory.defragments(None));
         Ok(GuardState {
             memory: GuardMemory::new(args.clock.now(), args.fresh),
+            span: tracing::info_span!("guard", namespace = %args.key.namespace, cluster = %args.key.name),
             args,
             questions: BTreeMap::new(),
             tasks: Tasks::default(),
@@ -127,14 +130,13 @@ impl Actor for QuorumGuard {
             GuardMsg::Survey => state.survey = true,
             GuardMsg::Turn => {
                 state.turn_pending = false;
-                let key = &state.args.key;
-                let span = tracing::info_span!("guard", namespace = %key.namespace, cluster = %key.name);
+                let span = state.span.clone();
                 // Boxed, so that a guard at rest needs no memory for it.
                 Box::pin(state.turn(&myself).instrument(span)).await;
             }
             GuardMsg::Defragmented(ended) => {
                 let (question, target, answer, look) = *ended;
-                state.defragmented(question, &target, answer, look);
+                state.span.clone().in_scope(|| state.defragmented(question, &target, answer, look));
             }
             GuardMsg::Panicked(words) => return Err(words.into()),
         }

@@ -16,6 +16,8 @@ pub(crate) fn start(filter: &str, text: bool) -> Result<(), String> {
     let filter: Targets = filter.parse().map_err(|e| format!("--log {filter:?}: {e}"))?;
     // It shows the whole of an answer that it cannot read, which may be a Secret. The error itself reaches whoever asked.
     let filter = filter.with_target("kube_client::client", LevelFilter::ERROR);
+    // It opens two spans for each actor, which take memory and name no cluster. The actors have their own.
+    let filter = filter.with_target("ractor", LevelFilter::WARN);
     let layer = if text {
         fmt::layer().with_writer(std::io::stderr).boxed()
     } else {
