@@ -84,6 +84,7 @@ impl Metrics {
         inner.process.starts_delayed();
         inner.process.idle_connections_closed();
         inner.process.replacements_delayed();
+        inner.process.events_dropped();
         for actor in ["supervisor", "guard", "member"] {
             inner.process.actor_restarts(actor);
         }
@@ -216,6 +217,11 @@ impl Metrics {
         self.0.process.replacements_delayed().inc();
     }
 
+    /// An Event did not fit into the queue, or could not be written.
+    pub fn event_dropped(&self) {
+        self.0.process.events_dropped().inc();
+    }
+
     /// A request to the API server is over.
     pub fn asked_api(&self, request: &Request, now: Time) {
         let code = request.code.map_or_else(|| "none".to_owned(), |code| code.to_string());
@@ -315,6 +321,19 @@ fn seconds(time: Time) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dropped_events_are_counted_from_zero() {
+        let mut registry = Registry::default();
+        let metrics = Metrics::register(&mut registry, true);
+        for count in 0..2 {
+            let mut text = String::new();
+            prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+            let series = format!("\netcd_operator_events_dropped_total {count}\n");
+            assert!(text.replace("{}", "").contains(&series), "{text}");
+            metrics.event_dropped();
+        }
+    }
 
     #[test]
     fn the_expiry_of_a_certificate_is_shown_in_seconds_with_its_port() {

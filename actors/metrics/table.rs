@@ -156,6 +156,8 @@ metrics! {
         Counter idle_connections_closed() 0;
         /// Tries to replace a member that were put off by --max-concurrent-replacements
         Counter replacements_delayed() 0;
+        /// Kubernetes Events that were dropped because the queue was full or the write failed
+        Counter events_dropped() 0;
         /// Time until a member's etcd answered. Code is none if it did not
         Histogram etcd_call_duration_seconds(call, code) 0;
         /// When the API server last accepted this watch. It ends each within a minute, so an older one is broken

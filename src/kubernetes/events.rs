@@ -4,13 +4,7 @@
 //! bounded, what does not fit is dropped and counted, and one task sends them slowly enough to never
 //! compete with the operator's work. Nothing reads Events back.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use etcd_operator_api::conditions::cut;
 use etcd_operator_core::reason::Reason;
@@ -33,20 +27,26 @@ const QUEUE: usize = 1_000;
 const PAUSE: Duration = Duration::from_millis(50);
 /// The limit of one write.
 const WRITE: Duration = Duration::from_secs(5);
-/// How long kube's recorder counts what repeats into one Event.
-const SERIES: Duration = Duration::from_secs(6 * 60);
+/// How many are sent through one of kube's recorders. It keeps a copy of each, 3 kB, to count what repeats into one Event. It has no
+/// limit of its own, and never shrinks.
+const REMEMBERED: usize = 400;
 /// Longest note that the API server takes, in bytes.
 const NOTE: usize = 1_024;
 
 /// Sends Events. Clones share one queue and one task, which ends with the last clone.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Events {
     queue: mpsc::Sender<(Event, ObjectReference)>,
-    dropped: Arc<AtomicU64>,
+    dropped: Arc<dyn Fn() + Send + Sync>,
     _task: Arc<Task>,
 }
 
-#[derive(Debug)]
+impl fmt::Debug for Events {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Events({} free)", self.queue.capacity())
+    }
+}
+
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -58,28 +58,31 @@ impl Drop for Task {
 impl Events {
     /// Starts the task that sends them. `instance` names this process: its Pod's name or its host's.
     pub fn start(client: Client, instance: String) -> Self {
+        Self::start_counting(client, instance, || {})
+    }
+
+    /// As [`Events::start`]. `dropped` is called for each Event that does not fit into the queue or cannot be written.
+    pub fn start_counting(
+        client: Client,
+        instance: String,
+        dropped: impl Fn() + Send + Sync + 'static,
+    ) -> Self {
         let reporter = Reporter { controller: CONTROLLER.to_owned(), instance: Some(instance) };
         let (queue, mut queued) = mpsc::channel::<(Event, ObjectReference)>(QUEUE);
-        let dropped = Arc::new(AtomicU64::new(0));
+        let dropped: Arc<dyn Fn() + Send + Sync> = Arc::new(dropped);
         let failed = dropped.clone();
         let task = tokio::spawn(async move {
-            let mut recorder = Recorder::new(client.clone(), reporter.clone());
             loop {
-                let next = match timeout(SERIES, queued.recv()).await {
-                    Ok(next) => next,
-                    Err(_) => {
-                        // All its copies of Events have expired. It drops them only as it sends, and never shrinks its table.
-                        recorder = Recorder::new(client.clone(), reporter.clone());
-                        queued.recv().await
+                let recorder = Recorder::new(client.clone(), reporter.clone());
+                for _ in 0..REMEMBERED {
+                    let Some((event, object)) = queued.recv().await else { return };
+                    let outcome = timeout(WRITE, recorder.publish(&event, &object)).await;
+                    if !matches!(outcome, Ok(Ok(()))) {
+                        failed();
+                        tracing::debug!(reason = event.reason, ?outcome, "cannot write an Event");
                     }
-                };
-                let Some((event, object)) = next else { break };
-                let outcome = timeout(WRITE, recorder.publish(&event, &object)).await;
-                if !matches!(outcome, Ok(Ok(()))) {
-                    failed.fetch_add(1, Ordering::Relaxed);
-                    tracing::debug!(reason = event.reason, ?outcome, "cannot write an Event");
+                    sleep(PAUSE).await;
                 }
-                sleep(PAUSE).await;
             }
         });
         Self { queue, dropped, _task: Arc::new(Task(task)) }
@@ -120,18 +123,15 @@ impl Events {
             secondary: about,
         };
         if self.queue.try_send((event, object)).is_err() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+            (self.dropped)();
         }
-    }
-
-    /// How many were dropped because too many waited, or could not be written.
-    pub fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 
     use super::*;
@@ -171,14 +171,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_event_is_remembered_after_a_quiet_time() {
+    async fn only_so_many_events_are_remembered() {
         let api = FakeApi::default();
         let events = Events::start(api.client(), "pod-a".into());
-        for _ in 0..2 {
+        for _ in 0..=REMEMBERED {
             events.tell(&pod("p"), Reason::ScalingDown, "shrinking");
-            // The recorder goes by the wall clock, so by itself it would count the second into the first.
-            sleep(SERIES * 2).await;
         }
+        sleep(Duration::from_secs(60)).await;
         let created = api.take_log().iter().filter(|r| r.method == http::Method::POST).count();
         assert_eq!(created, 2);
     }
@@ -187,12 +186,18 @@ mod tests {
     async fn an_api_server_that_hangs_costs_events_and_no_time() {
         let api = FakeApi::default();
         api.faults(|_| Fault::Hang);
-        let events = Events::start(api.client(), "pod-a".into());
+        let dropped = Arc::new(AtomicUsize::new(0));
+        let count = dropped.clone();
+        let events = Events::start_counting(api.client(), "pod-a".into(), move || {
+            count.fetch_add(1, Ordering::Relaxed);
+        });
         let began = tokio::time::Instant::now();
         for i in 0..3 * QUEUE {
             events.tell(&pod(&format!("p{i}")), Reason::PodCreated, "made");
         }
         assert_eq!(began.elapsed(), Duration::ZERO);
-        assert!(events.dropped() >= 2 * QUEUE as u64 - 1, "{}", events.dropped());
+        assert_eq!(dropped.load(Ordering::Relaxed), 2 * QUEUE, "those that do not fit");
+        sleep(WRITE + Duration::from_secs(1)).await;
+        assert_eq!(dropped.load(Ordering::Relaxed), 2 * QUEUE + 1, "and the first write");
     }
 }

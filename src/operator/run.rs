@@ -121,7 +121,10 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
     let namespaces: Vec<String> =
         watch_namespace.iter().map(|n| n.trim().to_owned()).filter(|n| !n.is_empty()).collect();
     let instance = std::env::var("POD_NAME").unwrap_or_else(|_| "etcd-operator".to_owned());
-    let events = Events::start(api.clone(), instance);
+    let events = Events::start_counting(api.clone(), instance, {
+        let metrics = metrics.clone();
+        move || metrics.event_dropped()
+    });
     // A pool of its own: renewals must not queue behind other calls.
     let lease_client = client::client(&config, tell)?;
     let settings = leader_elect.then(|| LeaseSettings {

@@ -502,7 +502,6 @@ async fn an_event_is_accepted_and_found_at_its_object() {
     assert!(
         found.iter().all(|e| e.regarding.as_ref().and_then(|r| r.uid.as_deref()) == cluster.uid().as_deref())
     );
-    assert_eq!(events.dropped(), 0);
 }
 
 #[tokio::test]
