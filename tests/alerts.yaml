@@ -173,7 +173,7 @@ tests:
         eval_time: 16m
         exp_samples: [{labels: '{port="peer"}', value: 1}]
 
-  - name: a database at nine tenths of its quota is told of, one at half is not
+  - name: a database at nine tenths of its quota is told of, one at half or of another etcd is not
     interval: 1m
     input_series:
       - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="c", pod="c-full"}
@@ -184,12 +184,50 @@ tests:
         values: 50x20
       - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="c", pod="c-half"}
         values: 100x20
+      - series: etcd_mvcc_db_total_size_in_bytes{namespace="kube-system", pod="etcd"}
+        values: 90x20
+      - series: etcd_server_quota_backend_bytes{namespace="kube-system", pod="etcd"}
+        values: 100x20
     promql_expr_test:
       - expr: count by (pod) (ALERTS{alertname="EtcdDatabaseNearQuota", alertstate="firing"})
         eval_time: 11m
         exp_samples: [{labels: '{pod="c-full"}', value: 1}]
 
-  - name: a nearly full volume of a member is told of, one of another program is not
+  - name: fast growth raises an alert. Slow growth, one import, a database that rests over its quota and another etcd do not
+    interval: 1m
+    input_series:
+      - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="fast", pod="fast-x"}
+        values: 100+5x60
+      - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="fast", pod="fast-x"}
+        values: 1000x60
+      - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="slow", pod="slow-x"}
+        values: 100+1x60
+      - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="slow", pod="slow-x"}
+        values: 1000x60
+      - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="import", pod="import-x"}
+        values: 100+1x10 600+1x50
+      - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="import", pod="import-x"}
+        values: 1000x60
+      - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="over", pod="over-x"}
+        values: 1100x60
+      - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="over", pod="over-x"}
+        values: 1000x60
+      - series: etcd_mvcc_db_total_size_in_bytes{namespace="kube-system", pod="etcd"}
+        values: 100+5x60
+      - series: etcd_server_quota_backend_bytes{namespace="kube-system", pod="etcd"}
+        values: 1000x60
+    alert_rule_test:
+      - alertname: EtcdDatabaseGrowsFast
+        eval_time: 29m
+      - alertname: EtcdDatabaseGrowsFast
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {namespace: a, etcd_cluster: fast, severity: warning}
+            exp_annotations:
+              summary: The database of etcd a/fast will reach its quota within 4 hours at this rate
+              runbook: docs/alerts.md#etcddatabasegrowsfast
+
+  - name: a nearly full volume of a member is told of, one of another program or another etcd is not
     interval: 1m
     input_series:
       - series: kubelet_volume_stats_available_bytes{namespace="a", persistentvolumeclaim="data-c-x"}
@@ -202,10 +240,172 @@ tests:
         values: 10x20
       - series: kubelet_volume_stats_capacity_bytes{namespace="a", persistentvolumeclaim="data-postgres-0"}
         values: 100x20
+      - series: kubelet_volume_stats_available_bytes{namespace="kube-system", persistentvolumeclaim="data-etcd"}
+        values: 10x20
+      - series: kubelet_volume_stats_capacity_bytes{namespace="kube-system", persistentvolumeclaim="data-etcd"}
+        values: 100x20
+      - series: etcd_server_has_leader{namespace="kube-system", pod="etcd"}
+        values: 1x20
     promql_expr_test:
       - expr: count by (pod) (ALERTS{alertname="EtcdVolumeNearlyFull", alertstate="firing"})
         eval_time: 11m
         exp_samples: [{labels: '{pod="c-x"}', value: 1}]
+
+  - name: slow syncs or commits raise an alert. A short stall and another etcd do not
+    interval: 1m
+    input_series:
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-log", le="0.512"}
+        values: 0+98x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-log", le="1.024"}
+        values: 0+100x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-log", le="+Inf"}
+        values: 0+100x20
+      - series: etcd_disk_backend_commit_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-db", le="0.512"}
+        values: 0+98x20
+      - series: etcd_disk_backend_commit_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-db", le="1.024"}
+        values: 0+100x20
+      - series: etcd_disk_backend_commit_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-db", le="+Inf"}
+        values: 0+100x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-stall", le="0.256"}
+        values: 0+100x7 750+100x12
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-stall", le="0.512"}
+        values: 0+100x7 750+100x12
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-stall", le="1.024"}
+        values: 0+100x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="a", etcd_cluster="c", pod="c-stall", le="+Inf"}
+        values: 0+100x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="kube-system", pod="etcd", le="0.512"}
+        values: 0+98x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="kube-system", pod="etcd", le="1.024"}
+        values: 0+100x20
+      - series: etcd_disk_wal_fsync_duration_seconds_bucket{namespace="kube-system", pod="etcd", le="+Inf"}
+        values: 0+100x20
+      - series: etcd_disk_backend_commit_duration_seconds_bucket{namespace="kube-system", pod="etcd", le="0.512"}
+        values: 0+98x20
+      - series: etcd_disk_backend_commit_duration_seconds_bucket{namespace="kube-system", pod="etcd", le="1.024"}
+        values: 0+100x20
+      - series: etcd_disk_backend_commit_duration_seconds_bucket{namespace="kube-system", pod="etcd", le="+Inf"}
+        values: 0+100x20
+    alert_rule_test:
+      - alertname: EtcdDiskSlow
+        eval_time: 9m
+      - alertname: EtcdDiskSlow
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {namespace: a, etcd_cluster: c, pod: c-log, severity: warning}
+            exp_annotations:
+              summary: The disk of etcd member a/c-log is slow. 1% of its writes take 768ms or more
+              runbook: docs/alerts.md#etcddiskslow
+          - exp_labels: {namespace: a, etcd_cluster: c, pod: c-db, severity: warning}
+            exp_annotations:
+              summary: The disk of etcd member a/c-db is slow. 1% of its writes take 768ms or more
+              runbook: docs/alerts.md#etcddiskslow
+
+  - name: one slow link raises an alert. A few slow round trips and another etcd do not
+    interval: 1m
+    input_series:
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="far", pod="far-x", To="1", le="0.1024"}
+        values: 0x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="far", pod="far-x", To="1", le="0.2048"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="far", pod="far-x", To="1", le="+Inf"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="far", pod="far-x", To="2", le="0.1024"}
+        values: 0+3x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="far", pod="far-x", To="2", le="0.2048"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="far", pod="far-x", To="2", le="+Inf"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="near", pod="near-x", To="1", le="0.1024"}
+        values: 0+3x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="near", pod="near-x", To="1", le="0.2048"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="a", etcd_cluster="near", pod="near-x", To="1", le="+Inf"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="kube-system", pod="etcd", To="1", le="0.1024"}
+        values: 0x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="kube-system", pod="etcd", To="1", le="0.2048"}
+        values: 0+4x20
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{namespace="kube-system", pod="etcd", To="1", le="+Inf"}
+        values: 0+4x20
+    alert_rule_test:
+      - alertname: EtcdPeerNetworkSlow
+        eval_time: 9m
+      - alertname: EtcdPeerNetworkSlow
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {namespace: a, etcd_cluster: far, severity: warning}
+            exp_annotations:
+              summary: A round trip between two members of etcd a/far takes about 153.6ms
+              runbook: docs/alerts.md#etcdpeernetworkslow
+
+  - name: frequent elections raise an alert. A rollout, one member that keeps losing the leader and another etcd do not
+    interval: 1m
+    input_series:
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="unstable", pod="unstable-x"}
+        values: 1+1x20
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="unstable", pod="unstable-y"}
+        values: 1+1x20
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="unstable", pod="unstable-z"}
+        values: 1+1x20
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="rolls", pod="rolls-x"}
+        values: 9x5 1x3 2x10
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="rolls", pod="rolls-y"}
+        values: 9x7 1x1 2x10
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="rolls", pod="rolls-z"}
+        values: 9x9 10 1x9
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="one", pod="one-x"}
+        values: 1+1x20
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="one", pod="one-y"}
+        values: 1x20
+      - series: etcd_server_leader_changes_seen_total{namespace="a", etcd_cluster="one", pod="one-z"}
+        values: 1x20
+      - series: etcd_server_leader_changes_seen_total{namespace="kube-system", pod="etcd"}
+        values: 1+1x20
+    alert_rule_test:
+      - alertname: EtcdLeaderUnstable
+        eval_time: 9m
+      - alertname: EtcdLeaderUnstable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {namespace: a, etcd_cluster: unstable, severity: warning}
+            exp_annotations:
+              summary: The leader of etcd a/unstable has changed about 15 times in 15 minutes
+              runbook: docs/alerts.md#etcdleaderunstable
+
+  - name: writes that keep failing raise an alert. Rare failures, one election, a lost quorum and another etcd do not
+    interval: 1m
+    input_series:
+      - series: etcd_server_proposals_failed_total{namespace="a", etcd_cluster="fails", pod="fails-x"}
+        values: 0+10x20
+      - series: etcd_server_has_leader{namespace="a", etcd_cluster="fails", pod="fails-x"}
+        values: 1x20
+      - series: etcd_server_proposals_failed_total{namespace="a", etcd_cluster="rare", pod="rare-x"}
+        values: 0+1x20
+      - series: etcd_server_has_leader{namespace="a", etcd_cluster="rare", pod="rare-x"}
+        values: 1x20
+      - series: etcd_server_proposals_failed_total{namespace="a", etcd_cluster="election", pod="election-x"}
+        values: 0x14 500x5
+      - series: etcd_server_has_leader{namespace="a", etcd_cluster="election", pod="election-x"}
+        values: 1x20
+      - series: etcd_server_proposals_failed_total{namespace="a", etcd_cluster="lost", pod="lost-x"}
+        values: 0+10x20
+      - series: etcd_server_has_leader{namespace="a", etcd_cluster="lost", pod="lost-x"}
+        values: 0x20
+      - series: etcd_server_proposals_failed_total{namespace="kube-system", pod="etcd"}
+        values: 0+10x20
+      - series: etcd_server_has_leader{namespace="kube-system", pod="etcd"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: EtcdWritesFail
+        eval_time: 14m
+      - alertname: EtcdWritesFail
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {namespace: a, etcd_cluster: fails, severity: warning}
+            exp_annotations:
+              summary: etcd a/fails has a leader, but 10 writes a minute fail
+              runbook: docs/alerts.md#etcdwritesfail
 
   - name: an operator that is gone, or only stands by, is told of
     interval: 1m

@@ -109,18 +109,34 @@ groups:
           summary: The {{ $labels.port }} certificate of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} expires in {{ $value | humanizeDuration }}
           runbook: docs/alerts.md#etcdcertificateexpiressoon
 
-  # These need the metrics of the members, and the second one those of the kubelets.
+  # These need the metrics of the members. EtcdVolumeNearlyFull also needs those of the kubelets.
+  # The chart's PodMonitor sets etcd_cluster. Selecting by it keeps other etcds out, such as that of the control plane.
   - name: etcd-members
     rules:
       - alert: EtcdDatabaseNearQuota
         expr: |
-          max by (namespace, etcd_cluster, pod) (etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0)) > 0.8
+          max by (namespace, etcd_cluster, pod) (etcd_mvcc_db_total_size_in_bytes{etcd_cluster!=""} / (etcd_server_quota_backend_bytes > 0)) > 0.8
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: The database of etcd member {{ $labels.namespace }}/{{ $labels.pod }} has reached {{ $value | humanizePercentage }} of its quota
           runbook: docs/alerts.md#etcddatabasenearquota
+
+      # The window is shorter than `for`, so a single import raises no alert.
+      - alert: EtcdDatabaseGrowsFast
+        expr: |
+          max by (namespace, etcd_cluster) (
+            predict_linear(etcd_mvcc_db_total_size_in_bytes{etcd_cluster!=""}[15m], 4 * 3600) / (etcd_server_quota_backend_bytes > 0)
+          ) > 1
+          unless
+          max by (namespace, etcd_cluster) (delta(etcd_mvcc_db_total_size_in_bytes{etcd_cluster!=""}[15m])) <= 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The database of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} will reach its quota within 4 hours at this rate
+          runbook: docs/alerts.md#etcddatabasegrowsfast
 
       - alert: EtcdVolumeNearlyFull
         expr: |
@@ -129,13 +145,68 @@ groups:
             "pod", "$1", "persistentvolumeclaim", "data-(.+)"
           ) < 0.15
           and on (namespace, pod)
-          etcd_server_has_leader
+          etcd_server_has_leader{etcd_cluster!=""}
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: The volume of etcd member {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} left
           runbook: docs/alerts.md#etcdvolumenearlyfull
+
+      # 0.5 s is half of etcd's default election timeout.
+      - alert: EtcdDiskSlow
+        expr: |
+          histogram_quantile(0.99, sum by (namespace, etcd_cluster, pod, le) (
+            rate(etcd_disk_wal_fsync_duration_seconds_bucket{etcd_cluster!=""}[5m])
+          )) > 0.5
+          or
+          histogram_quantile(0.99, sum by (namespace, etcd_cluster, pod, le) (
+            rate(etcd_disk_backend_commit_duration_seconds_bucket{etcd_cluster!=""}[5m])
+          )) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of etcd member {{ $labels.namespace }}/{{ $labels.pod }} is slow. 1% of its writes take {{ $value | humanizeDuration }} or more
+          runbook: docs/alerts.md#etcddiskslow
+
+      # 0.1 s is etcd's default heartbeat interval. etcd takes only a few samples a minute, too few for a 99th percentile.
+      - alert: EtcdPeerNetworkSlow
+        expr: |
+          max by (namespace, etcd_cluster) (
+            histogram_quantile(0.5, rate(etcd_network_peer_round_trip_time_seconds_bucket{etcd_cluster!=""}[5m]))
+          ) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A round trip between two members of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} takes about {{ $value | humanizeDuration }}
+          runbook: docs/alerts.md#etcdpeernetworkslow
+
+      # A member also counts a change when it finds the same leader again. The median ignores one such member.
+      # The limit leaves room for a few rollouts, each of which moves the leader.
+      - alert: EtcdLeaderUnstable
+        expr: |
+          quantile by (namespace, etcd_cluster) (0.5, increase(etcd_server_leader_changes_seen_total{etcd_cluster!=""}[15m])) > 5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has changed about {{ $value | printf "%.0f" }} times in 15 minutes
+          runbook: docs/alerts.md#etcdleaderunstable
+
+      # The window is shorter than `for`, so one election raises no alert. Other alerts cover members without a leader.
+      - alert: EtcdWritesFail
+        expr: |
+          60 * sum by (namespace, etcd_cluster) (
+            rate(etcd_server_proposals_failed_total{etcd_cluster!=""}[5m]) and etcd_server_has_leader == 1
+          ) > 3
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has a leader, but {{ $value | printf "%.0f" }} writes a minute fail
+          runbook: docs/alerts.md#etcdwritesfail
 
   - name: etcd-operator
     rules:
