@@ -18,6 +18,7 @@ use std::{
 };
 
 use etcd_operator_actors::Metric;
+use etcd_operator_api::{labels, names::METRICS_PORT};
 use k8s_openapi::{
     api::{
         apps::v1::Deployment,
@@ -133,6 +134,18 @@ fn the_crds_are_those_of_the_types_and_stay_when_the_chart_goes() {
     assert!(without.keys().all(|(kind, _)| kind != "CustomResourceDefinition"));
 }
 
+#[test]
+fn without_keep_the_crds_go_with_the_chart() {
+    let Some(helm) = tool("helm") else { return };
+    let mut rendered =
+        render(&helm, &json!({"image": {"repository": "x"}, "crds": {"keep": false}})).unwrap();
+    rendered.retain(|(kind, _), _| kind == "CustomResourceDefinition");
+    assert_eq!(rendered.len(), etcd_operator_api::crds().unwrap().len());
+    for ((_, name), crd) in &rendered {
+        assert_eq!(crd["metadata"], json!({"name": name}));
+    }
+}
+
 /// All that can be switched on, with values of the Go operator's chart among them.
 fn everything() -> Value {
     json!({
@@ -241,6 +254,92 @@ fn objects_have_the_names_and_selectors_of_the_go_chart_so_that_an_upgrade_repla
         json!({"app.kubernetes.io/name": "etcd-operator", "app.kubernetes.io/instance": "etcd-operator"});
     assert_eq!(deployment["spec"]["selector"]["matchLabels"], selector);
     assert_eq!(deployment["spec"]["template"]["metadata"]["labels"]["control-plane"], "controller-manager");
+}
+
+/// Whether the selector asks for something, and these labels have all of it.
+fn selects(selector: &Value, labels: &Value) -> bool {
+    let wanted = selector.as_object().unwrap();
+    !wanted.is_empty() && wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
+}
+
+/// The number of the port with this name in the spec of a Pod.
+fn container_port(spec: &Value, name: &Value) -> Option<u64> {
+    let containers = spec["containers"].as_array()?;
+    let mut ports = containers.iter().filter_map(|container| container["ports"].as_array()).flatten();
+    ports.find(|port| port["name"] == *name)?["containerPort"].as_u64()
+}
+
+#[test]
+fn the_service_monitor_reaches_the_operator_and_keeps_the_namespaces_of_clusters() {
+    let Some(helm) = tool("helm") else { return };
+    for (proxy, number, scheme) in [(false, 8080, None), (true, 8443, Some("https"))] {
+        let mut values = everything();
+        values["kubeRbacProxy"]["enabled"] = json!(proxy);
+        let rendered = render(&helm, &values).unwrap();
+        let monitor = &get(&rendered, "ServiceMonitor", "etcd-operator-metrics")["spec"];
+        let service = get(&rendered, "Service", "etcd-operator-metrics");
+        let template = &get(&rendered, "Deployment", "etcd-operator")["spec"]["template"];
+        assert!(selects(&monitor["selector"]["matchLabels"], &service["metadata"]["labels"]), "{monitor}");
+        assert!(selects(&service["spec"]["selector"], &template["metadata"]["labels"]), "{service}");
+        let (endpoint, port) = (&monitor["endpoints"][0], &service["spec"]["ports"][0]);
+        assert_eq!(endpoint["port"], port["name"]);
+        assert_eq!(container_port(&template["spec"], &port["targetPort"]), Some(number));
+        assert_eq!(endpoint["scheme"].as_str(), scheme);
+        assert_eq!(endpoint["honorLabels"].as_bool(), Some(true));
+    }
+}
+
+#[test]
+fn the_pod_monitor_reaches_the_members_of_all_namespaces_and_names_their_cluster() {
+    let Some(helm) = tool("helm") else { return };
+    let rendered = render(&helm, &everything()).unwrap();
+    let monitor = &get(&rendered, "PodMonitor", "etcd-operator-members")["spec"];
+    assert_eq!(monitor["namespaceSelector"], json!({"any": true}));
+    let selector = &monitor["selector"]["matchLabels"];
+    assert!(selects(selector, &json!(labels::for_member("db", "db-x7k2p"))), "{selector}");
+    let operator = &get(&rendered, "Deployment", "etcd-operator")["spec"]["template"];
+    assert!(!selects(selector, &operator["metadata"]["labels"]), "the operator is scraped as a member");
+
+    // Another test keeps this file equal to the Pod that the operator builds.
+    let golden = queries::read(
+        "src/kubernetes/objects/snapshots/etcd_operator_kubernetes__objects__tests__pod_seed.snap",
+    );
+    let member: Value = serde_yaml_ng::from_str(golden.split_once("\n---\n").unwrap().1).unwrap();
+    let endpoint = &monitor["podMetricsEndpoints"][0];
+    assert_eq!(container_port(&member["spec"], &endpoint["port"]), Some(u64::from(METRICS_PORT)));
+    let source = format!("__meta_kubernetes_pod_label_{}", labels::CLUSTER.replace(['.', '/', '-'], "_"));
+    assert_eq!(endpoint["relabelings"], json!([{"sourceLabels": [source], "targetLabel": "etcd_cluster"}]));
+}
+
+#[test]
+fn an_overridden_name_reaches_every_object_and_what_refers_to_it() {
+    let Some(helm) = tool("helm") else { return };
+    for (key, full, label) in
+        [("nameOverride", "etcd-operator-other", "other"), ("fullnameOverride", "other", "etcd-operator")]
+    {
+        let mut values = everything();
+        values[key] = json!("other");
+        let rendered = render(&helm, &values).unwrap();
+        for ((kind, name), object) in &rendered {
+            if kind == "CustomResourceDefinition" || kind == "Namespace" {
+                continue;
+            }
+            assert!(name.starts_with(full), "{key}: {kind} {name}");
+            assert_eq!(object["metadata"]["labels"][labels::NAME], label, "{key}: {kind} {name}");
+            if let Some(role) = kind.strip_suffix("Binding") {
+                get(&rendered, role, object["roleRef"]["name"].as_str().unwrap());
+                assert_eq!(object["subjects"][0]["name"], full, "{key}: {kind} {name}");
+            }
+        }
+        get(&rendered, "ServiceAccount", full);
+        let deployment = &get(&rendered, "Deployment", full)["spec"];
+        assert_eq!(deployment["template"]["spec"]["serviceAccountName"], full, "{key}");
+        assert_eq!(deployment["selector"]["matchLabels"][labels::NAME], label, "{key}");
+        assert!(selects(
+            &deployment["selector"]["matchLabels"],
+            &deployment["template"]["metadata"]["labels"]
+        ));
+    }
 }
 
 #[test]

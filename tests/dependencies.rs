@@ -1,4 +1,4 @@
-//! What may depend on what. Reads `cargo metadata` and `deny.toml`; no network, no other tool.
+//! What may depend on what. Reads `cargo metadata` and `deny.toml`, and runs `.ci/sbom`; no network.
 //!
 //! The tables here are the arrows of `ARCHITECTURE.md`. A new arrow is a decision: change both.
 
@@ -200,6 +200,35 @@ fn no_banned_crate_is_anywhere_in_the_build() {
     let present: BTreeSet<&str> = metadata.names.values().map(String::as_str).collect();
     let wrong: Vec<_> = bans.iter().filter(|(name, _)| present.contains(name.as_str())).collect();
     assert!(wrong.is_empty(), "banned crates in the build: {wrong:?}");
+}
+
+/// The script asks the C compiler for the version of glibc, so it runs only where there is one.
+#[cfg(target_env = "gnu")]
+#[test]
+fn the_sbom_names_what_the_image_is_built_from_and_nothing_that_only_tests_use() {
+    let text = stdout(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.ci/sbom")).env_remove("ARCH"));
+    let sbom: Value = serde_json::from_str(&text).expect("the SBOM is JSON");
+    assert_eq!(sbom["bomFormat"], "CycloneDX");
+    assert_eq!(sbom["specVersion"], "1.5");
+    let (mut names, mut urls) = (BTreeSet::new(), BTreeSet::new());
+    for component in sbom["components"].as_array().expect("the SBOM has components") {
+        let word = |key: &str| component[key].as_str().unwrap_or_else(|| panic!("no {key}: {component}"));
+        assert_eq!(word("type"), "library");
+        assert!(word("version").starts_with(|c: char| c.is_ascii_digit()), "{component}");
+        assert!(word("purl").starts_with("pkg:"), "{component}");
+        assert!(urls.insert(word("purl")), "listed twice: {component}");
+        names.insert(word("name"));
+    }
+    for name in ["kube", "ractor", "object_store"] {
+        assert!(names.contains(name), "no {name} among {names:?}");
+    }
+    for name in ["etcd-operator", "etcd-operator-backup", "rust-std", "glibc"] {
+        assert!(names.remove(name), "no {name} among {names:?}");
+    }
+    let metadata = Metadata::read();
+    let (operator, agent) = (metadata.tree(""), metadata.tree("backup"));
+    names.retain(|name| !operator.contains(name) && !agent.contains(name));
+    assert!(names.is_empty(), "no program of the image is built from {names:?}");
 }
 
 #[test]

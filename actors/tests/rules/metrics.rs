@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_actors::Metric;
+use etcd_operator_core::{spec::RefusedField, version::EtcdVersion};
 use etcd_operator_kubernetes::failure::ApiFailure;
 
 use crate::world::{Fault, World, secs};
@@ -22,6 +23,12 @@ fn series(world: &World) -> BTreeMap<String, BTreeSet<String>> {
 
 fn about<'a>(all: &'a BTreeMap<String, BTreeSet<String>>, text: &str) -> Vec<&'a String> {
     all.values().flatten().filter(|series| series.contains(text)).collect()
+}
+
+/// The value of a series, which is named without the operator's prefix. None if there is no such series.
+fn value(world: &World, series: &str) -> Option<f64> {
+    let (page, start) = (world.metrics().replace("{}", ""), format!("etcd_operator_{series} "));
+    page.lines().find_map(|line| line.strip_prefix(start.as_str())).map(|number| number.parse().unwrap())
 }
 
 /// A cluster that grows, loses a member and shrinks, so that there is something of everything to count.
@@ -124,4 +131,83 @@ async fn news_that_wait_for_an_actor_show_their_age() {
     world.run_for(secs(1)).await;
     let page = world.metrics();
     assert!(page.contains("queue_duration_seconds_sum{actor=\"operator\"} 2.0"), "{page}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn build_info_names_the_version() {
+    let world = World::with_cluster(1).await;
+    let series = format!(r#"build_info{{version="{}"}}"#, env!("CARGO_PKG_VERSION"));
+    assert_eq!(value(&world, &series), Some(1.0), "{}", world.metrics());
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_answer_of_the_guard_is_timed_with_its_call_to_etcd() {
+    let world = World::with_formed(1).await;
+    world.fault(&["MemberAdd"], 1, Fault::Slow(secs(4)));
+    world.scale("c", 2);
+    world.until_settled("c", 2, secs(120)).await;
+    let answers = world.counter("guard_decisions") as f64;
+    assert_eq!(value(&world, "guard_decision_duration_seconds_count"), Some(answers));
+    assert!(value(&world, "guard_decision_duration_seconds_sum") >= Some(4.0), "{}", world.metrics());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_keeps_its_start_time_until_its_reason_changes() {
+    let world = World::with_formed(1).await;
+    let since = |reason: &str| {
+        let labels = format!(r#"namespace="ns",etcd_cluster="c",reason="{reason}""#);
+        value(&world, &format!("cluster_waiting_since_timestamp_seconds{{{labels}}}"))
+    };
+    let began = (world.now().0 / 1_000) as f64;
+    world.edit_cluster("c", |c| c.paused = true);
+    world.run_for(secs(10)).await;
+    let first = since("ReconcilePaused").unwrap();
+    assert!((began..=began + 10.0).contains(&first), "{first}, paused at {began}");
+    // Each steady look makes a report.
+    world.run_for(secs(120)).await;
+    assert_eq!(since("ReconcilePaused"), Some(first));
+
+    world.edit_cluster("c", |c| {
+        c.paused = false;
+        c.refused = vec![RefusedField { field: "spec.tls".into(), why: "it is wrong".into() }];
+    });
+    world.run_for(secs(10)).await;
+    assert_eq!(since("ReconcilePaused"), None);
+    assert!(since("InvalidSpec") >= Some(began + 130.0), "{}", world.metrics());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollout_shows_as_a_change_in_flight_until_it_is_over() {
+    let world = World::with_formed(3).await;
+    let restarting = |w: &World| value(w, r#"changes_in_flight{change="restarting"}"#);
+    assert_eq!(restarting(&world), None);
+    world.edit_cluster("c", |c| {
+        c.template = "edited".into();
+        c.blueprint.pod = "edited".into();
+    });
+    world.until("a restart shows", secs(60), |w| restarting(w) == Some(1.0)).await;
+    let edited = |w: &World| w.at(|s| s.truth.members.values().all(|m| m.view.blueprint.pod == "edited"));
+    let over = |w: &World| edited(w) && w.is_settled("c", 3) && restarting(w).is_none();
+    world.until("no restart shows after the rollout", secs(300), over).await;
+}
+
+/// It ends while the other members are fenced: this world cannot run the Pod of a recovery.
+#[tokio::test(start_paused = true)]
+async fn a_recovery_shows_as_the_reason_of_its_actions() {
+    let mut world = World::new(1);
+    world.create_cluster("c", 3);
+    // A recovery is refused without a version that is safe for it.
+    world.edit_cluster("c", |c| c.blueprint.version = Some(EtcdVersion::new(3, 6, 16)));
+    world.start_operator().await;
+    world.until_settled("c", 3, secs(120)).await;
+    world.run_for(secs(6)).await;
+    let members = world.members("c");
+    for member in &members[..2] {
+        world.hold(member);
+    }
+    world.until("the quorum is lost", secs(60), |w| w.available("c") == "QuorumLost").await;
+    let fenced = |w: &World| value(w, r#"actions_total{action="DeletePod",reason="Recovering"}"#);
+    assert_eq!(fenced(&world), None);
+    world.edit_cluster("c", |c| c.recover_from = Some(format!("{} force", members[2])));
+    world.until("the recovery shows", secs(60), |w| fenced(w).is_some()).await;
 }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use etcd_operator_api::EtcdCluster;
-use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::{
+    api::apps::v1::Deployment,
+    apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+};
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::process::Command;
@@ -53,6 +56,24 @@ fn former_chart() -> String {
     chart.display().to_string()
 }
 
+/// A copy of this chart in which EtcdDefragPolicy lacks the column Schedule. No test needs that column if this one fails.
+async fn earlier_chart(scene: &Scene) -> &'static str {
+    let chart = concat!(env!("CARGO_TARGET_TMPDIR"), "/earlier-chart");
+    sh(scene, &format!("rm -rf {chart}; cp -rL deploy/helm/etcd-operator {chart}")).await;
+    let file = format!("{chart}/files/crds/etcd-operator.cozystack.io_etcddefragpolicies.yaml");
+    let column = "    - jsonPath: .spec.schedule\n      name: Schedule\n      type: string\n";
+    let without = fs::read_to_string(&file).unwrap().replace(column, "");
+    fs::write(file, without).unwrap();
+    chart
+}
+
+/// Whether the API server has the column that [`earlier_chart`] lacks.
+async fn has_column(scene: &Scene) -> bool {
+    let crds: Api<CustomResourceDefinition> = Api::all(scene.testbed.client());
+    let crd = crds.get("etcddefragpolicies.etcd-operator.cozystack.io").await.unwrap();
+    crd.spec.versions[0].additional_printer_columns.iter().flatten().any(|column| column.name == "Schedule")
+}
+
 #[tokio::test]
 async fn the_chart_takes_over_upgrades_and_goes_and_the_clusters_stay() {
     let scene = scene_with_image("chart").await;
@@ -67,11 +88,14 @@ async fn the_chart_takes_over_upgrades_and_goes_and_the_clusters_stay() {
     let pods =
         async || scene.pods().await.iter().map(|p| (p.name_any(), p.uid())).collect::<BTreeMap<_, _>>();
     let before = pods().await;
+    let to_earlier_chart = to_this_chart.replace(chart[1], earlier_chart(&scene).await);
     // The former chart here has neither the CustomResourceDefinitions nor the roles.
-    sh(&scene, &format!("{to_this_chart} --take-ownership --force-conflicts --wait")).await;
+    sh(&scene, &format!("{to_earlier_chart} --take-ownership --force-conflicts --wait")).await;
+    assert!(!has_column(&scene).await, "the earlier revision has the column already");
 
     let more = ["--set=replicaCount=2", "--set=manager.extraArgs={--metrics-per-cluster=false}"];
     helm(&scene, &["upgrade", chart[0], chart[1], image[0], image[1], more[0], more[1]]).await;
+    assert!(has_column(&scene).await, "the upgrade did not change the CRD");
     let deployments: Api<Deployment> = Api::namespaced(scene.testbed.client(), HOME);
     let status = deployments.get("etcd-operator").await.unwrap().status.unwrap();
     assert_eq!(status.available_replicas, Some(2), "one works, the other stands by");

@@ -200,6 +200,8 @@ async fn the_shipped_operator_is_allowed_all_that_it_does_and_nothing_else_and_c
     assert!(status.contains(" 200 "), "{status}");
     for series in [
         "leader 1",
+        r#"shard_owned{shard="0"} 1"#,
+        "another_operator_running 0",
         r#"api_call_duration_seconds_count{verb="create",code="201"}"#,
         r#"etcd_call_duration_seconds_count{call="MemberAdd",code="Ok"}"#,
         r#"watch_accepted_timestamp_seconds{resource="pods""#,
