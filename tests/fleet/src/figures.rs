@@ -19,7 +19,7 @@ pub(crate) struct Run {
     pub(crate) apart: bool,
     /// The machine's load before.
     pub(crate) load: String,
-    /// From the operator's start until every cluster was complete; then what that took.
+    /// From the operator's start until every cluster was complete and all was written; then what that took.
     pub(crate) cold_start: f64,
     pub(crate) bare: Option<BareClient>,
     pub(crate) requests: usize,
@@ -34,6 +34,8 @@ pub(crate) struct Run {
     pub(crate) rest_writes: usize,
     pub(crate) rest_kinds: BTreeMap<String, usize>,
     pub(crate) resting: f64,
+    /// In the last scrape of its metrics at rest. None if that failed.
+    pub(crate) series: Option<usize>,
     pub(crate) restart: f64,
     pub(crate) restart_cpu: f64,
     pub(crate) restart_writes: usize,
@@ -86,9 +88,11 @@ const ROWS: &[Row] = &[
     row("cold start / bare client", Some((1.25, 1_000)), |r| Some(r.cold_start / r.bare?.seconds)),
     row("requests for each cluster", None, |r| Some(number(r.requests) / number(r.clusters))),
     row("writes for each cluster", None, |r| Some(number(r.writes) / number(r.clusters))),
+    row("  by the bare client", None, |r| Some(number(r.bare?.writes))),
     row("CPU of the cold start, s", None, |r| Some(r.cpu)),
     row("peak memory, MB", Some((150.0, 1)), |r| Some(r.peak)),
     row("minutes at rest", None, |r| Some(r.rest_minutes)),
+    row("series scraped twice a minute", None, |r| r.series.map(number)),
     row("memory at rest, MB", Some((100.0, 1)), |r| Some(r.resting)),
     row("CPU at rest, % of a core", Some((3.0, 1)), |r| Some(r.rest_cpu)),
     count("writes at rest, without Leases", |r| Some(number(r.rest_writes))),
@@ -126,16 +130,16 @@ impl Figures {
         runs
     }
 
-    /// The figure that has grown most against the number of clusters: 1 is linear.
+    /// The figure that has grown most from one fleet to the next, against the number of clusters: 1 is linear.
     fn steepest(&self) -> Option<(&'static str, f64)> {
         let runs = self.growth();
-        let (first, last) = (runs.first()?, runs.last()?);
-        let clusters = number(last.clusters) / number(first.clusters);
-        let grown = |of: &fn(&Run) -> f64| (of(last) / of(first).max(f64::MIN_POSITIVE)) / clusters;
-        // What is next to nothing at first has no growth to speak of.
-        let told = GROWING.iter().filter(|(_, _, of)| of(first) >= 0.1);
-        let all = told.map(|(name, _, of)| (*name, grown(of)));
-        all.max_by(|a, b| a.1.total_cmp(&b.1)).filter(|_| clusters > 1.0)
+        let steps = runs.iter().zip(runs.iter().skip(1)).flat_map(|(small, large)| {
+            let clusters = number(large.clusters) / number(small.clusters);
+            // What is next to nothing at first has no growth to speak of.
+            let told = GROWING.iter().filter(|(_, _, of)| of(small) >= 0.1);
+            told.map(move |(name, _, of)| (*name, of(large) / of(small) / clusters))
+        });
+        steps.max_by(|a, b| a.1.total_cmp(&b.1))
     }
 
     /// Whether no count is higher than wanted. A time never fails a bench: another machine is slower.
@@ -219,9 +223,10 @@ mod tests {
     }
 
     #[test]
-    fn growth_is_told_by_the_figure_that_grows_most() {
-        let figures =
-            Figures { runs: vec![run(10, 1.0), run(100, 20.0), Run { apart: true, ..run(100, 90.0) }] };
+    fn growth_is_told_by_the_steepest_step_of_any_figure() {
+        // From 10 to 1,000 it is less than linear, because a small fleet has fixed costs.
+        let apart = Run { apart: true, ..run(1_000, 9_000.0) };
+        let figures = Figures { runs: vec![run(10, 15.0), run(100, 70.0), run(1_000, 1_400.0), apart] };
         assert_eq!(figures.steepest(), Some(("cold start", 2.0)));
     }
 }

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use etcd_operator_testbed::{Context as _, Error, Mark, OperatorProcess, Requests, Result, Testbed};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 use crate::figures::Run;
 use crate::fleet::{Fleet, Place, SIZE, make_namespace};
@@ -24,6 +26,10 @@ const WATCHED: usize = 10;
 const AFTER_RESTART: Duration = Duration::from_secs(30);
 /// A replay has failed when no Pod has become Ready for this long. It does not repeat a write that was refused.
 const STALLED: Duration = Duration::from_secs(600);
+/// Where the operator serves its metrics, in the testbed's own network.
+const METRICS: &str = "127.0.0.1:18080";
+/// Time between two scrapes at rest, as the Prometheus operator has it by default.
+const SCRAPE: Duration = Duration::from_secs(30);
 /// Every cluster asks for 100m at first.
 const MORE_CPU: &str = "110m";
 
@@ -94,17 +100,18 @@ pub(crate) async fn measure(
 impl Command {
     /// With arguments that every operator of this API takes, and those that were given.
     fn start(&self, testbed: &Testbed) -> Result<OperatorProcess> {
-        let common = ["--leader-elect", "--metrics-bind-address=0", "--health-probe-bind-address=0"];
+        let metrics = format!("--metrics-bind-address={METRICS}");
+        let common = ["--leader-elect", &metrics, "--health-probe-bind-address=0"];
         let args: Vec<&str> = common.into_iter().chain(self.args.iter().map(String::as_str)).collect();
         OperatorProcess::start(testbed, &self.binary, &args, &[("POD_NAMESPACE", "default")])
     }
 }
 
 impl Bench {
-    /// The operator's requests since then but for Leases, which it renews, and Events, which have a pace of their own.
+    /// The operator's requests since then but for Leases, which it renews.
     fn requests(&self, mark: Mark) -> Result<Requests> {
         let own = self.testbed.audit_log().since(mark)?.of_operator();
-        Ok(own.filter(|r| r.resource != "leases" && r.resource != "events"))
+        Ok(own.filter(|r| r.resource != "leases"))
     }
 
     /// Waits until this is so; returns how long after `since`.
@@ -140,28 +147,35 @@ impl Bench {
         self.until("every cluster complete", since, || self.kubelets.complete(SIZE) == all).await
     }
 
-    /// Waits until the operator has written nothing but its Lease for this long. Its queue of Events is empty then.
-    async fn quiet(&self, wanted: Duration) -> Result<()> {
-        let mut written = Instant::now();
-        for _ in 0..60 {
-            let mark = self.testbed.audit_log().mark()?;
-            tokio::time::sleep(QUIET).await;
-            let own = self.testbed.audit_log().since(mark)?.of_operator();
-            if own.filter(|r| r.resource != "leases").writes() > 0 {
+    /// Waits until the operator has written nothing but its Lease for this long. Its queue of Events is empty then. Returns
+    /// when it last wrote anything but an Event, to the second. None if it wrote nothing.
+    async fn quiet(&self, wanted: Duration) -> Result<Option<Instant>> {
+        let (begun, mut mark) = (Instant::now(), self.testbed.audit_log().mark()?);
+        let (mut written, mut worked) = (begun, None);
+        while written.elapsed() < wanted {
+            if begun.elapsed() > limit(self.fleet.clusters) {
+                say("  the operator does not stop writing");
+                break;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let new = self.requests(std::mem::replace(&mut mark, self.testbed.audit_log().mark()?))?;
+            if new.writes() > 0 {
                 written = Instant::now();
-            } else if written.elapsed() >= wanted {
-                return Ok(());
+            }
+            if without_events(&new).writes() > 0 {
+                worked = Some(written);
             }
         }
-        say("  the operator does not stop writing");
-        Ok(())
+        Ok(worked)
     }
 
+    /// It ends with the operator's last write, as that of the bare client does.
     async fn cold_start(&self, run: &mut Run, since: Instant, mark: Mark) -> Result<()> {
-        run.cold_start = self.complete(since).await?.as_secs_f64();
-        say(&format!("cold start: {:.1} s", run.cold_start));
-        self.quiet(if self.fleet.clusters > 100 { QUIET_AFTER_OVERLOAD } else { QUIET }).await?;
-        let requests = self.requests(mark)?;
+        let complete = self.complete(since).await?;
+        let worked = self.quiet(if self.fleet.clusters > 100 { QUIET_AFTER_OVERLOAD } else { QUIET }).await?;
+        run.cold_start = worked.map_or(complete, |at| at - since).as_secs_f64();
+        say(&format!("cold start: {:.1} s. Every cluster was complete after {complete:.1?}", run.cold_start));
+        let requests = without_events(&self.requests(mark)?);
         (run.requests, run.writes) = (requests.total(), requests.writes());
         run.refused = requests.filter(|r| r.code >= 400).total();
         run.kinds = requests.counts();
@@ -171,7 +185,11 @@ impl Bench {
 
     async fn rest(&self, run: &mut Run, rest: Duration) -> Result<()> {
         let (mark, cpu) = (self.testbed.audit_log().mark()?, self.process.cpu()?);
-        tokio::time::sleep(rest).await;
+        let end = Instant::now() + rest;
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            run.series = tokio::time::timeout(SCRAPE, scrape()).await.ok().flatten();
+            tokio::time::sleep(left.min(SCRAPE)).await;
+        }
         run.rest_minutes = rest.as_secs_f64() / 60.0;
         let used = self.process.cpu()?.saturating_sub(cpu);
         run.rest_cpu = 100.0 * used.as_secs_f64() / rest.as_secs_f64();
@@ -224,7 +242,7 @@ impl Bench {
         run.healed = self.complete(since).await?.as_secs_f64();
         run.lost = lost.len();
         say(&format!("{} Pods lost: healed after {:.1} s", run.lost, run.healed));
-        self.quiet(QUIET).await
+        self.quiet(QUIET).await.map(drop)
     }
 
     /// How soon the operator makes anew what is taken from these clusters.
@@ -244,7 +262,7 @@ impl Bench {
         run.rolling = places.len();
         say(&format!("{} clusters changed: {:.1} s", run.rolling, run.rolled));
         self.quiet(QUIET).await?;
-        run.rolled_requests = self.requests(mark)?.total();
+        run.rolled_requests = without_events(&self.requests(mark)?).total();
         Ok(())
     }
 
@@ -258,6 +276,20 @@ impl Bench {
         self.quiet(QUIET).await?;
         Script::read("operator-under-test", uid, self.fleet.clusters, self.fleet.apart)
     }
+}
+
+/// Events have a pace of their own, so they count only where nothing at all may be written.
+fn without_events(requests: &Requests) -> Requests {
+    requests.filter(|r| r.resource != "events")
+}
+
+/// How many series the operator serves. None if it serves none over plain HTTP.
+async fn scrape() -> Option<usize> {
+    let (mut stream, mut answer) = (TcpStream::connect(METRICS).await.ok()?, String::new());
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
+    stream.read_to_string(&mut answer).await.ok()?;
+    let (head, body) = answer.split_once("\r\n\r\n")?;
+    head.lines().next()?.contains(" 200 ").then(|| body.lines().filter(|line| !line.starts_with('#')).count())
 }
 
 /// So many clusters, evenly spread over the fleet up to its end, which an operator reaches last.
