@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 use crate::dial::{Dialer, TlsConfig};
 
-/// A channel that was not used for this long is idle. The table is searched for those this often, at most.
+/// How often the table is searched for channels that were not used, at most.
 const SWEEP: Duration = Duration::from_secs(1);
 
 /// How long a TLS channel is used. Only a handshake shows which certificate a member presents, and nothing tells when the
@@ -67,8 +67,8 @@ impl Channels {
         Self::keeping(usize::MAX, || {})
     }
 
-    /// Keeps at most so many idle channels without TLS, and calls `closed` for each further one that it drops. Those with TLS
-    /// stay: a handshake is expensive, and the certificates may be gone or expired by the next look.
+    /// Keeps at most so many channels without TLS. A further one takes the place of the one that has been unused for longest, and
+    /// `closed` is called. Those with TLS stay: a handshake is expensive, and the certificates may be gone or expired by the next look.
     pub fn keeping(most_idle: usize, closed: impl Fn() + Send + Sync + 'static) -> Self {
         let table = Mutex::new(Table { entries: HashMap::new(), swept: Instant::now() });
         Self { table, most_idle, closed: Box::new(closed) }
@@ -81,11 +81,6 @@ impl Channels {
         if now.duration_since(table.swept) >= SWEEP.min(dialer.deadlines().idle) {
             let idle = dialer.deadlines().idle;
             table.entries.retain(|_, e| now.duration_since(e.used) < idle);
-            let mut room = 0..self.most_idle;
-            let surplus = table.entries.extract_if(|_, e| {
-                e.tls.is_none() && now.duration_since(e.used) >= SWEEP && room.next().is_none()
-            });
-            surplus.for_each(|_| (self.closed)());
             table.swept = now;
         }
         let tls = dialer.tls(target);
@@ -120,6 +115,13 @@ impl Channels {
                 used: now,
             },
         );
+        let plain = || table.entries.iter().filter(|(_, e)| e.tls.is_none());
+        if plain().count() > self.most_idle
+            && let Some(oldest) = plain().min_by_key(|(_, e)| e.used).map(|(uid, _)| uid.clone())
+        {
+            table.entries.remove(&oldest);
+            (self.closed)();
+        }
         Ok(channel)
     }
 
@@ -192,20 +194,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn idle_channels_beyond_the_limit_are_closed_and_counted_unless_they_have_tls() {
+    async fn beyond_the_limit_the_channel_unused_for_longest_is_closed_and_counted_unless_it_has_tls() {
         let tls = Arc::new(TlsConfig { ca: String::new(), identity: None });
-        for (certificates, surplus) in [(None, 7), (Some(tls), 0)] {
+        for (certificates, surplus) in [(None, 8), (Some(tls), 0)] {
             let closed = Arc::new(AtomicUsize::new(0));
             let count = closed.clone();
             let channels = Channels::keeping(2, move || _ = count.fetch_add(1, Ordering::Relaxed));
             let dialer = Dialer::new(Deadlines::default(), Arc::new(certificates));
-            for n in 0..10 {
+            // One stays in use, and is never made again.
+            for n in (1..10).flat_map(|n| [0, n]) {
+                tokio::time::advance(Duration::from_millis(1)).await;
                 channels.get(&dialer, &target(n, &n.to_string())).unwrap();
-            }
-            // One stays in use.
-            for _ in 0..2 {
-                tokio::time::advance(SWEEP / 2).await;
-                channels.get(&dialer, &target(0, "0")).unwrap();
             }
             assert_eq!((channels.len(), closed.load(Ordering::Relaxed)), (10 - surplus, surplus));
         }
