@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 
 use crate::dial::{Dialer, TlsConfig};
 
-/// How often the table is searched for channels that were not used, at most.
+/// How often the table is searched for unused channels, at most. They must go before etcd counts their pings as abuse.
 const SWEEP: Duration = Duration::from_secs(1);
 
 /// How long a TLS channel is used. Only a handshake shows which certificate a member presents, and nothing tells when the
@@ -26,9 +26,9 @@ const REDIAL: Duration = Duration::from_secs(300);
 /// re-created, so neither says whose connection it is.
 ///
 /// A channel is dropped when the Pod at its name or address is another one, when its Pod is gone
-/// ([`Channels::forget`]), when
-/// the certificates changed, when a call over it was not answered, and when it was not used for
-/// [`crate::Deadlines::idle`]. A call that is under way keeps its connection. The lock is held for map operations only.
+/// ([`Channels::forget`]), when the certificates changed, when another needs its place ([`Channels::keeping`]), when a call
+/// over it was not answered, and when it was not used for [`crate::Deadlines::idle`]. A call that is under way keeps its
+/// connection. The lock is held for map operations only.
 pub struct Channels {
     table: Mutex<Table>,
     most_idle: usize,

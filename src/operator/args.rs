@@ -56,8 +56,8 @@ pub(crate) struct Args {
     #[arg(long, default_value = "200")]
     pub(crate) max_starts_per_second: NonZeroU32,
 
-    /// Maximum number of connections to members without TLS that stay open between checks. Each takes about 70 kB. The operator
-    /// connects to further members for each check. Connections with TLS always stay open.
+    /// Maximum number of connections to members without TLS that stay open between checks. Each takes about 70 kB. With more
+    /// members than this, most checks open a new connection. Connections with TLS do not count.
     #[arg(long, default_value = "150")]
     pub(crate) max_idle_connections: usize,
 

@@ -1,6 +1,9 @@
 //! Owns the form in which an object stays in memory. Pure.
 
-use std::{any::Any, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    sync::Arc,
+};
 
 use super::kinds::Watched;
 
@@ -9,7 +12,10 @@ use super::kinds::Watched;
 pub(crate) struct Kept(Arc<dyn Any + Send + Sync>);
 
 #[derive(Debug)]
-struct Json(Box<[u8]>);
+struct Json {
+    kind: TypeId,
+    text: Box<[u8]>,
+}
 
 impl Kept {
     /// The object as it is.
@@ -25,18 +31,22 @@ impl Kept {
         let json = if K::OWN { None } else { serde_json::to_vec(object).ok() };
         // What could not be opened again would look deleted.
         match json.filter(|json| serde_json::from_slice::<K>(json).is_ok()) {
-            Some(json) => Self(Arc::new(Json(json.as_slice().into()))),
+            Some(json) => Self(Arc::new(Json { kind: TypeId::of::<K>(), text: json.as_slice().into() })),
             // A copy has no spare capacity in its lists.
             None => Self::whole(Arc::new(object.clone())),
         }
     }
 
-    /// The object. None if it is of another kind.
+    /// The object. None if it is of another kind, which is a bug in the caller.
     pub(crate) fn open<K: Watched>(&self) -> Option<Arc<K>> {
-        match self.0.downcast_ref::<Json>() {
-            Some(Json(json)) => serde_json::from_slice(json).ok().map(Arc::new),
-            None => self.0.clone().downcast().ok(),
-        }
+        let object = match self.0.downcast_ref::<Json>() {
+            Some(json) if json.kind == TypeId::of::<K>() => {
+                serde_json::from_slice(&json.text).ok().map(Arc::new)
+            }
+            _ => self.0.clone().downcast().ok(),
+        };
+        debug_assert!(object.is_some(), "it is no {}", K::kind(&()));
+        object
     }
 
     /// Whether it is the very same. This opens neither.
@@ -48,7 +58,7 @@ impl Kept {
 #[cfg(test)]
 mod tests {
     use etcd_operator_api::{EtcdCluster, EtcdClusterSpec};
-    use k8s_openapi::api::core::v1::{Pod, Service};
+    use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
     use super::*;
@@ -64,7 +74,6 @@ mod tests {
         let kept = Kept::of(&pod);
         assert!(kept.0.is::<Json>());
         assert_eq!(kept.open::<Pod>().as_deref(), Some(&pod));
-        assert_eq!(kept.open::<Service>(), None);
     }
 
     #[test]
