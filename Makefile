@@ -28,7 +28,7 @@ test: ## All that CI runs
 test-fast: ## What needs no testbed: lints, unit tests, simulation in small, drift
 	@.ci/test fast
 
-test-slow: ## The tests that wait for minutes, the main ones again with TLS and auth, and a million simulated schedules (root)
+test-slow: ## Variations and tests that wait for minutes, the main ones again with TLS and auth, and a million simulated schedules (root)
 	@.ci/test slow
 
 test-testbed: ## Only the tests on a real Kubernetes (root)
