@@ -56,14 +56,13 @@ impl SupervisorState {
             return STEADY_LOOK;
         }
         self.announce(s, &said);
-        self.warn(&said);
         // The same may have to be said again of an edited spec.
         if let Some(pause) = self.told.pause(&said, now) {
             return pause;
         }
-        let Some(effect) = self.context.writes.write_status(&self.key, &said, now) else {
-            return STEADY_LOOK;
-        };
+        let effect = self.context.writes.write_status(&self.key, &said, now);
+        self.warn(&said, effect.is_some());
+        let Some(effect) = effect else { return STEADY_LOOK };
         self.writing_status = true;
         self.told.note(Some(said), now);
         self.spawn(myself, effect, SupervisorMsg::StatusWritten);
@@ -79,8 +78,9 @@ impl SupervisorState {
         }
     }
 
-    /// Tells a person what the spec asks for and may do harm, or cannot have: once, and again after it has changed.
-    fn warn(&mut self, said: &Report) {
+    /// Tells a person what the spec asks for and may do harm, or cannot have: once, and again after it has changed. If the
+    /// status stays as it is, a previous operator process has sent the Event.
+    fn warn(&mut self, said: &Report, status_changes: bool) {
         let refused = Some(&said.progressing).filter(|c| {
             // Of a cluster that has not formed, its availability says the same.
             REFUSALS.contains(&c.reason) && said.available.reason != c.reason
@@ -96,7 +96,9 @@ impl SupervisorState {
         for (reason, words) in warnings.iter().filter(|warning| !self.warned.contains(warning)) {
             tracing::warn!(%reason, words, "the spec has a risky or unsupported setting");
             self.context.metrics.warned(*reason);
-            self.context.writes.tell(&self.key, *reason, None, words.clone());
+            if status_changes {
+                self.context.writes.tell(&self.key, *reason, None, words.clone());
+            }
         }
         self.warned = warnings;
     }

@@ -123,7 +123,7 @@ async fn a_status_converges_while_somebody_else_writes_the_cluster_every_second(
 // By Event, log and metric, under the one reason that the condition gives.
 #[tokio::test(start_paused = true)]
 async fn a_spec_that_may_do_harm_is_told_once_and_again_after_it_has_changed() {
-    let world = World::with_formed(1).await;
+    let mut world = World::with_formed(1).await;
     let told =
         |w: &World| w.at(|s| s.journal.told.iter().filter(|t| t.contains("MemoryLimitTooSmall")).count());
     let metric =
@@ -140,6 +140,10 @@ async fn a_spec_that_may_do_harm_is_told_once_and_again_after_it_has_changed() {
     warnings("32Mi is too small");
     world.run_for(secs(600)).await;
     assert_eq!((told(&world), world.counter("spec_warnings")), (2, 2));
+    world.kill_operator().await;
+    world.start_operator().await;
+    world.run_for(secs(600)).await;
+    assert_eq!(told(&world), 2, "a restart sends no Event");
     world.edit_cluster("c", |c| c.warnings = vec![]);
     world.run_for(secs(60)).await;
     assert_eq!(told(&world), 2);
