@@ -53,7 +53,7 @@ pub(crate) struct Args {
     pub(crate) max_api_calls: u16,
 
     /// Maximum number of clusters that the operator begins to work on each second, such as after a restart.
-    #[arg(long, default_value = "200")]
+    #[arg(long, default_value = "100")]
     pub(crate) max_starts_per_second: NonZeroU32,
 
     /// Maximum number of connections to members without TLS that stay open between checks. Each takes about 70 kB. With more
