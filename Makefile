@@ -77,5 +77,5 @@ bench-life: ## Measure growing, shrinking and ten minutes at rest, likewise (roo
 bench-data: ## Measure snapshots, a restore and a defragmentation of 8 GiB, or GIB=n (root, disk for three copies)
 	@GIB="$(GIB)" .ci/bench data
 
-bench-fleet: ## Measure a fleet of CLUSTERS (1000) on simulated members, or OPERATOR=path on the same (root, 2 h)
+bench-fleet: ## Measure a fleet of CLUSTERS (1000) on simulated members, or OPERATOR=path on the same (root, 70 min)
 	@CLUSTERS="$(CLUSTERS)" OPERATOR="$(OPERATOR)" .ci/bench fleet
