@@ -20,6 +20,7 @@ use crate::{
     credentials,
     meaning::mounts,
     objects::{BuildError, Owner, controller_uid, is_controlled_by},
+    peer_sans::{self, Found},
     secrets::{Content, Named},
     self_signed,
 };
@@ -112,7 +113,7 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> TlsVie
     let mutual = operator_secret(cluster).is_some();
     let mut view = TlsView { mutual, ..TlsView::default() };
     for sources in sources(cluster) {
-        let port = Some(port(cluster, &sources, mutual, &get));
+        let port = Some(port(cluster, &sources, &get));
         match sources.port {
             Port::Client => (view.client, view.operator) = (port, operator(cluster, &sources, &get)),
             Port::Peer => view.peer = port,
@@ -131,8 +132,8 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> TlsVie
     view
 }
 
-/// The members' name in this cluster domain, if the peer certificate lacks it. None for a cluster that has peer TLS already: it
-/// must run on if the operator is wrong about the domain.
+/// The SANs of which the peer certificate needs one, unless it is certain that members accept each other in this cluster domain.
+/// None for a cluster that has peer TLS already: it must run on if the operator is wrong about the domain.
 pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl Fn(&str) -> Named) -> Option<String> {
     let observed = cluster.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
     if matches!(mounts(observed).stage(Port::Peer), Stage::ListensTls | Stage::Tls) {
@@ -143,8 +144,19 @@ pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl Fn(&str)
     let Named::Present(content) = get(&secret) else { return None };
     let found = read(&content, Purpose { server: false, client: false }, &[]).ok()?;
     let domain = domain.trim_end_matches('.').to_ascii_lowercase();
-    let long = format!("*.{}.{namespace}.svc.{domain}", names::headless_service(&name));
-    (!found.leaf.names.contains(&long)).then_some(long)
+    let service = format!("{}.{namespace}.svc", names::headless_service(&name));
+    (peers_found(cluster, &found, Some(&domain)) != Found::Yes)
+        .then(|| format!("{service} or *.{service}.{domain}"))
+}
+
+/// Whether members with this peer certificate pass each other's check of the caller's address.
+fn peers_found(cluster: &EtcdCluster, read: &Read, domain: Option<&str>) -> Found {
+    let unchecked = cluster.spec.options.as_ref().is_some_and(|o| o.verify_peers_by_name == Some(true));
+    let alone = cluster.spec.replicas == 1 && cluster.status.as_ref().is_none_or(|s| s.ready_members <= 1);
+    if unchecked || alone {
+        return Found::Yes;
+    }
+    peer_sans::found(&read.leaf.names, &cluster.name_any(), &cluster.namespace().unwrap_or_default(), domain)
 }
 
 /// The certificate that the user has given to the operator. None while it is not known what members trust.
@@ -183,7 +195,7 @@ struct Read {
     trusts: Vec<pki::Authority>,
 }
 
-fn port(cluster: &EtcdCluster, sources: &Sources, mutual: bool, get: &impl Fn(&str) -> Named) -> PortView {
+fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl Fn(&str) -> Named) -> PortView {
     let secret = sources.secret.clone();
     let copies = sources.copies.clone().map(|name| (get(&name), name));
     if copies.iter().any(|(copy, _)| matches!(copy, Named::Unknown)) {
@@ -199,8 +211,9 @@ fn port(cluster: &EtcdCluster, sources: &Sources, mutual: bool, get: &impl Fn(&s
         _ => None,
     };
     let copies = copies.map(|(named, name)| (name, copy(named)));
+    let in_use = copies.iter().filter_map(|(_, copy)| copy.as_ref());
     let source =
-        wanted(cluster, sources, mutual, get(&secret)).and_then(|read| with_clients(read, sources, get));
+        wanted(cluster, sources, in_use, get(&secret)).and_then(|read| with_clients(read, sources, get));
     let present = source.iter().flatten().chain(copies.iter().filter_map(|(_, copy)| copy.as_ref()));
     let all: BTreeMap<String, pki::Authority> = present
         .flat_map(|read| &read.trusts)
@@ -261,10 +274,10 @@ fn with_clients(
 }
 
 /// The Secret of the spec. None while it has not been read.
-fn wanted(
+fn wanted<'a>(
     cluster: &EtcdCluster,
     sources: &Sources,
-    mutual: bool,
+    mut copies: impl Iterator<Item = &'a Read>,
     named: Named,
 ) -> Result<Option<Read>, String> {
     let secret = &sources.secret;
@@ -274,17 +287,24 @@ fn wanted(
         return Err(format!("Secret {secret} does not belong to this cluster"));
     }
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let members = format!("*.{}.{namespace}.svc", names::headless_service(&name));
-    // etcd presents its server certificate to itself, and every member is a client of the others.
-    let purpose = Purpose { server: true, client: mutual || sources.port == Port::Peer };
-    let found = read(&content, purpose, std::slice::from_ref(&members));
-    let mut wrong = found.as_ref().err().cloned().unwrap_or_default();
-    // A member looks up the name of each peer that connects, and finds the long one.
-    let long = |read: &Read| read.leaf.names.iter().any(|name| name.starts_with(&format!("{members}.")));
-    if sources.port == Port::Peer && found.as_ref().is_ok_and(|read| !long(read)) {
-        wrong.push(format!("{CERTIFICATE} is not valid for {members}.DOMAIN, where DOMAIN is the cluster domain, such as cluster.local"));
+    let service = format!("{}.{namespace}.svc", names::headless_service(&name));
+    // Every member is a client of the others.
+    let purpose = Purpose { server: true, client: sources.port == Port::Peer };
+    let found = read(&content, purpose, &[format!("*.{service}")])
+        .map_err(|wrong| format!("Secret {secret}: {}", wrong.join("; ")))?;
+    let usable = sources.port == Port::Client
+        || match peers_found(cluster, &found, None) {
+            Found::Yes => true,
+            // A renewal that may split the members does not replace a certificate that is known to work.
+            Found::Maybe => !copies.any(|copy| peers_found(cluster, copy, None) == Found::Yes),
+            Found::No => false,
+        };
+    if usable {
+        return Ok(Some(found));
     }
-    if wrong.is_empty() { Ok(found.ok()) } else { Err(format!("Secret {secret}: {}", wrong.join("; "))) }
+    Err(format!(
+        "Secret {secret}: {CERTIFICATE} needs the SAN {service} or *.{service}.<cluster domain>, because etcd looks up the address of each calling peer in DNS. options.verifyPeersByName turns that check off"
+    ))
 }
 
 fn read(content: &Content, purpose: Purpose, names: &[String]) -> Result<Read, Vec<String>> {

@@ -83,7 +83,39 @@ fn a_peer_certificate_is_checked_against_the_cluster_domain() {
     let secret = present(data(&ca(), &[MEMBERS, LONG], &[]), None);
     let lacks = |domain: &str| peer_lacks(&peers(), domain, |_| secret.clone());
     assert_eq!(lacks("Cluster.Local."), None);
-    assert_eq!(lacks("example.org").as_deref(), Some("*.db.ns.svc.example.org"));
+    assert_eq!(lacks("example.org").as_deref(), Some("db.ns.svc or *.db.ns.svc.example.org"));
+}
+
+#[test]
+fn cozystacks_certificates_need_no_cluster_domain() {
+    let sans = ["db", "db.ns.svc", MEMBERS, "*.db-headless.ns.svc", "localhost", "127.0.0.1"];
+    let secret = present(data(&ca(), &sans, &[Usage::ServerAuth, Usage::ClientAuth]), None);
+    assert!(matches!(source(&peers(), secret.clone()), Source::Usable(_)));
+    assert_eq!(peer_lacks(&peers(), "cozy.local", |_| secret.clone()), None);
+}
+
+#[test]
+fn the_wildcard_alone_is_enough_where_etcd_checks_no_address() {
+    let (mut by_name, mut alone) = (peers(), peers());
+    by_name.spec.options = serde_json::from_value(json!({"verifyPeersByName": true})).unwrap();
+    alone.spec.replicas = 1;
+    for cluster in [by_name, alone] {
+        assert!(matches!(source(&cluster, present(data(&ca(), &[MEMBERS], &[]), None)), Source::Usable(_)));
+    }
+}
+
+#[test]
+fn a_san_of_another_service_is_accepted_unless_it_replaces_one_that_is_known_to_work() {
+    let (ca, doubtful) = (ca(), [MEMBERS, "db-headless.ns.svc"]);
+    let usable = |copied: &[&str]| {
+        let get = |name: &str| match name {
+            "s" => present(data(&ca, &doubtful, &[]), None),
+            "db-peer-copy-a" if !copied.is_empty() => present(data(&ca, copied, &[]), Some("u")),
+            _ => Named::Absent,
+        };
+        matches!(view(&peers(), get).peer.unwrap().source, Source::Usable(_))
+    };
+    assert_eq!([usable(&[]), usable(&doubtful), usable(&[MEMBERS, LONG])], [true, true, false]);
 }
 
 #[test]
@@ -105,7 +137,6 @@ fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
         (peers(), without(KEY), "Secret s: tls.key is missing"),
         (peers(), without(AUTHORITIES), "Secret s: ca.crt is missing"),
         (peers(), present(server(), None), "Secret s: tls.crt lacks the extended key usage clientAuth"),
-        (mutual, present(server(), None), "Secret s: tls.crt lacks the extended key usage clientAuth"),
         (
             peers(),
             present(data(&ca, &["db-0.db.ns.svc"], &[]), None),
@@ -114,13 +145,15 @@ fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
         (
             peers(),
             present(data(&ca, &[MEMBERS], &[]), None),
-            "Secret s: tls.crt is not valid for *.db.ns.svc.DOMAIN",
+            "Secret s: tls.crt needs the SAN db.ns.svc or *.db.ns.svc.<cluster domain>",
         ),
     ] {
         let Source::Unusable(said) = source(&cluster, secret) else { panic!("not refused: {words}") };
         assert!(said.starts_with(words), "{said}");
     }
-    assert!(matches!(source(&plain, present(server(), None)), Source::Usable(_)), "clients present none");
+    for cluster in [plain, mutual] {
+        assert!(matches!(source(&cluster, present(server(), None)), Source::Usable(_)), "gRPC needs no more");
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use etcd_operator_failpoints::{self as failpoints, Effect};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{
     Api, Client, Resource,
-    api::{DeleteParams, EvictParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy},
+    api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -250,12 +250,12 @@ impl Writer {
     /// See [`Writer::create`]; [`ApiFailure::Throttled`] while the budget says no.
     pub async fn evict_pod(&self, target: &Target) -> Result<Deleted, ApiFailure> {
         let api: Api<Pod> = Api::namespaced(self.client.0.clone(), &target.namespace);
-        let delete_options = Some(DeleteParams {
-            preconditions: Some(Preconditions { uid: Some(target.uid.clone()), resource_version: None }),
-            ..DeleteParams::default()
-        });
-        let params = EvictParams { delete_options, ..EvictParams::default() };
-        match self.send(Effect::EvictPod, api.evict(&target.name, &params)).await {
+        // Not `Api::evict`: it sends the options under a name that the API server ignores.
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": target.name},
+            "deleteOptions": {"preconditions": {"uid": target.uid}}});
+        let params = PostParams::default();
+        let request = api.create_subresource::<_, Value>("eviction", &target.name, &params, &eviction);
+        match self.send(Effect::EvictPod, request).await {
             Ok(_) => Ok(Deleted::Requested),
             Err(ApiFailure::NotFound) => Ok(Deleted::Gone),
             Err(failure) => Err(failure),

@@ -37,6 +37,7 @@ mod overload;
 pub mod owned;
 mod ownership;
 pub mod patch;
+mod peer_sans;
 pub mod per_object;
 pub mod policies;
 pub mod ports;

@@ -36,7 +36,8 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         status.ready_members = i32::try_from(ready).unwrap_or(i32::MAX);
     }
     status.broken_members = i32::try_from(report.broken_members).unwrap_or(i32::MAX);
-    status.selector = Some(labels::as_text(&labels::voter_selector(&name)));
+    // A VerticalPodAutoscaler matches a Pod by this when the Pod is created, before it is labelled as a voter.
+    status.selector = Some(labels::as_text(&labels::cluster_selector(&name)));
     // Not every voter has been looked at otherwise, and what was said may well be true.
     if report.ready_members.is_some() {
         status.leader = report.leader.as_ref().map(ToString::to_string);

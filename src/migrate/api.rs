@@ -219,10 +219,12 @@ impl Api {
         }
         let security = found.legacy.security();
         let tls = security.tls;
+        let peer = tls.peer_secret.clone();
         for secret in [tls.server_secret, tls.client_trusted_ca, tls.peer_secret, tls.peer_trusted_ca] {
             if !secret.is_empty() && found.successor().is_none() {
                 let content: Option<Secret> = self.get(&namespace, &secret).await?;
-                let public = content.map(|content| Credentials::of(&content, &name, &namespace));
+                let public =
+                    content.map(|content| Credentials::of(&content, &name, &namespace, secret == peer));
                 found.secrets.insert(secret, public);
             }
         }

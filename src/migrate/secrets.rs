@@ -20,8 +20,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Of a Secret of this cluster.
-    pub fn of(secret: &Secret, cluster: &str, namespace: &str) -> Self {
+    /// Of a Secret of this cluster. A member presents the certificate of a `peer` as a client too.
+    pub fn of(secret: &Secret, cluster: &str, namespace: &str, peer: bool) -> Self {
         let get = |key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.as_slice());
         let authorities = pki::authorities(get(AUTHORITIES));
         let nothing = Purpose { server: false, client: false };
@@ -29,8 +29,8 @@ impl Credentials {
         let trusts_itself =
             matches!((&leaf, &authorities), (Ok(leaf), Ok(all)) if !leaf.signed_by(all).is_empty());
         let members = format!("*.{}.{namespace}.svc", names::headless_service(cluster));
-        let both = Purpose { server: true, client: true };
-        let wrong = pki::leaf(get(CERTIFICATE), get(KEY), both, &[members]).err().unwrap_or_default();
+        let purpose = Purpose { server: true, client: peer };
+        let wrong = pki::leaf(get(CERTIFICATE), get(KEY), purpose, &[members]).err().unwrap_or_default();
         let trusts = authorities.map(|all| all.into_iter().map(|authority| authority.id).collect());
         Self { trusts, trusts_itself, names: leaf.map(|leaf| leaf.names).unwrap_or_default(), wrong }
     }
@@ -64,7 +64,7 @@ mod tests {
         let trusts: String = trusts.iter().map(|ca| ca.pem()).collect();
         let data = [(AUTHORITIES, trusts), (CERTIFICATE, certificate.pem()), (KEY, key.serialize_pem())];
         let data = data.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
-        Credentials::of(&Secret { data: Some(data.into()), ..Secret::default() }, "db", "ns")
+        Credentials::of(&Secret { data: Some(data.into()), ..Secret::default() }, "db", "ns", true)
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
         let old = credentials(&one, &[&one], "*.db-headless.ns.svc");
         assert!(old.trusts_itself);
         assert_eq!(old.wrong, ["tls.crt is not valid for *.db.ns.svc"]);
-        let empty = Credentials::of(&Secret::default(), "db", "ns");
+        let empty = Credentials::of(&Secret::default(), "db", "ns", true);
         assert_eq!(empty.trusts.unwrap_err(), "ca.crt is missing");
     }
 }

@@ -202,7 +202,7 @@ pub struct TlsView {
     pub clients_use: Option<Stage>,
     /// The ports that may lose TLS (annotation `turn-off-tls`).
     pub may_turn_off: Vec<Port>,
-    /// The members' name in the cluster domain, if peer TLS is being turned on with a certificate that lacks it.
+    /// The SANs of which the peer certificate needs one, if peer TLS is being turned on without them.
     pub peer_lacks: Option<String>,
 }
 

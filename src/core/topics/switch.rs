@@ -144,7 +144,7 @@ fn held(s: &ClusterSituation, port: Port) -> Option<Told> {
     if let Some(name) = s.cluster.tls.peer_lacks.as_ref().filter(|_| port == Port::Peer && now != asked) {
         let secret = &s.cluster.tls.peer.as_ref()?.secret;
         let words = format!(
-            "tls.crt in Secret {secret} is not valid for {name}, so members would refuse each other. The operator does not turn peer TLS on yet. Correct the certificate, or the operator's --cluster-domain"
+            "tls.crt in Secret {secret} is not valid for {name}, so members may refuse each other. The operator does not turn peer TLS on yet. Correct the certificate, or the operator's --cluster-domain"
         );
         return Some((Reason::TlsChangeHeldBack, words));
     }

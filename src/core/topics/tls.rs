@@ -159,7 +159,7 @@ fn operator_refused(s: &ClusterSituation) -> Option<Told> {
         }
         Source::Unknown | Source::Usable(_) => return None,
     };
-    let fate = "The operator presents the members' own certificate instead, but snapshots and kubectl etcd need this one. Correct the Secret";
+    let fate = "The operator presents the members' own certificate instead, if that allows client auth. Snapshots and kubectl etcd need this one. Correct the Secret";
     Some((Reason::CertificatesUnusable, format!("{words}. {fate}")))
 }
 

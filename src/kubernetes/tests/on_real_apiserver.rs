@@ -272,6 +272,19 @@ async fn a_write_hits_only_the_version_that_was_read() {
 }
 
 #[tokio::test]
+async fn a_late_eviction_spares_the_next_pod_of_that_name() {
+    let Some(bench) = Bench::new("evictions").await else { return };
+    let member = bench.member(&bench.cluster(json!({"version": "3.6.16"})).await).await;
+    let first = Target::of(&bench.pod(&member).await).unwrap();
+    assert_eq!(bench.writer.evict_pod(&first).await, Ok(Deleted::Requested));
+    assert_eq!(bench.writer.evict_pod(&first).await, Ok(Deleted::Gone));
+    let next = bench.pod(&member).await;
+    let late = bench.writer.evict_pod(&first).await;
+    assert!(matches!(late, Err(ApiFailure::Conflict(_))), "{late:?}");
+    assert_eq!(bench.api::<Pod>().get(&first.name).await.unwrap().uid(), next.uid());
+}
+
+#[tokio::test]
 async fn what_the_api_server_refuses_is_told_apart_from_doubt() {
     let Some(bench) = Bench::new("refusals").await else { return };
     let cluster = bench.cluster(json!({"version": "3.6.16"})).await;
