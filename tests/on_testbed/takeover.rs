@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::support::converged::{says, words};
 use crate::support::identity::identities;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, SETTLE, Scene, etcd};
+use crate::support::{LIMIT, SETTLE, Scene, etcd, tls};
 use crate::unfinished::{changes, objects, promised};
 
 /// Longer than the pause between two looks at a settled cluster.
@@ -65,7 +65,7 @@ pub(crate) async fn play(scene: &Scene, objects: &[Value]) {
 /// voter stays a learner.
 async fn run(scene: &Scene, cluster: &str, pod: &Value) {
     let name = pod["metadata"]["name"].as_str().unwrap();
-    let url = format!("http://{name}.{cluster}.{}.svc:2380", scene.namespace.name());
+    let url = format!("{}://{name}.{cluster}.{}.svc:2380", tls::scheme().as_str(), scene.namespace.name());
     let joins = pod.to_string().contains("--initial-cluster-state=existing");
     if joins {
         eventually("a learner added", LIMIT, async || {

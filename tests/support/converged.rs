@@ -112,7 +112,7 @@ pub async fn check(scene: &Scene, name: &str, n: usize) -> Result<(), String> {
         expect("authEnabled", &status.auth_enabled, &true)?;
     }
     expect("brokenMembers", &status.broken_members, &0)?;
-    expect("selector", &status.selector, &Some(labels::as_text(&labels::voter_selector(name))))?;
+    expect("selector", &status.selector, &Some(format!("etcd-operator.cozystack.io/cluster={name}")))?;
 
     let list = etcd::list(scene, name).await?;
     expect("voters and learners", &list.counts(), &(n, 0))?;

@@ -1,6 +1,6 @@
 //! Clusters of each source are migrated by the commands of their guide, while a client writes to them.
 
-mod sources;
+pub(crate) mod sources;
 
 use std::io::{self, Write};
 
@@ -47,7 +47,7 @@ impl Write for Terminal {
 }
 
 /// Runs a command line of the tool in the scene's namespace. Either way, the result is what it printed.
-async fn tool(scene: &Scene, line: &str, breaks: bool) -> Result<String, String> {
+pub(crate) async fn tool(scene: &Scene, line: &str, breaks: bool) -> Result<String, String> {
     let (namespace, kubeconfig) = (scene.namespace.name(), scene.testbed.kubeconfig());
     // Two backups within a second would have the same name.
     let backups = scene.testbed.folder(&format!("{namespace}-{breaks}")).unwrap();

@@ -30,15 +30,7 @@ pub(super) async fn make(scene: &Scene, source: Source, secure: bool) {
         Source::StatefulSet => include_str!("../../../src/migrate/fixtures/statefulset.yaml"),
         Source::Bitnami => include_str!("../../../src/migrate/fixtures/bitnami.yaml"),
     };
-    // What only its own Kubernetes and version have.
-    let mut text = text
-        .replace("tenant", namespace)
-        .replace("docker.io/bitnami/etcd:", "quay.io/coreos/etcd:v")
-        .replace("3.5.12", VERSION)
-        .replace("              - --enable-v2=false\n", "")
-        .replace("storageClassName: ssd, ", "")
-        .replace("nodeSelector: {disk: fast}", "nodeSelector: {}")
-        .replace("500m", "50m");
+    let mut text = runnable(scene, text);
     if secure {
         text = text.replace("http://", "https://").replace("metrics-urls=https", "metrics-urls=http");
         text = text.replace("              - --peer-auto-tls\n", "");
@@ -46,7 +38,7 @@ pub(super) async fn make(scene: &Scene, source: Source, secure: bool) {
     }
     let list: Value = serde_yaml_ng::from_str(&text).unwrap();
     let mut objects = list["items"].as_array().unwrap().clone();
-    objects.iter_mut().filter(|_| secure).for_each(with_tls);
+    objects.iter_mut().filter(|_| secure).for_each(|object| with_tls(object, ["server", "peer"]));
     match source {
         Source::OldApi => as_the_old_operator(scene, objects).await,
         Source::StatefulSet => scene.testbed.apply(&documents(&objects)).await.unwrap(),
@@ -71,12 +63,23 @@ pub(super) async fn make(scene: &Scene, source: Source, secure: bool) {
     }
 }
 
+/// A fixture without what only its own Kubernetes and version have.
+pub(crate) fn runnable(scene: &Scene, text: &str) -> String {
+    text.replace("tenant", scene.namespace.name())
+        .replace("docker.io/bitnami/etcd:", "quay.io/coreos/etcd:v")
+        .replace("3.5.12", VERSION)
+        .replace("              - --enable-v2=false\n", "")
+        .replace("storageClassName: ssd, ", "")
+        .replace("nodeSelector: {disk: fast}", "nodeSelector: {}")
+        .replace("500m", "50m")
+}
+
 /// As JSON: our YAML would have `yes` without quotes, which Helm takes for a boolean.
 fn documents(objects: &[Value]) -> String {
     objects.iter().map(Value::to_string).collect::<Vec<_>>().join("\n---\n")
 }
 
-async fn as_the_old_operator(scene: &Scene, objects: Vec<Value>) {
+pub(crate) async fn as_the_old_operator(scene: &Scene, objects: Vec<Value>) {
     let anything = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let crd = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "etcdclusters.etcd.aenix.io"},
@@ -98,7 +101,12 @@ async fn as_the_old_operator(scene: &Scene, objects: Vec<Value>) {
         }
         scene.testbed.apply(&object.to_string()).await.unwrap();
         if owner.is_none() {
-            owner = super::old_clusters(scene).get("db").await.unwrap().metadata.uid;
+            owner = super::old_clusters(scene)
+                .get(object["metadata"]["name"].as_str().unwrap())
+                .await
+                .unwrap()
+                .metadata
+                .uid;
         }
     }
 }
@@ -116,16 +124,15 @@ async fn certificates(scene: &Scene) {
     }
 }
 
-fn with_tls(object: &mut Value) {
+pub(crate) fn with_tls(object: &mut Value, [server, peer]: [&str; 2]) {
     if object["kind"] == "EtcdCluster" {
-        object["spec"]["security"] = json!({"enableAuth": true, "tls": {"serverSecret": "server", "clientSecret": "client",
-            "clientTrustedCASecret": "server", "peerSecret": "peer", "peerTrustedCASecret": "peer"}});
+        object["spec"]["security"] = json!({"enableAuth": true, "tls": {"serverSecret": server, "clientSecret": "client",
+            "clientTrustedCASecret": server, "peerSecret": peer, "peerTrustedCASecret": peer}});
     }
     let Some(pod) = object.pointer_mut("/spec/template/spec") else { return };
-    pod["volumes"] =
-        json!(["server", "peer"].map(|name| json!({"name": name, "secret": {"secretName": name}})));
+    pod["volumes"] = json!([server, peer].map(|name| json!({"name": name, "secret": {"secretName": name}})));
     let container = &mut pod["containers"][0];
-    for (secret, prefix) in [("server", ""), ("peer", "peer-")] {
+    for (secret, prefix) in [(server, ""), (peer, "peer-")] {
         let mount = json!({"name": secret, "mountPath": format!("/{secret}")});
         container["volumeMounts"].as_array_mut().unwrap().push(mount);
         let files = [("cert-file", "tls.crt"), ("key-file", "tls.key"), ("trusted-ca-file", "ca.crt")];

@@ -39,12 +39,10 @@ fn certify(folder: &Path, ca: &Ca) {
     fs::rename(folder.join("next.pem"), folder.join("client.pem")).unwrap();
 }
 
-fn start(scene: &Scene, folder: &Path) -> (Child, Api<ConfigMap>) {
-    let (tls, key) = (tls::on(), rcgen::KeyPair::generate().unwrap());
-    certify(folder, &tls.old);
+/// Starts an API server on the etcd behind this Service, with `ca.pem` and `client.pem` from the folder.
+pub(super) fn start(scene: &Scene, folder: &Path, service: &str) -> (Child, Api<ConfigMap>) {
+    let key = rcgen::KeyPair::generate().unwrap();
     for (file, text) in [
-        // It reads authorities only when it starts, so it must know the next one.
-        ("ca.pem", tls.old.pem() + &tls.new.pem()),
         ("tokens", format!("{TOKEN},admin,admin,system:masters\n")),
         ("accounts.key", key.serialize_pem()),
         ("accounts.pub", key.public_key_pem()),
@@ -53,7 +51,7 @@ fn start(scene: &Scene, folder: &Path) -> (Child, Api<ConfigMap>) {
     }
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let process = Command::new(layout::running().unwrap().binaries.join("bin/kube-apiserver"))
-        .arg(format!("--etcd-servers=https://db-client.{}.svc:{CLIENT_PORT}", scene.namespace.name()))
+        .arg(format!("--etcd-servers=https://{service}.{}.svc:{CLIENT_PORT}", scene.namespace.name()))
         .args(["--etcd-cafile=ca.pem", "--etcd-certfile=client.pem", "--etcd-keyfile=client.pem"])
         .arg(format!("--secure-port={port}"))
         .args(["--bind-address=127.0.0.1", "--cert-dir=.", "--token-auth-file=tokens"])
@@ -75,7 +73,7 @@ fn start(scene: &Scene, folder: &Path) -> (Child, Api<ConfigMap>) {
     (process, Api::namespaced(kube::Client::try_from(config).unwrap(), "default"))
 }
 
-async fn create(api: &Api<ConfigMap>) -> Result<(u64, String), String> {
+pub(super) async fn create(api: &Api<ConfigMap>) -> Result<(u64, String), String> {
     let object: ConfigMap =
         serde_json::from_value(json!({"metadata": {"generateName": "written-"}})).unwrap();
     let answer = timeout(Duration::from_secs(15), api.create(&PostParams::default(), &object)).await;
@@ -149,12 +147,15 @@ async fn changes(scene: &Scene, folder: &Path) {
 #[tokio::test]
 async fn an_api_server_runs_on_and_its_watch_misses_nothing_through_replacement_upgrade_and_new_certificates()
 {
-    tls::on();
+    let tls = tls::on();
     let scene = Scene::new("tenant").await;
     scene.create(&spec::to_upgrade("db", 3, VERSION)).await;
     converged(&scene, "db", 3, LIMIT).await;
     let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
-    let (mut process, api) = start(&scene, &folder);
+    certify(&folder, &tls.old);
+    // It reads authorities only when it starts, so it must know the next one.
+    fs::write(folder.join("ca.pem"), tls.old.pem() + &tls.new.pem()).unwrap();
+    let (mut process, api) = start(&scene, &folder, "db-client");
     let mut serves = async || {
         let wrote = eventually("a write through the API server", LIMIT, async || {
             assert_eq!(

@@ -16,7 +16,7 @@ cgroupDriver: cgroupfs
 cgroupRoot: /@CGROUP@/node@N@
 failCgroupV1: false
 failSwapOn: false
-clusterDomain: cluster.local
+clusterDomain: @DOMAIN@
 clusterDNS: [10.99.0.1]
 resolvConf: ""
 podLogsDir: @NODE@/pod-logs

@@ -28,6 +28,11 @@ pub struct Info {
     pub nodes: u32,
 }
 
+/// The cluster domain of a testbed that starts now: `$ETCD_OPERATOR_TESTBED_DOMAIN`, or `cluster.local`.
+pub fn cluster_domain() -> String {
+    std::env::var("ETCD_OPERATOR_TESTBED_DOMAIN").unwrap_or_else(|_| "cluster.local".to_owned())
+}
+
 /// What the testbed around this process is.
 ///
 /// # Errors

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
-use etcd_operator_testbed::layout::{RUNTIME_DIR, StateDir};
+use etcd_operator_testbed::layout::{RUNTIME_DIR, StateDir, cluster_domain};
 use etcd_operator_testbed::{Context, Error, Result};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind, mount_bind_recursive, mount_change, mount_move,
@@ -78,7 +78,8 @@ fn shared_mounts(state: &StateDir) -> Result<()> {
     mount_move(&hold, "/sys/fs/cgroup").context("moving the control groups back")?;
     fs::remove_dir(&hold).context("removing a mount point")?;
 
-    let resolver = "nameserver 10.99.0.1\nsearch svc.cluster.local cluster.local\noptions ndots:5\n";
+    let domain = cluster_domain();
+    let resolver = &format!("nameserver 10.99.0.1\nsearch svc.{domain} {domain}\noptions ndots:5\n");
     let target = fs::canonicalize("/etc/resolv.conf").ok();
     // Sockets, network namespaces and locks of the components go here, and with the namespace.
     mount("tmpfs", "/run", "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"mode=755"))

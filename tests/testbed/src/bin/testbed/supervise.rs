@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use etcd_operator_testbed::control::{Answer, Order};
-use etcd_operator_testbed::layout::{CONTROL_SOCKET, INFO, Info, StateDir};
+use etcd_operator_testbed::layout::{CONTROL_SOCKET, INFO, Info, StateDir, cluster_domain};
 use etcd_operator_testbed::{Context, Error, Result};
 use k8s_openapi::api::core::v1::{Node, ServiceAccount};
 use kube::api::PostParams;
@@ -141,6 +141,7 @@ impl Supervisor {
             .replace("@RUN@", &self.state.run().to_string_lossy())
             .replace("@NODE@", &folder.to_string_lossy())
             .replace("@CGROUP@", self.cgroups.name())
+            .replace("@DOMAIN@", &cluster_domain())
             .replace("@N@", &n.to_string());
         fs::create_dir_all(path.parent().unwrap_or(&folder))
             .context(format_args!("creating {}", folder.display()))?;
