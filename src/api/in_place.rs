@@ -5,7 +5,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{SnapshotBefore, SnapshotLocation};
+use crate::{RestoreSource, SnapshotBefore};
 
 /// The snapshot that replaces the data of an existing cluster.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -24,7 +24,7 @@ pub struct RestoreInPlace {
     pub cluster_id: String,
 
     /// Where the snapshot is. The key or path must be that of the snapshot itself.
-    pub source: SnapshotLocation,
+    pub source: RestoreSource,
 
     /// Where the present data is saved before the members are stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]

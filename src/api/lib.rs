@@ -65,7 +65,9 @@ pub use defrag::{
 pub use defrag_policy::{DefragRun, EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragPolicyStatus};
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
 pub use in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
-pub use location::{BootstrapSpec, PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation, SnapshotLocation};
+pub use location::{
+    BootstrapSpec, PvcSnapshotLocation, RestoreSource, RestoreSpec, S3SnapshotLocation, SnapshotLocation,
+};
 pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus, EtcdMemberTls, PeerStage};
 pub use options::{
     AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, LogLevel, MetricsDetail,

@@ -1,5 +1,7 @@
 //! Where a snapshot is written to and read from. Shared by EtcdSnapshot and `bootstrap.restore`. No I/O.
 
+use std::ops::Deref;
+
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -23,7 +25,29 @@ pub struct BootstrapSpec {
 )]
 pub struct RestoreSpec {
     /// Where the snapshot is. The key or path must be that of the snapshot itself.
-    pub source: SnapshotLocation,
+    pub source: RestoreSource,
+}
+
+/// The file that a cluster is restored from. It may be packed with gzip, zstd, zip or tar.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreSource {
+    /// Where the file is.
+    #[serde(flatten)]
+    pub location: SnapshotLocation,
+
+    /// Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
+    /// value is not found. A file that has a hash is always verified.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_missing_hash: bool,
+}
+
+impl Deref for RestoreSource {
+    type Target = SnapshotLocation;
+
+    fn deref(&self) -> &SnapshotLocation {
+        &self.location
+    }
 }
 
 /// A place for snapshots: an S3 bucket or a volume.
@@ -44,7 +68,7 @@ pub struct SnapshotLocation {
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct S3SnapshotLocation {
-    /// URL of the object store.
+    /// URL of the object store. Without a scheme it is HTTPS.
     #[schemars(length(min = 1))]
     pub endpoint: String,
 
@@ -65,7 +89,8 @@ pub struct S3SnapshotLocation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
 
-    /// Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+    /// Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+    /// anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force_path_style: bool,
 }

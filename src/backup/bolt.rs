@@ -1,4 +1,4 @@
-//! Reads a single value of etcd's database file (bbolt). Does I/O: it reads a few pages.
+//! Reads the size or a single value of etcd's database file (bbolt). Does I/O: it reads a few pages.
 //!
 //! A database is a tree of pages. Each begins with 16 bytes: its number (8), its kind (2), how many entries it has (2) and
 //! how many more pages it spans (4). Entries are sorted by key. A bucket is a value with the number of its tree's root.
@@ -15,17 +15,52 @@ const LEAF: u64 = 0x02;
 /// No tree is deeper, so a damaged one cannot be followed for ever.
 const DEPTH: usize = 64;
 
+/// Bytes at the start of a database that hold both meta pages, also with pages of 64 KiB.
+pub(crate) const HEAD: usize = (64 << 10) + HEADER + 64;
+
+/// A state of the database. Each of the first two pages describes one.
+struct Meta {
+    page_size: u64,
+    root: u64,
+    pages: u64,
+    transaction: u64,
+}
+
+impl Meta {
+    /// None unless its checksum, an FNV-1a, is right.
+    fn parse(page: &[u8]) -> Option<Self> {
+        let field = |at, size| number(page, HEADER + at, size).ok();
+        let fnv = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        let sum = page.get(HEADER..HEADER + 56)?.iter().fold(0xcbf2_9ce4_8422_2325, fnv);
+        let meta = Self {
+            page_size: field(8, 4)?,
+            root: field(16, 8)?,
+            pages: field(40, 8)?,
+            transaction: field(48, 8)?,
+        };
+        (field(56, 8)? == sum).then_some(meta)
+    }
+
+    /// The later state counts. A copy of a running member's file may have caught one of the two half written.
+    fn latest(head: &[u8]) -> Option<Self> {
+        let page_size = number(head, HEADER + 8, 4).ok()? as usize;
+        let both = [0, page_size].into_iter().filter_map(|at| Self::parse(head.get(at..)?));
+        both.max_by_key(|meta| meta.transaction)
+    }
+}
+
+/// Bytes that the database needs, as its first bytes say. A member's own file may be longer.
+pub(crate) fn size(head: &[u8]) -> Option<u64> {
+    Meta::latest(head).map(|meta| meta.pages.saturating_mul(meta.page_size))
+}
+
 /// The value of `key` in the top-level `bucket`.
 pub(crate) fn value(file: &File, bucket: &[u8], key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-    let mut meta = vec![0; HEADER + 64];
-    file.read_exact_at(&mut meta, 0)?;
-    let page_size = number(&meta, HEADER + 8, 4)?;
-    let first = (number(&meta, HEADER + 48, 8)?, number(&meta, HEADER + 16, 8)?);
-    file.read_exact_at(&mut meta, page_size)?;
-    // The first two pages describe the two last states. The later one counts.
-    let second = (number(&meta, HEADER + 48, 8)?, number(&meta, HEADER + 16, 8)?);
-    let tree = Tree { file, page_size };
-    let Some(found) = tree.find(tree.page(first.max(second).1)?, bucket)? else { return Ok(None) };
+    let mut head = vec![0; file.metadata()?.len().min(HEAD as u64) as usize];
+    file.read_exact_at(&mut head, 0)?;
+    let meta = Meta::latest(&head).ok_or_else(damaged)?;
+    let tree = Tree { file, page_size: meta.page_size };
+    let Some(found) = tree.find(tree.page(meta.root)?, bucket)? else { return Ok(None) };
     match number(&found, 0, 8)? {
         // A small bucket is a page within the value.
         0 => tree.find(found.get(HEADER..).unwrap_or_default().to_vec(), key),
@@ -45,7 +80,7 @@ impl Tree<'_> {
         self.file.read_exact_at(&mut header, at)?;
         let pages = number(&header, 12, 4)? + 1;
         // A damaged length must not cost memory.
-        if at + pages * self.page_size > self.file.metadata()?.len() {
+        if at.saturating_add(pages * self.page_size) > self.file.metadata()?.len() {
             return Err(damaged());
         }
         let mut page = vec![0; usize::try_from(pages * self.page_size).map_err(|_| damaged())?];

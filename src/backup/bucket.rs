@@ -1,25 +1,31 @@
 //! An object in an S3-compatible store. Does I/O.
 
-use std::time::Duration;
+mod address;
+mod client;
+mod credentials;
+mod proxy;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use futures::{StreamExt, stream::BoxStream};
-use http::{HeaderValue, Method, header::IF_NONE_MATCH};
+use futures::StreamExt;
 use object_store::{
-    Attribute, Attributes, Certificate, ClientOptions, Error, GetOptions, ObjectStore, ObjectStoreExt,
-    PutMultipartOptions, RetryConfig, WriteMultipart,
-    aws::{AmazonS3, AmazonS3Builder},
-    client::{
-        HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
-    },
+    Attribute, Attributes, Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMultipartOptions,
+    RetryConfig, WriteMultipart,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
+    client::HttpClient,
     path::Path,
 };
 
+use self::{
+    address::{Address, Location},
+    client::{Connector, CreateOnly, Tentative},
+    proxy::Proxies,
+};
 use crate::{
     Failure,
-    place::{Found, Place, Sink},
-    settings::{needed, optional},
+    place::{Found, Pieces, Place, Sink},
+    settings::{needed, optional, trimmed},
 };
 
 /// Metadata of an object that holds the UID of its EtcdSnapshot. The Go operator's name for it.
@@ -28,115 +34,139 @@ const UID: &str = "etcd-snapshot-uid";
 const PART: usize = 8 << 20;
 /// Parts in flight. With the one that is being filled they are all the memory that an upload takes.
 const PARTS: usize = 2;
-/// The longest silence of the store, which includes the time to send a part.
-const SILENCE: Duration = Duration::from_secs(120);
 
 pub(crate) struct Bucket {
+    /// The spellings of bucket and key, in the order in which they are tried. Never empty.
+    objects: Vec<Object>,
+    /// The spelling that the store has taken. Until then, the last.
+    chosen: AtomicUsize,
+    /// How the store is reached, for messages.
+    route: String,
+}
+
+struct Object {
+    uri: String,
+    file: Path,
+    /// Has the object's folder as its root.
     store: AmazonS3,
-    name: String,
-    key: Path,
+    /// The same for an upload.
+    uploads: AmazonS3,
 }
 
-/// Fails unless the Pod has credentials of its own. object_store would otherwise take the role of the node.
-fn has_identity() -> Result<(), Failure> {
-    let kinds = [
-        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
-        ["AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE"],
-        ["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
-    ];
-    if kinds.iter().any(|names| names.iter().all(|name| std::env::var_os(name).is_some())) {
-        return Ok(());
+impl Object {
+    fn open(address: Address, builder: AmazonS3Builder, client: HttpClient) -> Result<Self, Failure> {
+        let Address { uri, folder, file } = address;
+        let bad = |error: &dyn std::fmt::Display| Failure::Final(format!("{uri:?} is not usable: {error}"));
+        // object_store panics on a URL that one of these parsers refuses. A byte of the name may become three.
+        let longest = format!("{folder}/{}", "x".repeat(3 * file.len() + 4096));
+        longest.parse::<http::Uri>().map_err(|error| bad(&error))?;
+        longest.parse::<url::Url>().map_err(|error| bad(&error))?;
+        let file = Path::parse(file).map_err(|error| bad(&error))?;
+        // object_store takes this endpoint as it is. In a `Path` it would refuse or drop empty segments.
+        let builder = builder
+            .with_config(AmazonS3ConfigKey::S3Endpoint, folder)
+            .with_virtual_hosted_style_request(true);
+        let store = builder.clone().with_http_connector(Connector(client.clone())).build();
+        let store = store.map_err(|error| bad(&error))?;
+        let client = HttpClient::new(CreateOnly { client, store: store.clone(), file: file.clone() });
+        let uploads =
+            builder.with_credentials(store.credentials().clone()).with_http_connector(Connector(client));
+        let uploads = uploads.build().map_err(|error| bad(&error))?;
+        Ok(Self { uri, file, store, uploads })
     }
-    Err(Failure::Final(
-        "the Pod has no credentials for S3. Name a Secret in credentialsSecretRef, or give the ServiceAccount \
-         etcd-operator-backup a role. Only a new Pod gets that role"
-            .to_owned(),
-    ))
-}
-
-/// The region. With web identity, object_store sends the Pod's token to `https://sts.<region>.amazonaws.com`, so the author of
-/// a spec must not be able to make another host of that.
-fn region() -> Result<String, Failure> {
-    let region = optional("S3_REGION").unwrap_or_else(|| "us-east-1".to_owned());
-    // sts.s3-us-west-2.amazonaws.com would be somebody's bucket.
-    let plain = !region.starts_with("s3")
-        && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    if plain || optional("AWS_ACCESS_KEY_ID").is_some() {
-        return Ok(region);
-    }
-    Err(Failure::Final(format!(
-        "s3.region {region:?} is not a region of AWS, which workload identity needs. Use a name such as eu-west-1"
-    )))
 }
 
 impl Bucket {
-    /// The object `key` in the bucket that the variables name.
-    pub(crate) fn open(key: &str) -> Result<Self, Failure> {
-        let name = needed("S3_BUCKET")?;
-        has_identity()?;
-        // With a slash at its end, every key would begin with another one.
-        let endpoint = needed("S3_ENDPOINT")?.trim_end_matches('/').to_owned();
-        let path_style = optional("S3_FORCE_PATH_STYLE").is_some_and(|value| value == "true");
-        let endpoint = match endpoint.split_once("://") {
-            _ if path_style => endpoint,
-            Some((scheme, host)) => format!("{scheme}://{name}.{host}"),
-            None => return Err(Failure::Final(format!("S3 endpoint {endpoint:?} is not a URL"))),
-        };
-        let bad = |what: &str, error: &dyn std::fmt::Display| Failure::Final(format!("{what}: {error}"));
-        let mut options = ClientOptions::new()
-            .with_allow_http(endpoint.starts_with("http://"))
-            .with_timeout_disabled()
-            .with_read_timeout(SILENCE)
-            // The image has none.
-            .with_no_system_certificates(true);
-        for root in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
-            let root = Certificate::from_der(root).map_err(|e| bad("a public CA certificate", &e))?;
-            options = options.with_root_certificate(root);
-        }
-        if let Some(own) = optional("S3_CA") {
-            let own = Certificate::from_pem_bundle(own.as_bytes());
-            for root in own.map_err(|e| bad("ca.crt of the S3 credentials Secret", &e))? {
-                options = options.with_root_certificate(root);
-            }
-        }
-        // `from_env` reads keys, session token and web identity.
-        let store = AmazonS3Builder::from_env()
-            .with_client_options(options)
-            .with_http_connector(CreateOnly)
+    /// Where the snapshot `name` is stored under the prefix `key`, in the bucket that the variables name.
+    pub(crate) fn destination(key: &str, name: &str) -> Result<Self, Failure> {
+        Self::open(|location| location.destination(key, name))
+    }
+
+    /// The object `key` in that bucket.
+    pub(crate) fn source(key: &str) -> Result<Self, Failure> {
+        Self::open(|location| location.source(key))
+    }
+
+    fn open(addresses: impl FnOnce(&Location) -> Result<Vec<Address>, Failure>) -> Result<Self, Failure> {
+        let bucket = needed("S3_BUCKET")?;
+        let force_path_style = optional("S3_FORCE_PATH_STYLE").is_some_and(|value| value == "true");
+        let location = Location::parse(&needed("S3_ENDPOINT")?, &bucket, force_path_style)?;
+        let builder = credentials::builder(&location.region(trimmed("S3_REGION").as_deref()))?
             // The kubelet repeats the whole run, and until then the error is not reported.
             .with_retry(RetryConfig { max_retries: 5, ..Default::default() })
-            .with_endpoint(endpoint)
-            .with_virtual_hosted_style_request(!path_style)
-            .with_bucket_name(&name)
+            .with_bucket_name(bucket)
             // Not every store has requests for many objects at once.
-            .with_disable_bulk_delete(true)
-            .with_region(region()?)
-            .build()
-            .map_err(|e| bad("the object store's settings", &e))?;
-        let key = Path::parse(key).map_err(|e| bad("the object's key", &e))?;
-        Ok(Self { store, name, key })
+            .with_disable_bulk_delete(true);
+        let proxies = Proxies::from_env()?;
+        let proxy = proxies.choose(&location.endpoint).map(|proxy| proxy.origin().ascii_serialization());
+        let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+        let client = client::build(proxies)?;
+        let addresses = addresses(&location)?;
+        let last = addresses.len().saturating_sub(1);
+        let objects = addresses.into_iter().enumerate().map(|(n, address)| {
+            let client = if n < last { HttpClient::new(Tentative(client.clone())) } else { client.clone() };
+            Object::open(address, builder.clone(), client)
+        });
+        Ok(Self { objects: objects.collect::<Result<_, _>>()?, chosen: last.into(), route })
+    }
+
+    fn object(&self) -> &Object {
+        &self.objects[self.chosen.load(Ordering::Relaxed)]
+    }
+
+    /// Chooses the first spelling that the store knows, and returns its answer to `request`.
+    async fn first<'a, T, F>(&'a self, request: impl Fn(&'a Object) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut n = 0;
+        loop {
+            self.chosen.store(n, Ordering::Relaxed);
+            n += 1;
+            match request(self.object()).await {
+                Err(Error::NotFound { .. }) if n < self.objects.len() => {}
+                answer => return answer,
+            }
+        }
     }
 
     fn failure(&self, what: &str, error: &Error) -> Failure {
+        let why = with_cause(error);
         let hint = match error {
             Error::PermissionDenied { .. } => {
-                ". The credentials need s3:ListBucket, s3:GetObject, s3:PutObject and s3:AbortMultipartUpload, and \
-                 s3:DeleteObject if a schedule deletes old snapshots"
+                ". Check the credentials and s3.region. The credentials need s3:ListBucket, s3:GetObject, s3:PutObject \
+                 and s3:AbortMultipartUpload, and s3:DeleteObject if a schedule deletes old snapshots"
+            }
+            _ if why.contains("InvalidContentType") => {
+                ". If the store has no TLS, begin s3.endpoint with http://"
+            }
+            _ if why.contains("lookup address") || why.contains("not valid for name") => {
+                ". Check s3.endpoint. If the store has no host name for each bucket, set forcePathStyle: true"
             }
             _ => "",
         };
-        Failure::Passing(format!("cannot {what} {}: {error}{hint}", self.uri()))
+        Failure::Passing(format!("cannot {what} {}{}: {why}{hint}", self.uri(), self.route))
+    }
+}
+
+/// The error with its innermost cause. Without that, every failed connection is "error sending request".
+fn with_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let text = error.to_string();
+    match std::iter::successors(error.source(), |error| error.source()).last().map(ToString::to_string) {
+        Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
+        _ => text,
     }
 }
 
 #[async_trait]
 impl Place for Bucket {
     fn uri(&self) -> String {
-        format!("s3://{}/{}", self.name, self.key)
+        self.object().uri.clone()
     }
 
     async fn find(&self) -> Result<Option<Found>, Failure> {
-        match self.store.get_opts(&self.key, GetOptions::default().with_head(true)).await {
+        let head = GetOptions::default().with_head(true);
+        match self.first(|object| object.store.get_opts(&object.file, head.clone())).await {
             Ok(found) => {
                 let uid = found.attributes.get(&Attribute::Metadata(UID.into()));
                 Ok(Some(Found { size: found.meta.size, uid: uid.map(|uid| uid.to_string()), checksum: None }))
@@ -146,10 +176,14 @@ impl Place for Bucket {
         }
     }
 
-    async fn read(&self) -> Result<BoxStream<'static, Result<Bytes, Failure>>, Failure> {
-        let found = self.store.get_opts(&self.key, GetOptions::default()).await;
+    async fn read(&self, from: u64) -> Result<Pieces, Failure> {
+        let options =
+            GetOptions { range: (from > 0).then_some(GetRange::Offset(from)), ..Default::default() };
+        let found = self.object().store.get_opts(&self.object().file, options).await;
         let uri = self.uri();
-        let broken = move |error: Error| Failure::Passing(format!("cannot read {uri} to its end: {error}"));
+        let broken = move |error: Error| {
+            Failure::Passing(format!("cannot read {uri} to its end: {}", with_cause(&error)))
+        };
         let pieces = found.map_err(|error| self.failure("read", &error))?.into_stream();
         Ok(pieces.map(move |piece| piece.map_err(&broken)).boxed())
     }
@@ -158,14 +192,15 @@ impl Place for Bucket {
         let mut attributes = Attributes::new();
         attributes.insert(Attribute::Metadata(UID.into()), uid.to_owned().into());
         let options = PutMultipartOptions { attributes, ..Default::default() };
-        let upload = self.store.put_multipart_opts(&self.key, options).await;
+        let upload =
+            self.first(|object| object.uploads.put_multipart_opts(&object.file, options.clone())).await;
         let upload = upload.map_err(|error| self.failure("write", &error))?;
         let upload = WriteMultipart::new_with_chunk_size(upload, PART);
         Ok(Box::new(Upload { upload, uri: self.uri() }))
     }
 
     async fn delete(&self, _: &str) -> Result<(), Failure> {
-        match self.store.delete(&self.key).await {
+        match self.object().store.delete(&self.object().file).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failure("delete", &error)),
         }
@@ -181,7 +216,7 @@ struct Upload {
 impl Sink for Upload {
     async fn write(&mut self, piece: Vec<u8>) -> Result<(), Failure> {
         let room = self.upload.wait_for_capacity(PARTS).await;
-        room.map_err(|error| Failure::Passing(format!("cannot write {}: {error}", self.uri)))?;
+        room.map_err(|error| Failure::Passing(format!("cannot write {}: {}", self.uri, with_cause(&error))))?;
         self.upload.write(&piece);
         Ok(())
     }
@@ -189,36 +224,12 @@ impl Sink for Upload {
     async fn finish(self: Box<Self>, _: &str) -> Result<(), Failure> {
         let Self { upload, uri } = *self;
         let done = upload.finish().await;
-        done.map(drop).map_err(|error| Failure::Passing(format!("cannot finish {uri}: {error}")))
+        done.map(drop)
+            .map_err(|error| Failure::Passing(format!("cannot finish {uri}: {}", with_cause(&error))))
     }
 
     async fn abort(self: Box<Self>) {
         // Parts that stay are removed by the bucket's own rule for unfinished uploads.
         let _ = self.upload.abort().await;
-    }
-}
-
-/// object_store's uploads in parts replace what is there. With this header their last request is refused instead, also if
-/// the object came after we looked.
-#[derive(Debug)]
-struct CreateOnly;
-
-#[derive(Debug)]
-struct Careful(HttpClient);
-
-impl HttpConnector for CreateOnly {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Careful(ReqwestConnector::default().connect(options)?)))
-    }
-}
-
-#[async_trait]
-impl HttpService for Careful {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let query = request.uri().query().unwrap_or_default();
-        if request.method() == Method::POST && query.contains("uploadId=") {
-            request.headers_mut().insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
-        }
-        self.0.execute(request).await
     }
 }

@@ -12,10 +12,11 @@ mod restore;
 mod save;
 mod seal;
 mod settings;
+mod unpack;
 mod verify;
 mod volume;
 
-use std::{io::Write, process::ExitCode};
+use std::{io::Write, mem::ManuallyDrop, path::PathBuf, process::ExitCode};
 
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
@@ -38,16 +39,20 @@ const LAST_WORDS: &str = "/dev/termination-log";
 const LONGEST: usize = 1_000;
 
 fn main() -> ExitCode {
+    let command = std::env::args_os().nth(1).map(|command| command.to_string_lossy().into_owned());
+    // The operator reads the messages of a restore as text, and all others as JSON.
+    report_panics(LAST_WORDS.into(), !matches!(command.as_deref(), Some("install-tools" | "restore-agent")));
     // Keeps memory, with its keys and passwords, out of core dumps. Some sandboxes have no such file, and a backup matters more.
     let _ = std::fs::write("/proc/self/coredump_filter", "0");
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         return fail("a TLS provider is installed already");
     }
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
+        // Never shut down: the thread that unpacks may still use it.
+        Ok(runtime) => ManuallyDrop::new(runtime),
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
-    match std::env::args().nth(1).as_deref() {
+    match command.as_deref() {
         Some("snapshot-agent") => told(runtime.block_on(save::save(ended()))),
         Some("save-prefix") => runtime.block_on(prefix::save()),
         Some("restore-prefix") => runtime.block_on(prefix::restore()),
@@ -70,6 +75,19 @@ fn main() -> ExitCode {
             "{other:?} is not one of snapshot-agent, save-prefix, restore-prefix, delete-snapshot, verify-snapshot, install-tools and restore-agent"
         )),
     }
+}
+
+/// Makes a panic of any thread end the process, with its message in `file`.
+fn report_panics(file: PathBuf, as_json: bool) {
+    std::panic::set_hook(Box::new(move |panic| {
+        let why =
+            cut(&format!("the agent crashed, which is a bug. It {}", panic.to_string().replace('\n', " ")));
+        let _ =
+            std::fs::write(&file, if as_json { json!({ "failed": why }).to_string() } else { why.clone() });
+        let _ = writeln!(std::io::stderr(), "{why}");
+        // Rust's own code for a panic.
+        std::process::exit(101);
+    }));
 }
 
 /// Returns when the process is asked to end. As the first process of its container it would not end by itself.
@@ -135,4 +153,29 @@ fn done(outcome: Result<String, Failure>) -> ExitCode {
 fn fail(words: &str) -> ExitCode {
     let _ = writeln!(std::io::stderr(), "{words}");
     ExitCode::FAILURE
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{env, fs, process::Command};
+
+    use super::*;
+
+    #[test]
+    fn a_panic_of_any_thread_becomes_the_termination_message() {
+        // The hook ends its process, so the test starts itself as a child.
+        if let Some(file) = env::var_os("PANIC_INTO") {
+            report_panics(file.into(), true);
+            let _ = std::thread::spawn(|| panic!("a \"library\" gave up")).join();
+            return;
+        }
+        let file = env::temp_dir().join(format!("etcd-operator-panic-{}", std::process::id()));
+        let mut child = Command::new(env::current_exe().unwrap());
+        let ended = child.arg("a_panic_of_any_thread").env("PANIC_INTO", &file).output().unwrap();
+        assert_eq!(ended.status.code(), Some(101));
+        let said: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+        fs::remove_file(file).unwrap();
+        let why = said["failed"].as_str().unwrap();
+        assert!(why.contains("main.rs") && why.ends_with("a \"library\" gave up"), "{why}");
+    }
 }

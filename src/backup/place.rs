@@ -1,6 +1,8 @@
 //! A place where a snapshot is or will be: an object in a bucket, or a file on a volume. Decides which one is meant. Does
 //! no I/O itself.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -11,6 +13,9 @@ use crate::{
     settings::{needed, optional},
     volume::File,
 };
+
+/// The bytes of a file, in order.
+pub(crate) type Pieces = BoxStream<'static, Result<Bytes, Failure>>;
 
 /// What is at a place.
 pub(crate) struct Found {
@@ -28,7 +33,8 @@ pub(crate) trait Place: Send + Sync {
 
     async fn find(&self) -> Result<Option<Found>, Failure>;
 
-    async fn read(&self) -> Result<BoxStream<'static, Result<Bytes, Failure>>, Failure>;
+    /// Reads what [`Place::find`] has found, from the byte `from` on.
+    async fn read(&self, from: u64) -> Result<Pieces, Failure>;
 
     /// Begins to write about `size` bytes for the EtcdSnapshot `uid`. Never replaces what is there, even if that comes
     /// meanwhile.
@@ -50,22 +56,22 @@ pub(crate) trait Sink: Send {
 }
 
 /// Where the snapshot `name` is to be stored.
-pub(crate) fn destination(name: &str) -> Result<Box<dyn Place>, Failure> {
+pub(crate) fn destination(name: &str) -> Result<Arc<dyn Place>, Failure> {
     let below = |folder: Option<String>| match folder.as_deref().map(|f| f.trim_matches('/')) {
         None | Some("") => format!("{name}.db"),
         Some(folder) => format!("{folder}/{name}.db"),
     };
     Ok(match needed("SNAPSHOT_DEST_KIND")?.as_str() {
-        "s3" => Box::new(Bucket::open(&below(optional("S3_KEY")))?),
-        "pvc" => Box::new(File::new(&needed("PVC_MOUNT_PATH")?, &below(optional("PVC_SUBPATH")))?),
+        "s3" => Arc::new(Bucket::destination(&optional("S3_KEY").unwrap_or_default(), name)?),
+        "pvc" => Arc::new(File::new(&needed("PVC_MOUNT_PATH")?, &below(optional("PVC_SUBPATH")))?),
         other => return Err(Failure::Final(format!("SNAPSHOT_DEST_KIND is {other:?}, not s3 or pvc"))),
     })
 }
 
 /// Where the snapshot to be restored is.
-pub(crate) fn source() -> Result<Box<dyn Place>, Failure> {
+pub(crate) fn source() -> Result<Arc<dyn Place>, Failure> {
     Ok(match optional("S3_BUCKET") {
-        Some(_) => Box::new(Bucket::open(&needed("S3_KEY")?)?),
-        None => Box::new(File::new(&needed("PVC_MOUNT_PATH")?, &needed("PVC_SUBPATH")?)?),
+        Some(_) => Arc::new(Bucket::source(&needed("S3_KEY")?)?),
+        None => Arc::new(File::new(&needed("PVC_MOUNT_PATH")?, &needed("PVC_SUBPATH")?)?),
     })
 }

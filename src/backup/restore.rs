@@ -1,4 +1,4 @@
-//! Fills a new member's volume with a snapshot: fetched, checked, rebuilt by the etcdutl of the version that will run,
+//! Fills a new member's volume with a snapshot: fetched, unpacked, checked, rebuilt by the etcdutl of the version that will run,
 //! and moved into place in one step. Does I/O, and starts etcdutl.
 
 use std::{
@@ -6,6 +6,7 @@ use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     process::Output,
+    sync::Arc,
 };
 
 use etcd_operator_core::version::EtcdVersion;
@@ -15,9 +16,10 @@ use tokio::{io::AsyncWriteExt, process::Command};
 use crate::{
     Failure, bolt,
     place::{self, Place},
-    seal::Seal,
-    settings::{needed, optional},
-    volume::room,
+    seal::{Damage, Seal},
+    settings::{needed, optional, program},
+    unpack,
+    volume::{free_space, room},
 };
 
 /// By how much revisions go up. More than any cluster writes between a snapshot and its loss, so that no client has seen a
@@ -47,7 +49,7 @@ pub(crate) async fn restore() -> Result<String, Failure> {
 
 /// The same from any place. It is opened only if there is something to restore.
 pub(crate) async fn restore_from(
-    source: impl FnOnce() -> Result<Box<dyn Place>, Failure>,
+    source: impl FnOnce() -> Result<Arc<dyn Place>, Failure>,
 ) -> Result<String, Failure> {
     let data = PathBuf::from(needed("ETCD_DATA_DIR")?);
     let member = data.join("member");
@@ -61,9 +63,12 @@ pub(crate) async fn restore_from(
     let place = source()?;
     let tool = Tool::find().await?;
     let restored = async {
-        fetch(&*place, &file, &data).await?;
+        let has_hash = fetch(&place, &file, &data).await?;
+        if !has_hash {
+            tool.check(&file, &place.uri()).await?;
+        }
         tool.accepts(&file, &place.uri())?;
-        tool.rebuild(&file, &stage).await?;
+        tool.rebuild(&file, &stage, has_hash).await?;
         publish(&stage, &member).map_err(|error| failure("move the restored data to", &member, &error))
     };
     let restored = restored.await;
@@ -88,29 +93,39 @@ fn remove(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Copies the snapshot to `file`, and fails unless it is whole.
-async fn fetch(place: &dyn Place, file: &Path, data: &Path) -> Result<(), Failure> {
-    let uri = place.uri();
-    let found =
-        place.find().await?.ok_or_else(|| Failure::Passing(format!("there is no snapshot at {uri}")))?;
+/// Copies the snapshot to `file`, and fails unless it is whole. Returns whether it has etcd's hash.
+async fn fetch(place: &Arc<dyn Place>, file: &Path, data: &Path) -> Result<bool, Failure> {
+    let mut content = unpack::open(place).await?;
+    let (uri, free) = (place.uri(), free_space(data));
     // The copy, and what etcdutl makes of it.
-    room(data, found.size.saturating_mul(2))?;
-    let (mut seal, mut pieces) = (Seal::default(), place.read().await?);
+    let fits = |size: u64| {
+        room(data, free, size.saturating_mul(2)).map_err(|why| {
+            let state = if content.size.is_none() { "unpacked " } else { "" };
+            let mib = size.div_ceil(1 << 20);
+            Failure::Passing(format!("a restore needs twice the {state}size of {uri}, {mib} MiB: {why}"))
+        })
+    };
+    let mut seal = Seal::default();
     let mut copy = tokio::fs::File::create(file).await.map_err(|error| failure("create", file, &error))?;
-    while let Some(piece) = pieces.next().await {
+    while let Some(piece) = content.pieces.next().await {
         let piece = piece?;
         seal.update(&piece);
+        fits(content.size.unwrap_or_else(|| seal.least_size()))?;
         copy.write_all(&piece).await.map_err(|error| failure("write", file, &error))?;
     }
     copy.flush().await.map_err(|error| failure("write", file, &error))?;
-    let (_, checksum) =
-        seal.finish().map_err(|damage| Failure::Passing(format!("{uri} cannot be restored: {damage}")))?;
-    if optional("SNAPSHOT_CHECKSUM").is_some_and(|recorded| recorded != checksum) {
-        return Err(Failure::Final(format!(
-            "{uri} was replaced: it does not have the checksum that was recorded for it"
-        )));
+    match seal.finish() {
+        Ok((_, checksum)) if optional("SNAPSHOT_CHECKSUM").is_some_and(|recorded| recorded != checksum) => {
+            Err(Failure::Final(format!(
+                "{uri} was replaced: it does not have the checksum that was recorded for it"
+            )))
+        }
+        Ok(_) => Ok(true),
+        Err(Damage::NoHash) if optional("RESTORE_ALLOW_MISSING_HASH").is_some_and(|on| on == "true") => {
+            Ok(false)
+        }
+        Err(damage) => Err(Failure::Passing(format!("{uri} cannot be restored: {damage}"))),
     }
-    Ok(())
 }
 
 /// Makes the data a member's, whole or not at all.
@@ -130,12 +145,31 @@ struct Tool {
 
 impl Tool {
     async fn find() -> Result<Self, Failure> {
-        let path = optional("ETCDUTL_PATH").unwrap_or_else(|| "/usr/local/bin/etcdutl".to_owned());
+        let path = program("ETCDUTL_PATH", "etcdutl");
         let said = run(&path, &["version"]).await?;
         let version =
             said.lines().find_map(|line| line.strip_prefix("etcdutl version: ")?.trim().parse().ok());
         let unknown = || Failure::Passing(format!("{path} does not report its version: {said}"));
         Ok(Self { version: version.ok_or_else(unknown)?, path })
+    }
+
+    /// Checks a database that has no hash: it must be etcd's, and its pages must be consistent.
+    async fn check(&self, file: &Path, uri: &str) -> Result<(), Failure> {
+        let refused = |why: &str| Err(Failure::Passing(format!("{uri} cannot be restored: {why}")));
+        let index = fs::File::open(file).and_then(|file| bolt::value(&file, b"meta", b"consistent_index"));
+        let path = file.display().to_string();
+        // etcdutl's own words are left out, because they may contain stored values.
+        if index.is_err() || run(&self.path, &["snapshot", "status", path.as_str()]).await.is_err() {
+            return refused(
+                "it fails the check of `etcdutl snapshot status`. Copy the file again while etcd is stopped, or take \
+                 another member's",
+            );
+        }
+        if matches!(index, Ok(None)) {
+            refused("it is a bbolt database without data of etcd")
+        } else {
+            Ok(())
+        }
     }
 
     /// Refuses data with authentication on if the operator has no password, and the data of a newer etcd, which this
@@ -189,7 +223,7 @@ impl Tool {
         }
     }
 
-    async fn rebuild(&self, file: &Path, stage: &Path) -> Result<(), Failure> {
+    async fn rebuild(&self, file: &Path, stage: &Path, has_hash: bool) -> Result<(), Failure> {
         let mut arguments = vec![
             "snapshot".to_owned(),
             "restore".to_owned(),
@@ -200,6 +234,7 @@ impl Tool {
             format!("--initial-cluster-token={}", needed("ETCD_INITIAL_CLUSTER_TOKEN")?),
             format!("--initial-advertise-peer-urls={}", needed("ETCD_PEER_URLS")?),
         ];
+        arguments.extend((!has_hash).then(|| "--skip-hash-check".to_owned()));
         // Clients that saw later revisions must notice that the data is another. Early releases of 3.5 cannot do that.
         let help = run(&self.path, &["snapshot", "restore", "--help"]).await?;
         if help.contains("--mark-compacted") || optional(REVISION).is_some() {

@@ -124,7 +124,7 @@ async fn copy(database: &mut Database, sink: &mut dyn Sink) -> Result<(u64, Stri
 
 /// An earlier try stored it, but its result was lost.
 async fn read_back(place: &dyn Place, expected: Option<String>) -> Result<Stored, Failure> {
-    let (mut seal, mut pieces) = (Seal::default(), place.read().await?);
+    let (mut seal, mut pieces) = (Seal::default(), place.read(0).await?);
     while let Some(piece) = pieces.next().await {
         seal.update(&piece?);
     }

@@ -5,6 +5,8 @@
 
 use sha2::{Digest, Sha256};
 
+use crate::bolt;
+
 /// Bytes of the hash at the end.
 const HASH: usize = 32;
 /// Every page size is a multiple of it.
@@ -13,6 +15,23 @@ const PAGE: u64 = 512;
 const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 /// The first 20 bytes of the file of a prefix.
 pub(crate) const PREFIX_MAGIC: &[u8] = b"etcd-prefix-keys v1\n";
+
+/// The first bytes of formats that are not read.
+const UNREAD: [(&[u8], Damage); 13] = [
+    (b"\xfd7zXZ\0", Damage::Packed("xz")),
+    (b"BZh", Damage::Packed("bzip2")),
+    (b"\x04\x22\x4d\x18", Damage::Packed("lz4")),
+    (b"\x5d\0\0", Damage::Packed("lzma")),
+    (b"LZIP", Damage::Packed("lzip")),
+    (b"\x89LZO", Damage::Packed("lzop")),
+    (b"7z\xbc\xaf", Damage::Packed("7z")),
+    (b"Rar!", Damage::Packed("rar")),
+    (b"\x78\x9c", Damage::Packed("zlib")),
+    (b"\xff\x06\0\0", Damage::Packed("snappy")),
+    (b"age-encryption.org", Damage::Encrypted),
+    (b"Salted__", Damage::Encrypted),
+    (b"-----BEGIN PGP", Damage::Encrypted),
+];
 
 /// What is wrong with a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -25,10 +44,43 @@ pub(crate) enum Damage {
     Foreign,
     #[error("it holds the keys of one prefix, not a whole cluster. Restore it with an EtcdPrefixRestore")]
     Prefix,
-    #[error("it does not end with etcd's hash, so it was cut short or copied from a member's data directory")]
+    #[error(
+        "it is packed with {0}, which the operator cannot read. Unpack it, or pack it with gzip, zstd or zip"
+    )]
+    Packed(&'static str),
+    #[error("it is encrypted. Decrypt it first")]
+    Encrypted,
+    #[error("it was cut short")]
+    CutShort,
+    #[error(
+        "it does not end with etcd's hash. If it is a copy of a member's member/snap/db, set allowMissingHash: true in \
+         the source of the restore"
+    )]
     NoHash,
     #[error("its content does not match the hash at its end, so it was damaged")]
     WrongHash,
+}
+
+/// What can be restored.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Database,
+    Prefix,
+}
+
+/// What a file is, by its first 20 bytes or more.
+pub(crate) fn recognise(head: &[u8]) -> Result<Kind, Damage> {
+    match head {
+        [] => Err(Damage::Empty),
+        _ if head.starts_with(PREFIX_MAGIC) => Ok(Kind::Prefix),
+        // The number of the first page is 0. A packed file may have the magic number in the same place.
+        [0, 0, ..] if head.get(16..20) == Some(&MAGIC) => Ok(Kind::Database),
+        _ if head.trim_ascii_start().starts_with(b"<") => Err(Damage::WebPage),
+        _ => Err(UNREAD
+            .iter()
+            .find(|(magic, _)| head.starts_with(magic))
+            .map_or(Damage::Foreign, |known| known.1)),
+    }
 }
 
 /// A snapshot as far as it was seen.
@@ -43,7 +95,7 @@ pub(crate) struct Seal {
 
 impl Seal {
     pub(crate) fn update(&mut self, piece: &[u8]) {
-        let missing = 20_usize.saturating_sub(self.head.len()).min(piece.len());
+        let missing = bolt::HEAD.saturating_sub(self.head.len()).min(piece.len());
         self.head.extend_from_slice(&piece[..missing]);
         self.length += piece.len() as u64;
         self.tail.extend_from_slice(piece);
@@ -52,20 +104,21 @@ impl Seal {
         self.tail.drain(..known);
     }
 
+    /// The least size that the whole will have.
+    pub(crate) fn least_size(&self) -> u64 {
+        bolt::size(&self.head).unwrap_or_default().max(self.length)
+    }
+
     /// Size and `sha256:…` of the whole, if it is a snapshot and undamaged.
     pub(crate) fn finish(self) -> Result<(u64, String), Damage> {
-        if self.length == 0 {
-            return Err(Damage::Empty);
-        }
-        if self.head == PREFIX_MAGIC {
+        if recognise(&self.head)? == Kind::Prefix {
             return Err(Damage::Prefix);
         }
-        if self.head.get(16..20) != Some(&MAGIC) {
-            let text = self.head.trim_ascii_start().starts_with(b"<");
-            return Err(if text { Damage::WebPage } else { Damage::Foreign });
-        }
-        if self.length % PAGE != HASH as u64 {
-            return Err(Damage::NoHash);
+        let whole = bolt::size(&self.head).is_some_and(|size| size <= self.length);
+        match self.length % PAGE {
+            0 if whole => return Err(Damage::NoHash),
+            rest if rest != HASH as u64 => return Err(Damage::CutShort),
+            _ => {}
         }
         if self.hash.clone().finalize()[..] != self.tail[..] {
             return Err(Damage::WrongHash);
@@ -81,6 +134,7 @@ pub(crate) mod tests {
     /// Something that looks like a snapshot.
     pub(crate) fn snapshot(pages: usize) -> Vec<u8> {
         let mut all = vec![7; pages * 4096];
+        all[..16].fill(0);
         all[16..20].copy_from_slice(&MAGIC);
         let hash = Sha256::digest(&all);
         all.extend_from_slice(&hash);
@@ -114,9 +168,9 @@ pub(crate) mod tests {
             (b"<?xml version=\"1.0\"?><Error/>", Damage::WebPage),
             (b"x", Damage::Foreign),
             (&page, Damage::Foreign),
-            (&all[..all.len() - 1], Damage::NoHash),
-            // A member's own file.
-            (&all[..all.len() - 32], Damage::NoHash),
+            (b"BZh91AY&SY", Damage::Packed("bzip2")),
+            (&all[..all.len() - 1], Damage::CutShort),
+            (&all[..4096], Damage::CutShort),
             // Cut so that its size is right.
             (&all[..4096 + 32], Damage::WrongHash),
             (&flipped, Damage::WrongHash),

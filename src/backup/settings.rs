@@ -1,5 +1,7 @@
 //! Reads the agent's settings. Does I/O: variables, and the files that some of them name.
 
+use std::path::Path;
+
 use etcd_operator_etcd::{Access, TlsConfig};
 
 use crate::Failure;
@@ -7,6 +9,25 @@ use crate::Failure;
 /// A variable that is set and not empty.
 pub(crate) fn optional(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The same without whitespace around it.
+pub(crate) fn trimmed(name: &str) -> Option<String> {
+    optional(name).map(|value| trim(&value).to_owned()).filter(|value| !value.is_empty())
+}
+
+/// Removes what `echo` and editors put around a value: whitespace, and a byte order mark.
+pub(crate) fn trim(value: &str) -> &str {
+    value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+}
+
+/// A program of etcd's image: what `variable` names, else the one where etcd's own images have it, else the first in `PATH`.
+pub(crate) fn program(variable: &str, name: &str) -> String {
+    optional(variable).unwrap_or_else(|| {
+        let search = format!("/usr/local/bin:{}", optional("PATH").unwrap_or_default());
+        let mut paths = search.split(':').map(|folder| format!("{folder}/{name}"));
+        paths.find(|path| Path::new(path).is_file()).unwrap_or_else(|| name.to_owned())
+    })
 }
 
 pub(crate) fn needed(name: &str) -> Result<String, Failure> {

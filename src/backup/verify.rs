@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     Failure, place, restore,
-    settings::{needed, optional},
+    settings::{needed, program},
 };
 
 /// Time between two readiness checks. There is no limit here: the operator ends a Pod that takes too long.
@@ -42,7 +42,7 @@ async fn restore_and_run() -> Result<String, Failure> {
     let uri = place.uri();
     restore::restore_from(move || Ok(place)).await?;
 
-    let path = optional("ETCD_PATH").unwrap_or_else(|| "/usr/local/bin/etcd".to_owned());
+    let path = program("ETCD_PATH", "etcd");
     let cannot_run = |error: io::Error| Failure::Passing(format!("cannot run {path}: {error}"));
     let etcd = Command::new(&path)
         // etcd would take ETCD_* for flags.

@@ -1,23 +1,26 @@
 //! A file on a mounted volume. Does I/O.
 
 use std::{
-    io::{self, ErrorKind},
+    io::{self, ErrorKind, SeekFrom},
     path::{Component, Path, PathBuf},
     time::UNIX_EPOCH,
 };
 
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, stream::BoxStream};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use bytes::BytesMut;
+use futures::StreamExt;
+use rustix::{
+    fs::{CWD, RenameFlags, renameat_with},
+    io::Errno,
+};
 use tokio::{
     fs,
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
 };
 
 use crate::{
     Failure,
-    place::{Found, Place, Sink},
+    place::{Found, Pieces, Place, Sink},
 };
 
 /// Bytes that are read at once.
@@ -31,10 +34,14 @@ fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::Passing(format!("cannot {what} {}: {error}", path.display()))
 }
 
+/// Bytes that are free. The most if the file system does not know, as some mounts of buckets do not.
+pub(crate) fn free_space(folder: &Path) -> u64 {
+    let space = rustix::fs::statvfs(folder).ok().filter(|space| space.f_blocks > 0);
+    space.map_or(u64::MAX, |space| space.f_bavail.saturating_mul(space.f_frsize))
+}
+
 /// Refuses to begin what cannot end for want of space.
-pub(crate) fn room(folder: &Path, needed: u64) -> Result<(), Failure> {
-    let space = rustix::fs::statvfs(folder).map_err(|e| failure("look at", folder, &e.into()))?;
-    let free = space.f_bavail * space.f_frsize;
+pub(crate) fn room(folder: &Path, free: u64, needed: u64) -> Result<(), Failure> {
     if free >= needed {
         return Ok(());
     }
@@ -84,9 +91,10 @@ impl Place for File {
         Ok(Some(Found { size, uid: lines.next(), checksum: lines.next() }))
     }
 
-    async fn read(&self) -> Result<BoxStream<'static, Result<Bytes, Failure>>, Failure> {
+    async fn read(&self, from: u64) -> Result<Pieces, Failure> {
         let path = self.path.clone();
-        let file = fs::File::open(&path).await.map_err(|error| failure("read", &path, &error))?;
+        let mut file = fs::File::open(&path).await.map_err(|error| failure("read", &path, &error))?;
+        file.seek(SeekFrom::Start(from)).await.map_err(|error| failure("read", &path, &error))?;
         let pieces = futures::stream::try_unfold((file, path), async |(mut file, path)| {
             let mut piece = BytesMut::with_capacity(PIECE);
             let read = file.read_buf(&mut piece).await.map_err(|error| failure("read", &path, &error))?;
@@ -100,7 +108,7 @@ impl Place for File {
         fs::create_dir_all(folder).await.map_err(|error| failure("create", folder, &error))?;
         // Of an earlier try, which may have been killed.
         remove_parts(folder, uid).await.map_err(|error| failure("clean up", folder, &error))?;
-        room(folder, size)?;
+        room(folder, free_space(folder), size)?;
         let mark = self.mark();
         if let Some(owner) = owner(&mark).await.filter(|owner| owner != uid) {
             return Err(belongs(&mark, &owner));
@@ -166,8 +174,17 @@ async fn settle(file: &mut fs::File) -> io::Result<()> {
     file.sync_all().await
 }
 
+/// Waits until the names in `folder` are on the disk, where the file system has a call for that.
+async fn settle_names(folder: &Path) -> io::Result<()> {
+    let synced = fs::File::open(folder).await?.sync_all().await;
+    match synced.as_ref().err().and_then(Errno::from_io_error) {
+        Some(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => Ok(()),
+        _ => synced,
+    }
+}
+
 /// Gives a whole file its name, unless something has it: AlreadyExists. Some file systems have no links, and others no
-/// rename that replaces nothing.
+/// rename that replaces nothing. Mounts of buckets have neither, so there a last look has to do.
 async fn publish(part: &Path, path: &Path) -> io::Result<()> {
     match fs::hard_link(part, path).await {
         Ok(()) => {
@@ -176,7 +193,11 @@ async fn publish(part: &Path, path: &Path) -> io::Result<()> {
             Ok(())
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(error),
-        Err(_) => Ok(renameat_with(CWD, part, CWD, path, RenameFlags::NOREPLACE)?),
+        Err(_) => match renameat_with(CWD, part, CWD, path, RenameFlags::NOREPLACE) {
+            Ok(()) => Ok(()),
+            Err(_) if fs::try_exists(path).await? => Err(ErrorKind::AlreadyExists.into()),
+            Err(_) => fs::rename(part, path).await,
+        },
     }
 }
 
@@ -201,10 +222,7 @@ impl Writing {
         }
         self.sign(checksum).await?;
         publish(&self.part, &self.path).await.map_err(failed)?;
-        // The new names, too.
-        let folder = self.path.parent().unwrap_or(&self.path);
-        let folder = fs::File::open(folder).await.map_err(failed)?;
-        folder.sync_all().await.map_err(failed)
+        settle_names(self.path.parent().unwrap_or(&self.path)).await.map_err(failed)
     }
 
     /// Says whose the file will be, and which content. Written whole or not at all.

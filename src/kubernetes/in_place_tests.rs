@@ -55,6 +55,24 @@ fn the_new_member_restores_the_recorded_source_at_the_recorded_revision() {
 }
 
 #[test]
+fn a_file_without_a_hash_is_allowed_only_by_the_source_and_that_begins_the_restore_again() {
+    let plain = cluster("Preparing");
+    let allowed = edited(&plain, json!({"spec": {"restoreInPlace": {"source": {"allowMissingHash": true}}}}));
+    assert!(member(&allowed).is_none());
+    let hash = source_hash(allowed.spec.restore_in_place.as_ref().unwrap());
+    let allowed = edited(&allowed, json!({"status": {"restoreInPlace": {"sourceHash": hash}}}));
+    for (cluster, wanted) in [(plain, false), (allowed, true)] {
+        let mut made = member(&cluster).unwrap().unwrap();
+        made.metadata.uid = Some("m".to_owned());
+        let settings = PodSettings { operator_image: Some("operator".to_owned()), ..PodSettings::default() };
+        let new = JoinInstruction::New { initial_cluster: made.spec.initial_cluster.clone() };
+        let pod = json!(objects::pod(&made, &settings, &new).unwrap());
+        let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
+        assert_eq!(env.contains(&json!({"name": "RESTORE_ALLOW_MISSING_HASH", "value": "true"})), wanted);
+    }
+}
+
+#[test]
 fn each_restore_gets_other_names() {
     let first = cluster("Cancelled");
     let second = edited(&first, json!({"status": {"restoreInPlace": {"revision": 78}}}));

@@ -1,15 +1,18 @@
 //! Owns the format of the file of a prefix, which docs/prefixes.md describes. Does I/O: reads one from its place.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes};
 use etcd_operator_etcd::{Entry, LARGEST_ENTRY};
-use futures::{StreamExt, stream::BoxStream};
+use futures::StreamExt;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::{
     Failure,
-    place::Place,
-    seal::{Damage, PREFIX_MAGIC, Seal},
+    place::{Pieces, Place},
+    seal::{Damage, Kind, PREFIX_MAGIC, recognise},
+    unpack,
 };
 
 /// What a file says before its entries.
@@ -79,7 +82,7 @@ impl Sum {
 pub(super) struct Reader {
     pub(super) head: Head,
     uri: String,
-    pieces: BoxStream<'static, Result<Bytes, Failure>>,
+    pieces: Pieces,
     piece: Bytes,
     sum: Sum,
     read: u64,
@@ -87,27 +90,28 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) async fn open(place: &dyn Place) -> Result<Self, Failure> {
+    pub(super) async fn open(place: &Arc<dyn Place>) -> Result<Self, Failure> {
+        let content = unpack::open(place).await?;
         let mut reader = Self {
             head: Head::default(),
             uri: place.uri(),
-            pieces: place.read().await?.fuse().boxed(),
+            pieces: content.pieces.fuse().boxed(),
             piece: Bytes::new(),
             sum: Sum::default(),
             read: 0,
             last: Vec::new(),
         };
-        let magic = reader.up_to(PREFIX_MAGIC.len()).await?;
-        if magic != PREFIX_MAGIC {
-            let mut seal = Seal::default();
-            seal.update(&magic);
-            return Err(match seal.finish() {
-                Err(damage @ (Damage::Empty | Damage::WebPage)) => reader.refusal(&damage.to_string()),
-                Err(Damage::NoHash) => reader.refusal(
+        match recognise(&reader.up_to(PREFIX_MAGIC.len()).await?) {
+            Ok(Kind::Prefix) => {}
+            Ok(Kind::Database) => {
+                return Err(reader.refusal(
                     "it is a snapshot of a whole cluster. Restore it into a new EtcdCluster, and save the prefix from there",
-                ),
-                _ => reader.refusal("it is not the file of an EtcdSnapshot with a prefix"),
-            });
+                ));
+            }
+            Err(Damage::Foreign) => {
+                return Err(reader.refusal("it is not the file of an EtcdSnapshot with a prefix"));
+            }
+            Err(damage) => return Err(reader.refusal(&damage.to_string())),
         }
         reader.head.revision = reader.number().await? as i64;
         reader.head.count = reader.number().await?;

@@ -2,7 +2,7 @@
 //!
 //! The file is read twice, to verify it and to write it, so the Pod needs no disk. Each try goes on where its [`Record`] stands.
 
-use std::{slice, str::FromStr};
+use std::{slice, str::FromStr, sync::Arc};
 
 use etcd_operator_core::prefix::{Limits, Load, TOMBSTONE, unfinished};
 use etcd_operator_etcd::{Edit, Entry, Keys};
@@ -30,7 +30,7 @@ struct Restore {
     prefix: String,
     replace: bool,
     limits: Limits,
-    place: Box<dyn Place>,
+    place: Arc<dyn Place>,
 }
 
 /// What the first reading of the file found.
@@ -122,7 +122,7 @@ impl Restore {
     }
 
     async fn verify(&self, written: u64) -> Result<Verified, Failure> {
-        let mut reader = Reader::open(&*self.place).await?;
+        let mut reader = Reader::open(&self.place).await?;
         let (mut lasting, mut rest, mut read, mut too_large) =
             (Sum::default(), Load::default(), 0_u64, 0_usize);
         while let Some(entry) = reader.entry(&self.prefix).await? {
@@ -180,7 +180,7 @@ impl Restore {
     }
 
     async fn write(&self, etcd: &Keys, record: &mut Record, file: &Verified) -> Result<(), Failure> {
-        let mut reader = Reader::open(&*self.place).await?;
+        let mut reader = Reader::open(&self.place).await?;
         if reader.head != file.head {
             return Err(self.changed());
         }

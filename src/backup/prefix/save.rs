@@ -28,7 +28,7 @@ pub(super) async fn save(asked: impl Future<Output = ()>) -> Result<Value, Failu
             return Err(taken(&*place));
         }
         // An earlier try stored it, but its result was lost.
-        let artifact = Reader::open(&*place).await?.finish().await?;
+        let artifact = Reader::open(&place).await?.finish().await?;
         let ours = found.checksum.is_none_or(|checksum| artifact["checksum"] == checksum);
         return if ours { Ok(artifact) } else { Err(taken(&*place)) };
     }

@@ -397,6 +397,9 @@ pub(super) fn restoring(
     given.secret("ETCD_USERNAME", &own, credentials::USERNAME, true);
     given.mount(tools(), TOOLS, true);
     given.place(&restore.source, SOURCE, true);
+    if restore.source.allow_missing_hash {
+        given.set("RESTORE_ALLOW_MISSING_HASH", "true");
+    }
     let account = given.account.clone();
     let agent = format!("{TOOLS}/agent");
     let (mut container, volumes) =

@@ -10,15 +10,15 @@ use crate::{
 };
 
 /// An object store, and how the agent is told of it.
-struct Store {
-    store: ObjectStore,
+pub(crate) struct Store {
+    pub(crate) store: ObjectStore,
     env: Env,
     _folder: Folder,
 }
 
 impl Store {
     /// None where the program is missing, unless it must be there.
-    async fn start(tls: bool) -> Option<Self> {
+    pub(crate) async fn start(tls: bool) -> Option<Self> {
         if !ObjectStore::is_built() {
             let _ = writeln!(std::io::stderr(), "skipped: versitygw is missing. Run tests/testbed/build");
             assert!(std::env::var_os("ETCD_OPERATOR_REQUIRE_BINARIES").is_none());
@@ -44,7 +44,7 @@ impl Store {
         Some(Self { store, env, _folder: folder })
     }
 
-    fn at(&self, key: &str) -> Env {
+    pub(crate) fn at(&self, key: &str) -> Env {
         self.env.iter().cloned().chain([("S3_KEY", key.to_owned())]).collect()
     }
 }

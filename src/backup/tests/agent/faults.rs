@@ -14,7 +14,7 @@ use tokio::{
 use crate::{
     proxy::{Held, Proxy, Step},
     server::{Server, version},
-    support::{Env, Folder, check, delete, fill, restore, save, volume},
+    support::{Env, Folder, check, delete, fill, restore, save, volume, with},
 };
 
 /// Keys of 1 kB each.
@@ -144,11 +144,6 @@ async fn run_to(mut command: Command, proxy: &Proxy, step: Step) -> (Child, Held
         status = agent.wait() => panic!("the agent ended before {step:?}: {status:?}"),
     };
     (agent, held)
-}
-
-fn with(mut env: Env, name: &'static str, value: &str) -> Env {
-    env.push((name, value.to_owned()));
-    env
 }
 
 fn files(folder: &Path) -> Vec<String> {

@@ -12,6 +12,8 @@ mod identity;
 #[cfg(test)]
 mod in_place;
 #[cfg(test)]
+mod packed;
+#[cfg(test)]
 mod prefix;
 #[cfg(test)]
 mod proxy;
@@ -19,6 +21,8 @@ mod proxy;
 #[allow(dead_code, reason = "it serves other tests too")]
 #[path = "../../../../tests/etcd_servers/server.rs"]
 mod server;
+#[cfg(test)]
+mod stores;
 #[cfg(test)]
 mod support;
 #[cfg(test)]

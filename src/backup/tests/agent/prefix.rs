@@ -198,6 +198,16 @@ async fn a_damaged_file_or_one_of_the_other_kind_is_refused_by_name_before_any_w
         fails(etcd.restore("r", "/a/", &[REPLACE]), &["one.db", why]);
     }
     assert_eq!(etcd.revision().await, 201);
+
+    fs::write(etcd.folder.0.join("good"), good).unwrap();
+    support::shell(&etcd.folder.0, "gzip <good | head -c -1 >one.db");
+    fails(etcd.restore("r", "/a/", &[REPLACE]), &["cut short", "Nothing was changed"]);
+    for program in ["gzip", "zstd", "zip"] {
+        support::shell(&etcd.folder.0, &format!("{program} <good >one.db"));
+        let prefix = format!("/{program}/");
+        etcd.restore(program, &prefix, &[]).unwrap();
+        assert!(etcd.under(&prefix).await == etcd.under("/a/").await, "{program}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,9 +37,21 @@ pub(crate) fn volume(folder: &Path, path: &str) -> Env {
     vec![("PVC_MOUNT_PATH", folder.display().to_string()), ("PVC_SUBPATH", path.to_owned())]
 }
 
+/// Of two variables with one name, the later counts.
+pub(crate) fn with(mut env: Env, name: &'static str, value: &str) -> Env {
+    env.push((name, value.to_owned()));
+    env
+}
+
+/// Runs a script in `folder`, and returns what it wrote.
+pub(crate) fn shell(folder: &Path, script: &str) -> String {
+    let output = Command::new("bash").args(["-euo", "pipefail", "-c", script]).current_dir(folder).output();
+    words(&output.unwrap()).unwrap_or_else(|why| panic!("{script}: {why}"))
+}
+
 pub(crate) fn agent(command: &str, env: &[Env]) -> Output {
-    // LIMIT is the size in KiB at which a file is full.
-    let limited = "trap '' XFSZ; ulimit -f ${LIMIT:-unlimited}; exec \"$0\" \"$@\"";
+    // LIMIT is the size in KiB at which a file is full. UNDER is a command that runs the agent.
+    let limited = r#"trap '' XFSZ; ulimit -f ${LIMIT:-unlimited}; eval exec "$UNDER" '"$0" "$@"'"#;
     let output = Command::new("/bin/bash")
         .args(["-c", limited, env!("CARGO_BIN_EXE_etcd-operator-agent"), command])
         .env_clear()

@@ -1,0 +1,112 @@
+//! The HTTP client for an object store, and what it adds to object_store's requests. Does I/O.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http::{HeaderValue, Method, StatusCode, header::IF_NONE_MATCH};
+use object_store::{
+    ClientOptions, Error, ObjectStoreExt,
+    aws::AmazonS3,
+    client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService},
+    path::Path,
+};
+use reqwest::{Certificate, Proxy};
+
+use super::proxy::Proxies;
+use crate::{
+    Failure,
+    settings::{optional, trim},
+};
+
+/// The longest silence of the store, which includes the time to send a part.
+const SILENCE: Duration = Duration::from_secs(120);
+/// object_store's default.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn build(proxies: Proxies) -> Result<HttpClient, Failure> {
+    let bad = |error: reqwest::Error| {
+        let cause = super::with_cause(&error);
+        Failure::Passing(format!("ca.crt in the S3 credentials Secret is not usable: {cause}"))
+    };
+    // The image has no CA certificates.
+    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+    let mut roots: Vec<Certificate> = public.filter_map(|root| Certificate::from_der(root).ok()).collect();
+    let own = optional("S3_CA").unwrap_or_default();
+    let own: String = own.lines().flat_map(|line| [trim(line), "\n"]).collect();
+    roots.extend(Certificate::from_pem_bundle(own.as_bytes()).map_err(bad)?);
+    let client = reqwest::Client::builder()
+        .user_agent(concat!("etcd-operator-agent/", env!("CARGO_PKG_VERSION")))
+        .http1_only()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(SILENCE)
+        .tls_certs_only(roots)
+        .proxy(Proxy::custom(move |url| proxies.choose(url)))
+        .build();
+    Ok(HttpClient::new(client.map_err(bad)?))
+}
+
+/// Hands object_store a client that is built already.
+#[derive(Debug)]
+pub(super) struct Connector(pub(super) HttpClient);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(self.0.clone())
+    }
+}
+
+/// Whether the store would give the same answer again.
+fn is_refusal(status: StatusCode) -> bool {
+    let passing = [StatusCode::REQUEST_TIMEOUT, StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS];
+    status == StatusCode::NOT_IMPLEMENTED || status.is_client_error() && !passing.contains(&status)
+}
+
+/// For a spelling of bucket and key that is not the last to be tried. A store that refuses the spelling has no such object.
+#[derive(Debug)]
+pub(super) struct Tentative(pub(super) HttpClient);
+
+#[async_trait]
+impl HttpService for Tentative {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let looks = request.method() == Method::HEAD;
+        let begins_upload = request.uri().query().is_some_and(|query| query.starts_with("uploads"));
+        let mut response = self.0.execute(request).await?;
+        // A write that is forbidden must not go to another bucket.
+        if looks && is_refusal(response.status())
+            || begins_upload && response.status() == StatusCode::BAD_REQUEST
+        {
+            *response.status_mut() = StatusCode::NOT_FOUND;
+        }
+        Ok(response)
+    }
+}
+
+/// object_store's uploads in parts replace what is there. With `If-None-Match` their last request is refused instead, also if
+/// the object came after we looked. Stores without that header refuse it in various ways. Then a last look has to do.
+#[derive(Debug)]
+pub(super) struct CreateOnly {
+    pub(super) client: HttpClient,
+    pub(super) store: AmazonS3,
+    pub(super) file: Path,
+}
+
+#[async_trait]
+impl HttpService for CreateOnly {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let query = request.uri().query().unwrap_or_default();
+        if request.method() != Method::POST || !query.contains("uploadId=") {
+            return self.client.execute(request).await;
+        }
+        let mut conditional = request.clone();
+        conditional.headers_mut().insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
+        let mut response = self.client.execute(conditional).await?;
+        if is_refusal(response.status()) {
+            match self.store.head(&self.file).await {
+                Err(Error::NotFound { .. }) => return self.client.execute(request).await,
+                Ok(_) => *response.status_mut() = StatusCode::PRECONDITION_FAILED,
+                Err(_) => {}
+            }
+        }
+        Ok(response)
+    }
+}

@@ -1,0 +1,237 @@
+//! Reads a file that may be compressed or in an archive, and passes on the one snapshot in it. Does I/O.
+//!
+//! Formats are told by content, never by name. Nothing is kept on disk. The decoders block, so they have a thread of their own.
+
+mod decoders;
+mod source;
+
+use std::{
+    io::{self, BufRead, BufReader, ErrorKind, Read},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use flate2::read::DeflateDecoder;
+use futures::{StreamExt, stream};
+use rawzip::{CompressionMethod, RangeReader, ZipLocator};
+use tokio::sync::mpsc;
+
+use self::{
+    decoders::{Gzip, Zstd, memory_limit},
+    source::Source,
+};
+use crate::{
+    Failure,
+    place::{Pieces, Place},
+    seal::{Damage, recognise},
+};
+
+/// Bytes that tell a format: the first header of a tar archive.
+const HEAD: usize = 512;
+/// Bytes that are passed on at once.
+const PIECE: u64 = 1 << 20;
+/// Most formats within each other. A `.tar.gz` in a zip archive has three.
+const DEPTH: usize = 4;
+
+/// A snapshot, or the file of a prefix. Only the end of `pieces` shows whether its packing was whole.
+pub(crate) struct Content {
+    /// None if it is packed.
+    pub(crate) size: Option<u64>,
+    pub(crate) pieces: Pieces,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Gzip,
+    Zstd,
+    Zip,
+    Tar,
+}
+
+impl Format {
+    fn of(head: &[u8]) -> Option<Self> {
+        match head {
+            _ if recognise(head).is_ok() => None,
+            [0x1f, 0x8b, ..] => Some(Self::Gzip),
+            // The second is a skippable frame, with which pzstd begins.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Self::Zstd),
+            // An entry, the end of an empty archive, and the mark of one that may be split.
+            [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] | [b'P', b'K', 7, 8, ..] => Some(Self::Zip),
+            _ if head.get(257..262) == Some(b"ustar") => Some(Self::Tar),
+            _ => None,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Gzip => "gzip",
+            Self::Zstd => "zstd",
+            Self::Zip => "zip",
+            Self::Tar => "tar",
+        }
+    }
+}
+
+/// Begins to read what is at `place`. A file that is not packed is passed on as it is.
+pub(crate) async fn open(place: &Arc<dyn Place>) -> Result<Content, Failure> {
+    let found = place.find().await?;
+    let uri = place.uri();
+    let size = found.ok_or_else(|| Failure::Passing(format!("there is no snapshot at {uri}")))?.size;
+    let (mut rest, mut head) = (place.read(0).await?.fuse(), Vec::new());
+    while head.len() < HEAD
+        && let Some(piece) = rest.next().await
+    {
+        head.extend_from_slice(&piece?);
+    }
+    let format = Format::of(&head);
+    let pieces = stream::iter([Ok(Bytes::from(head))]).chain(rest).boxed();
+    let Some(format) = format else { return Ok(Content { size: Some(size), pieces }) };
+
+    let source = Source::new(place.clone(), size, pieces);
+    let (out, mut unpacked) = mpsc::channel(2);
+    let started = std::thread::Builder::new().spawn(move || {
+        let mut search = Search { out, found: None, skipped: Vec::new() };
+        if let Err(why) = search.run(format, &source) {
+            let refused = Failure::Final(format!("{uri} cannot be restored: {why}"));
+            let _ = search.out.blocking_send(Err(source.failure().unwrap_or(refused)));
+        }
+    });
+    started.map_err(|error| Failure::Passing(format!("cannot start a thread: {error}")))?;
+    Ok(Content { size: None, pieces: stream::poll_fn(move |context| unpacked.poll_recv(context)).boxed() })
+}
+
+/// An error whose text is the whole reason.
+fn refusal(why: String) -> io::Error {
+    io::Error::new(ErrorKind::Unsupported, why)
+}
+
+/// The error of a decoder that does not say whether its input has ended.
+fn broken(input: &mut impl BufRead, why: &str) -> io::Error {
+    match input.fill_buf() {
+        Ok([]) => ErrorKind::UnexpectedEof.into(),
+        Ok(_) => io::Error::new(ErrorKind::InvalidData, why),
+        Err(error) => error,
+    }
+}
+
+/// A walk through everything in a file.
+struct Search {
+    out: mpsc::Sender<Result<Bytes, Failure>>,
+    /// Name of the entry that was passed on.
+    found: Option<String>,
+    /// What else was there, and why it is no snapshot.
+    skipped: Vec<String>,
+}
+
+impl Search {
+    fn run(&mut self, format: Format, source: &Source) -> Result<(), String> {
+        let walked = match format {
+            Format::Zip => self.zip(source),
+            _ => self.file("its content", &mut RangeReader::new(source, 0..source.size), 0),
+        };
+        let format = format.name();
+        walked.map_err(|error| match error.kind() {
+            ErrorKind::Unsupported => error.to_string(),
+            ErrorKind::UnexpectedEof => format!("it was cut short: its {format} data ends too early"),
+            _ => format!("its {format} data is damaged: {error}"),
+        })?;
+        match self.found {
+            Some(_) => Ok(()),
+            None if self.skipped.is_empty() => Err(format!("its {format} data is empty")),
+            None => Err(format!("its {format} data holds no snapshot ({})", self.skipped.join("; "))),
+        }
+    }
+
+    /// Only a few entries are named, and those with a special reason first.
+    fn skip(&mut self, name: &str, why: &Damage) {
+        let at = match why {
+            Damage::Empty => return,
+            Damage::Foreign => self.skipped.len(),
+            _ => 0,
+        };
+        self.skipped.insert(at, format!("{name}: {why}"));
+        self.skipped.truncate(3);
+    }
+
+    fn file(&mut self, name: &str, reader: &mut dyn Read, depth: usize) -> io::Result<()> {
+        let mut head = Vec::new();
+        reader.take(HEAD as u64).read_to_end(&mut head)?;
+        let mut all = BufReader::with_capacity(64 << 10, head.as_slice().chain(reader));
+        match (Format::of(&head).filter(|_| depth < DEPTH), recognise(&head)) {
+            (Some(Format::Gzip), _) => return self.file(name, &mut Gzip::new(all), depth + 1),
+            (Some(Format::Zstd), _) => {
+                return self.file(name, &mut Zstd::new(all, memory_limit()), depth + 1);
+            }
+            (Some(Format::Tar), _) => return self.tar(&mut all, depth + 1),
+            (None, Ok(_)) => return self.pass_on(name, &mut all),
+            // Its index is at its end, which a stream cannot jump to.
+            (Some(Format::Zip), _) => self.skip(name, &Damage::Packed("zip within another format")),
+            (None, Err(why)) => self.skip(name, &why),
+        }
+        Ok(())
+    }
+
+    fn pass_on(&mut self, name: &str, reader: &mut dyn Read) -> io::Result<()> {
+        if let Some(first) = self.found.replace(name.to_owned()) {
+            return Err(refusal(format!(
+                "it holds more than one snapshot: {first} and {name}. Unpack it, and name one of them"
+            )));
+        }
+        loop {
+            let mut piece = Vec::with_capacity(PIECE as usize);
+            if reader.take(PIECE).read_to_end(&mut piece)? == 0 {
+                return Ok(());
+            }
+            self.out.blocking_send(Ok(piece.into())).map_err(|_| ErrorKind::BrokenPipe)?;
+        }
+    }
+
+    fn tar(&mut self, reader: &mut impl BufRead, depth: usize) -> io::Result<()> {
+        let walked = tar::Archive::new(&mut *reader).entries().and_then(|mut entries| {
+            entries.try_for_each(|entry| {
+                let mut entry = entry?;
+                let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+                self.file(&name, &mut entry, depth)
+            })
+        });
+        match walked {
+            // The library's own errors quote what it took for a header, which may be stored values.
+            Err(error) if error.kind() == ErrorKind::Other => {
+                Err(broken(reader, "a tar header is not valid"))
+            }
+            Err(error) => Err(error),
+            // The checksum of the compression comes after the end of the archive.
+            Ok(()) => io::copy(reader, &mut io::sink()).map(drop),
+        }
+    }
+
+    /// Goes by the index at the end. An entry that was written to a pipe has no size in its own header.
+    fn zip(&mut self, source: &Source) -> io::Result<()> {
+        let invalid = |error: rawzip::Error| io::Error::new(ErrorKind::InvalidData, error);
+        let mut buffer = vec![0; rawzip::MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
+        let archive = ZipLocator::new().locate_in_reader(source, &mut buffer, source.size);
+        let archive = archive.map_err(|_| ErrorKind::UnexpectedEof)?;
+        let mut index = archive.entries(&mut buffer);
+        while let Some(entry) = index.next_entry().map_err(invalid)? {
+            if entry.is_dir() {
+                continue;
+            }
+            let name = String::from_utf8_lossy(entry.file_path().as_bytes()).into_owned();
+            if entry.flags().is_encrypted() {
+                self.skip(&name, &Damage::Encrypted);
+                continue;
+            }
+            let data = archive.get_entry(entry.wayfinder()).map_err(invalid)?;
+            let unpacked: Box<dyn Read + '_> = match entry.compression_method() {
+                CompressionMethod::STORE => Box::new(data.reader()),
+                CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(data.reader())),
+                other => {
+                    self.skip(&name, &Damage::Packed(other.name().unwrap_or("an unknown method")));
+                    continue;
+                }
+            };
+            self.file(&name, &mut data.verifying_reader(unpacked), 1)?;
+        }
+        Ok(())
+    }
+}
