@@ -13,13 +13,14 @@ use serde_json::Value;
 const ARROWS: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("failpoints", &[]),
+    ("access", &[]),
     ("api", &["core"]),
     ("pki", &[]),
     ("etcd", &["core", "failpoints"]),
-    ("kubernetes", &["core", "api", "pki", "failpoints"]),
+    ("kubernetes", &["access", "core", "api", "pki", "failpoints"]),
     ("backup", &["core", "etcd"]),
     ("actors", &["core", "etcd", "kubernetes"]),
-    ("kubectl", &["core", "api", "etcd"]),
+    ("kubectl", &["access", "core", "api", "etcd"]),
     ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),
     ("testbed", &[]),
     ("demo", &["api"]),
@@ -38,7 +39,7 @@ const ONLY: &[(&str, &[&str], &str)] = &[
     ("object_store", &["backup"], "the operator itself needs no HTTP client for object stores"),
     (
         "kube",
-        &["api", "kubernetes", "kubectl", "migrate", "testbed", "demo", "fleet", ""],
+        &["access", "api", "kubernetes", "kubectl", "migrate", "testbed", "demo", "fleet", ""],
         "core, etcd and the actors know no Kubernetes",
     ),
 ];

@@ -4,6 +4,7 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::ArgValueCandidates;
 
@@ -72,8 +73,8 @@ impl Arguments {
 /// Which Kubernetes, namespace and Pod.
 #[derive(Args, Debug, Clone, Default)]
 pub struct Place {
-    /// Kubeconfig file. Default: KUBECONFIG, then ~/.kube/config
-    #[arg(short, long, global = true, value_name = "FILE")]
+    /// Kubeconfig file. Default: KUBECONFIG, then ~/.kube/config, then the Pod's service account
+    #[arg(short, long, global = true, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub kubeconfig: Option<PathBuf>,
     /// Context of the kubeconfig
     #[arg(long, global = true)]

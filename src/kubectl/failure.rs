@@ -2,6 +2,7 @@
 
 use std::{io, path::Path};
 
+pub(crate) use etcd_operator_access::chain;
 use etcd_operator_core::etcd::EtcdFailure;
 
 /// Why a command failed.
@@ -42,6 +43,7 @@ impl Failure {
     pub(crate) fn api(doing: impl Into<String>, error: &kube::Error) -> Self {
         let why = match error {
             kube::Error::Api(status) => status.message.clone(),
+            kube::Error::Service(cause) => chain(&**cause),
             other => chain(other),
         };
         Self::Api { doing: doing.into(), why }
@@ -55,18 +57,4 @@ impl Failure {
     pub(crate) fn refused(text: impl Into<String>) -> Self {
         Self::Refused(text.into())
     }
-}
-
-/// The error's text with those of its sources, each once.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(error) = next {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        next = error.source();
-    }
-    text
 }

@@ -2,20 +2,13 @@
 
 use std::{fmt::Debug, time::Duration};
 
+use etcd_operator_access::Access;
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use k8s_openapi::{NamespaceResourceScope, api::core::v1::Pod};
-use kube::{
-    Api, Client, Config, Resource, ResourceExt as _,
-    api::ListParams,
-    config::{KubeConfigOptions, Kubeconfig},
-    core::DeserializeGuard,
-};
+use kube::{Api, Client, Resource, ResourceExt as _, api::ListParams, core::DeserializeGuard};
 use serde::de::DeserializeOwned;
 
-use crate::{
-    args::Place,
-    failure::{Failure, chain},
-};
+use crate::{args::Place, failure::Failure};
 
 /// The longest that one answer of the API server is waited for.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -32,32 +25,22 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// Reads the kubeconfig. Connects with the first call.
+    /// Reads the kubeconfig and gets the credentials. Connects with the first call.
     ///
     /// # Errors
     /// [`Failure::Config`] if there is none that can be used.
     pub async fn open(place: &Place) -> Result<Self, Failure> {
-        let unusable = |e: &dyn std::error::Error| Failure::Config(chain(e));
-        let options = KubeConfigOptions { context: place.context.clone(), ..KubeConfigOptions::default() };
-        // The Go plugin takes an empty --kubeconfig for "the service account of this Pod".
-        let file = match &place.kubeconfig {
-            Some(path) if path.as_os_str().is_empty() => None,
-            Some(path) => Some(Kubeconfig::read_from(path).map_err(|e| unusable(&e))?),
-            None => Some(Kubeconfig::read().map_err(|e| unusable(&e))?),
-        };
-        let context = place.context.clone().or_else(|| file.as_ref()?.current_context.clone());
-        let mut config = match file {
-            Some(file) => Config::from_custom_kubeconfig(file, &options).await.map_err(|e| unusable(&e))?,
-            None => Config::incluster().map_err(|e| unusable(&e))?,
-        };
-        // kube's retries take minutes, and a person can press the key again. A quiet port-forward is no dead one.
-        config.default_retry = false;
-        config.connect_timeout = Some(Duration::from_secs(10));
-        config.read_timeout = None;
-        config.write_timeout = None;
-        let namespace = place.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let context = context.unwrap_or_else(|| "in-cluster".to_owned());
-        Ok(Self { client: Client::try_from(config).map_err(|e| unusable(&e))?, context, namespace })
+        let unusable = |error: etcd_operator_access::Error| Failure::Config(error.to_string());
+        let access = Access::open(place.kubeconfig.as_deref(), place.context.as_deref()).await;
+        let mut access = access.map_err(unusable)?;
+        // A quiet port-forward is no dead one.
+        access.config.connect_timeout = Some(Duration::from_secs(10));
+        access.config.read_timeout = None;
+        access.config.write_timeout = None;
+        let client = access.builder().map_err(unusable)?.build();
+        let namespace = place.namespace.clone().filter(|name| !name.is_empty());
+        let namespace = namespace.unwrap_or_else(|| access.namespace());
+        Ok(Self { client, context: access.context.unwrap_or_else(|| "in-cluster".to_owned()), namespace })
     }
 
     pub(crate) fn api<K>(&self, namespace: &str) -> Api<K>

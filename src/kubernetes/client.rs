@@ -3,12 +3,9 @@
 
 use std::{future::Future, path::Path, time::Duration};
 
+use etcd_operator_access::Access;
 use etcd_operator_core::time::timeouts;
-use kube::{
-    Client, Config,
-    client::ClientBuilder,
-    config::{KubeConfigOptions, Kubeconfig},
-};
+use kube::Client;
 
 use crate::{
     failure::{ApiFailure, Call},
@@ -30,55 +27,33 @@ const SILENCE: Duration = Duration::from_secs(65);
 
 /// No client could be made.
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
-    /// The kubeconfig file cannot be read or does not fit together.
-    #[error("kubeconfig {path}: {source}")]
-    Kubeconfig {
-        /// The file.
-        path: String,
-        /// What is wrong with it.
-        source: kube::config::KubeconfigError,
-    },
-    /// There is neither a kubeconfig nor a service account.
-    #[error(
-        "no API server is configured: neither --kubeconfig, KUBECONFIG nor ~/.kube/config leads to a \
-         usable file, and this is not a Pod with a service account ({0})"
-    )]
-    Nowhere(#[from] kube::config::InferConfigError),
-    /// The configuration was found and no client can be made of it.
-    #[error("the configuration for the API server is not usable: {0}")]
-    Client(#[from] kube::Error),
-}
+#[error("the configuration for the API server is not usable: {0}")]
+pub struct ConnectError(#[from] etcd_operator_access::Error);
 
 /// The configuration: that file if one is given, else KUBECONFIG or `~/.kube/config`, else the
 /// service account.
 ///
-/// kube's retries are off: they repeat writes that may have landed, for up to minutes, behind the
+/// The client has none of kube's retries: they repeat writes that may have landed, for up to minutes, behind the
 /// back of the gate that checked ownership once. Lists and watches of the stores have no other limit than
 /// [`SILENCE`]; every other call is made through [`deadline`].
 ///
 /// # Errors
 /// When there is no usable configuration; the text says where it was looked for.
-pub async fn config(kubeconfig: Option<&Path>) -> Result<Config, ConnectError> {
-    Ok(limited(match kubeconfig {
-        Some(path) => {
-            let context = |source| ConnectError::Kubeconfig { path: path.display().to_string(), source };
-            let file = Kubeconfig::read_from(path).map_err(context)?;
-            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(context)?
-        }
-        None => Config::infer().await?,
-    }))
+pub async fn config(kubeconfig: Option<&Path>) -> Result<Access, ConnectError> {
+    // To the Go operator, an empty --kubeconfig is none.
+    Ok(limited(Access::open(kubeconfig.filter(|path| !path.as_os_str().is_empty()), None).await?))
 }
 
-/// The configuration with our time limits, and without kube's retries.
-pub(crate) fn limited(mut config: Config) -> Config {
-    config.default_retry = false;
+/// The configuration with our time limits.
+pub(crate) fn limited(access: impl Into<Access>) -> Access {
+    let mut access = access.into();
+    let config = &mut access.config;
     config.connect_timeout = Some(CONNECT);
     config.write_timeout = Some(timeouts::API_CALL);
     config.read_timeout = Some(SILENCE);
     // Otherwise the time that a pooled connection was idle would count for the next answer on it.
     config.reset_reader_on_write = true;
-    config
+    access
 }
 
 /// A client with a connection pool of its own. The Lease gets its own, so that its renewal never
@@ -86,10 +61,10 @@ pub(crate) fn limited(mut config: Config) -> Config {
 ///
 /// # Errors
 /// When the TLS material in the configuration is not usable.
-pub fn client(config: &Config, tell: Tell) -> Result<Client, ConnectError> {
+pub fn client(access: &Access, tell: Tell) -> Result<Client, ConnectError> {
     let layer = tower::layer::layer_fn(|inner| Telling { inner, tell: tell.clone() });
     let overload = tower::util::MapResultLayer::new(overload::noticed);
-    Ok(ClientBuilder::try_from(config.clone())?.with_layer(&layer).with_layer(&overload).build())
+    Ok(access.builder()?.with_layer(&layer).with_layer(&overload).build())
 }
 
 /// Makes one call with a limit on its whole duration.

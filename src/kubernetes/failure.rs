@@ -68,6 +68,9 @@ impl ApiFailure {
             kube::Error::Api(status) => Self::from_status(status, call),
             // The request was never made.
             kube::Error::BuildRequest(_) | kube::Error::Auth(_) => Self::Other(chain(error)),
+            kube::Error::Service(cause) if cause.is::<etcd_operator_access::Error>() => {
+                Self::Other(cause.to_string())
+            }
             _ if never_connected(error) => Self::Unreachable(chain(error)),
             _ => Self::unanswered(call, chain(error)),
         }

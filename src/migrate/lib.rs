@@ -111,23 +111,14 @@ pub async fn run(arguments: Arguments, out: Out<'_>) -> Result<(), Failure> {
     }
 }
 
-/// As kubectl does it: in a Pod without a kubeconfig, the Pod's own account.
 async fn open(options: &Options) -> Result<Kubernetes, Failure> {
-    let mut place = etcd_operator_kubectl::Place {
+    let place = etcd_operator_kubectl::Place {
         kubeconfig: options.kubeconfig.clone(),
         context: options.context.clone(),
         namespace: options.namespace.clone(),
         ..Default::default()
     };
-    match Kubernetes::open(&place).await {
-        Err(Failure::Config(_))
-            if place.kubeconfig.is_none() && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() =>
-        {
-            place.kubeconfig = Some(Default::default());
-            Kubernetes::open(&place).await
-        }
-        opened => opened,
-    }
+    Kubernetes::open(&place).await
 }
 
 fn show(options: &Options, plans: &[Plan], running: &[String], out: Out<'_>) -> Result<(), Failure> {

@@ -104,7 +104,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         return Err(RunError::ShardsWithoutLease);
     }
     let config = client::config(kubeconfig.as_deref()).await?;
-    let lease_namespace = leader_elect_namespace.unwrap_or_else(|| config.default_namespace.clone());
+    let lease_namespace = leader_elect_namespace.unwrap_or_else(|| config.config.default_namespace.clone());
     let mut registry = Registry::default();
     let (metrics, clock) = (Metrics::register(&mut registry, metrics_per_cluster), Clock::system());
     let tell: Tell = Arc::new({

@@ -1,0 +1,124 @@
+//! Owns the connection pool for one server, with its TLS settings and timeouts. Does I/O.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use http::{Request, Response, Uri, header};
+use hyper::body::Incoming;
+use hyper_timeout::TimeoutConnector;
+use hyper_util::{
+    client::legacy::Client,
+    rt::{TokioExecutor, TokioIo},
+};
+use kube::{
+    Config,
+    client::{Body, ConfigExt as _},
+};
+use rustls::{
+    ClientConfig, InconsistentKeys,
+    client::Resumption,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use tower::{BoxError, util::BoxCloneSyncService};
+
+use crate::{
+    Error,
+    credentials::{Identity, basic},
+    dial::{Dialer, Socket},
+    proxy::{Protocol, Proxy},
+};
+
+type Pool = Client<TimeoutConnector<BoxCloneSyncService<Uri, TokioIo<Socket>, BoxError>>, Body>;
+
+pub(crate) struct Transport {
+    /// Without the user.
+    config: Config,
+    dialer: Dialer,
+    /// The pool, and the client certificate of its connections.
+    pool: Mutex<Option<(Option<Identity>, Pool)>>,
+}
+
+impl Transport {
+    /// Without a `proxy`, the environment decides.
+    pub(crate) fn new(config: &Config, proxy: Option<Proxy>) -> Result<Self, Error> {
+        let mut config = config.clone();
+        config.auth_info = Default::default();
+        let proxy = proxy.or_else(|| Proxy::of_environment(&config.cluster_url));
+        let protocol = proxy.as_ref().map(|proxy| proxy.protocol);
+        let secure = config.cluster_url.scheme_str() == Some("https");
+        let tls = (secure || protocol == Some(Protocol::Https)).then(|| config.rustls_client_config());
+        let dialer = Dialer {
+            forwards: !secure && matches!(protocol, Some(Protocol::Http | Protocol::Https)),
+            proxy,
+            tls: tls
+                .transpose()
+                .map_err(Error::of(format!("the CA for {}", config.cluster_url)))?
+                .map(Arc::new),
+            server_name: config.tls_server_name.clone(),
+        };
+        Ok(Self { config, dialer, pool: Mutex::default() })
+    }
+
+    pub(crate) async fn send(
+        &self,
+        mut request: Request<Body>,
+        identity: Option<&Identity>,
+    ) -> Result<Response<Incoming>, BoxError> {
+        let forwards = self.dialer.forwards;
+        // A proxy does not forward a WebSocket, so a port-forward always gets a tunnel.
+        let pool = if forwards && request.headers().contains_key(header::UPGRADE) {
+            self.new_pool(Dialer { forwards: false, ..self.dialer.clone() })
+        } else {
+            if let Some((name, password)) =
+                self.dialer.proxy.as_ref().and_then(|p| p.user.as_ref()).filter(|_| forwards)
+            {
+                request.headers_mut().insert(header::PROXY_AUTHORIZATION, basic(name, password)?);
+            }
+            self.pool(identity)?
+        };
+        Ok(pool.request(request).await?)
+    }
+
+    /// A new certificate gets a new pool: the API server checks a connection's certificate at each request.
+    fn pool(&self, identity: Option<&Identity>) -> Result<Pool, Error> {
+        let mut held = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, pool)) = held.as_ref().filter(|(used, _)| used.as_ref() == identity) {
+            return Ok(pool.clone());
+        }
+        let mut dialer = self.dialer.clone();
+        if let (Some(tls), Some(identity)) = (&mut dialer.tls, identity) {
+            present(Arc::make_mut(tls), identity).map_err(Error::of("the client certificate"))?;
+        }
+        let pool = self.new_pool(dialer);
+        *held = Some((identity.cloned(), pool.clone()));
+        Ok(pool)
+    }
+
+    fn new_pool(&self, dialer: Dialer) -> Pool {
+        let dial = tower::service_fn(move |url: Uri| dialer.clone().connect(url));
+        let mut connector = TimeoutConnector::new(BoxCloneSyncService::new(dial));
+        connector.set_connect_timeout(self.config.connect_timeout);
+        connector.set_read_timeout(self.config.read_timeout);
+        connector.set_write_timeout(self.config.write_timeout);
+        connector.set_reset_reader_on_write(self.config.reset_reader_on_write);
+        Client::builder(TokioExecutor::new()).build(connector)
+    }
+}
+
+/// Not `with_client_auth_cert`, which refuses X.509 v1. `openssl x509 -req` makes those, and the API server takes them.
+fn present(tls: &mut ClientConfig, identity: &Identity) -> Result<(), BoxError> {
+    let chain = CertificateDer::pem_slice_iter(&identity.certificate).collect::<Result<Vec<_>, _>>()?;
+    if chain.is_empty() {
+        return Err("it has no PEM certificate".into());
+    }
+    let key =
+        PrivateKeyDer::from_pem_slice(&identity.key).map_err(|_| "its key is not an unencrypted PEM key")?;
+    let certified = CertifiedKey::new(chain, tls.crypto_provider().key_provider.load_private_key(key)?);
+    if certified.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+        return Err("the key belongs to another certificate".into());
+    }
+    tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+    // A resumed session would keep the previous certificate.
+    tls.resumption = Resumption::default();
+    Ok(())
+}
