@@ -15,6 +15,7 @@ mod failure;
 #[cfg(test)]
 mod fixtures;
 mod kubernetes;
+mod listeners;
 mod login;
 mod look;
 pub mod picture;

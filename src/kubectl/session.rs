@@ -1,13 +1,12 @@
 //! Runs a local program, such as etcdctl or a shell, that reaches the members as if they were here.
 //!
-//! Each member gets a socket in a folder that only this user can open. TLS is spoken by this process, so the program needs
-//! no certificate and no key, and none is written to the disk. A password is handed over in the environment, which other
-//! users cannot read, as they can a command line.
+//! Each member gets a local endpoint that only this user can use. This process speaks TLS to etcd, so the cluster's certificates
+//! and keys are not written to the disk. A password is handed over in the environment, which other users cannot read, as they
+//! can a command line.
 
 use std::{
     ffi::{OsStr, OsString},
     io,
-    path::Path,
     sync::Arc,
 };
 
@@ -17,23 +16,22 @@ use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
 };
-use tokio::{
-    net::{UnixListener, UnixStream},
-    process::Command,
-};
+use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 
 use crate::{
     args::{Place, Which},
     failure::{Failure, chain},
     kubernetes::Kubernetes,
+    listeners::{self, Listener},
     screen::Screen,
     upkeep::Subject,
 };
 
 /// The user's shell.
 pub(crate) async fn shell(kubernetes: &Kubernetes, place: &Place, which: &Which) -> Result<u8, Failure> {
-    let shell = std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
+    let named = ["SHELL", "COMSPEC"].into_iter().filter_map(std::env::var_os).find(|name| !name.is_empty());
+    let shell = named.unwrap_or_else(|| if cfg!(windows) { "cmd" } else { "/bin/sh" }.into());
     let subject = Subject::of(kubernetes, place, which).await?;
     // Not among the output of the programs.
     Screen::plain(&mut io::stderr()).say(format!(
@@ -59,19 +57,18 @@ async fn start(subject: &Subject, program: &[OsString]) -> Result<u8, Failure> {
         return Err(Failure::refused("no program was named"));
     };
     let connector = subject.reach.tls.as_ref().map(connector).transpose()?;
-    // Readable by this user alone, and removed at the end.
-    let folder = tempfile::Builder::new().prefix("kubectl-etcd-").tempdir()?;
-    let mut endpoints = Vec::new();
-    for (member, target) in &subject.reach.targets {
-        let socket = folder.path().join(member);
-        let listener = UnixListener::bind(&socket).map_err(Failure::file(&socket))?;
+    let (members, targets): (Vec<&str>, Vec<_>) =
+        subject.reach.targets.iter().map(|(member, target)| (member.as_str(), target)).unzip();
+    if members.is_empty() {
+        return Err(Failure::refused(format!("no Pod of {} runs. Ask kubectl etcd doctor", subject.name())));
+    }
+    let folder = listeners::folder().map_err(|e| Failure::refused(format!("no temporary folder: {e}")))?;
+    let (listeners, variables) =
+        listeners::bind(folder.path(), &members).await.map_err(Failure::file(folder.path()))?;
+    for (listener, target) in std::iter::zip(listeners, targets) {
         let way =
             Way { tunnel: subject.reach.tunnel.clone(), target: target.clone(), tls: connector.clone() };
         tokio::spawn(way.serve(listener));
-        endpoints.push(endpoint(&socket));
-    }
-    if endpoints.is_empty() {
-        return Err(Failure::refused(format!("no Pod of {} runs. Ask kubectl etcd doctor", subject.name())));
     }
     let mut command = Command::new(name);
     command.args(arguments);
@@ -79,10 +76,10 @@ async fn start(subject: &Subject, program: &[OsString]) -> Result<u8, Failure> {
     for (key, _) in std::env::vars_os().filter(|(key, _)| key.as_encoded_bytes().starts_with(b"ETCDCTL_")) {
         command.env_remove(key);
     }
-    command.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
+    command.envs(variables);
     command.envs(timeouts(arguments));
     command.envs(subject.reach.variables.iter().cloned());
-    // Ctrl-C is for the program. This process ends after it, to remove the sockets.
+    // Ctrl-C is for the program. This process ends after it, to remove the folder.
     let mut child = command.spawn().map_err(|e| no_program(name, &e))?;
     let status = loop {
         tokio::select! {
@@ -106,10 +103,6 @@ fn timeouts(arguments: &[OsString]) -> impl Iterator<Item = (&'static str, &'sta
     .flatten()
 }
 
-fn endpoint(socket: &Path) -> String {
-    format!("unix://{}", socket.display())
-}
-
 fn no_program(name: &OsStr, error: &io::Error) -> Failure {
     let name = name.display();
     Failure::refused(format!(
@@ -127,15 +120,15 @@ struct Way {
 }
 
 impl Way {
-    async fn serve(self, listener: UnixListener) {
-        while let Ok((local, _)) = listener.accept().await {
+    async fn serve(self, listener: Listener) {
+        while let Ok(local) = listener.accept().await {
             let way = self.clone();
             // What fails ends the program's connection, and it says so.
-            tokio::spawn(async move { way.join(local).await });
+            tokio::spawn(async move { way.join(local.await?).await });
         }
     }
 
-    async fn join(self, mut local: UnixStream) -> io::Result<()> {
+    async fn join(self, mut local: Box<dyn Stream>) -> io::Result<()> {
         let mut remote = self.tunnel.connect(&self.target).await?;
         if let Some(tls) = &self.tls {
             let name = ServerName::try_from(self.target.server_name.clone()).map_err(io::Error::other)?;

@@ -3,6 +3,9 @@
 
 // `cfg(test)` tells clippy that helpers of tests may unwrap as tests may.
 #[cfg(test)]
+#[path = "../support/access.rs"]
+mod access;
+#[cfg(test)]
 mod api_server;
 #[cfg(test)]
 #[path = "../support/certificates.rs"]

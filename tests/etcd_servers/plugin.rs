@@ -1,6 +1,6 @@
 //! `kubectl etcd` against an etcd with mutual TLS and authentication, for users who may read more and less.
 
-use std::{collections::BTreeMap, fs, sync::atomic::Ordering};
+use std::{collections::BTreeMap, fs, path::Path, sync::atomic::Ordering};
 
 use clap::Parser as _;
 use etcd_operator_kubectl::{Arguments, Failure, Screen, run};
@@ -8,6 +8,7 @@ use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
 use crate::{
+    access,
     api_server::{self, Cuts},
     certificates::{Ca, Pair},
     server::{Server, version},
@@ -90,6 +91,10 @@ impl World {
         let kubeconfig = self.server.dir().join("kubeconfig");
         let objects = objects().into_iter().chain(secrets.iter().cloned()).collect();
         api_server::serve(objects, self.server.client, &kubeconfig, self.cuts.clone()).await;
+        self.with(&kubeconfig, command).await
+    }
+
+    async fn with(&self, kubeconfig: &Path, command: &str) -> (Result<u8, Failure>, String) {
         let place = ["kubectl-etcd", "--kubeconfig", kubeconfig.to_str().unwrap()];
         let arguments = Arguments::try_parse_from(place.into_iter().chain(command.split(' '))).unwrap();
         let mut out = Vec::new();
@@ -145,4 +150,56 @@ async fn the_plugin_needs_the_clients_certificate_and_the_password_of_etcd_3_5_a
 #[tokio::test]
 async fn the_plugin_needs_the_clients_certificate_and_the_password_of_etcd_3_6_and_no_server_key() {
     a_plugin_finds_its_own_way_in(version("3.6")).await;
+}
+
+/// The Secrets that lead into the [`World`].
+fn secrets(world: &World) -> Vec<(String, Value)> {
+    let client = certificate("operator", &world.ca, &world.ca.sign(&[]));
+    vec![client, secret("root", &[("username", "root"), ("password", "s3cret")])]
+}
+
+#[tokio::test]
+async fn port_forwards_go_through_the_proxy() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let world = World::new(version("3.6")).await;
+    let path = world.server.dir().join("kubeconfig");
+    let objects = objects().into_iter().chain(secrets(&world)).collect();
+    api_server::serve(objects, world.server.client, &path, Cuts::default()).await;
+    let mut kubeconfig: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    let server = kubeconfig["clusters"][0]["cluster"]["server"].as_str().unwrap();
+    let proxy = access::World::before(server.rsplit(':').next().unwrap().parse().ok()).await;
+    for (scheme, ways) in [("http", "CONNECT 127.0.0.1, by GET 127.0.0.1"), ("socks5", "SOCKS 127.0.0.1")] {
+        kubeconfig["clusters"][0]["cluster"]["proxy-url"] = json!(proxy.fill(&format!("{scheme}://$PROXY")));
+        fs::write(&path, kubeconfig.to_string()).unwrap();
+        let (result, text) = world.with(&path, "health db").await;
+        assert_eq!(result.unwrap(), 0, "{text}");
+        assert_eq!(proxy.outcome(), format!("nothing, by {ways}"));
+    }
+}
+
+#[tokio::test]
+async fn a_session_whose_sockets_would_not_fit_uses_ports_that_only_its_own_certificate_opens() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let world = World::new(version("3.6")).await;
+    let (short, long) = (format!(r#""name":"{POD}""#), format!(r#""name":"{POD}{}""#, "x".repeat(100)));
+    let renamed = |object: Value| serde_json::from_str(&object.to_string().replace(&short, &long)).unwrap();
+    let all: Vec<_> =
+        objects().into_iter().map(|(path, object)| (path, renamed(object))).chain(secrets(&world)).collect();
+    let (dir, etcdctl) = (world.server.dir().display(), world.server.beside("etcdctl"));
+    // Ends with the number of the first line that fails.
+    let script = format!(
+        r#"etcdctl={}
+        case $ETCDCTL_ENDPOINTS in https://127.0.0.1:*) ;; *) exit 2 ;; esac
+        [ "$(stat -c %a "$(dirname "$ETCDCTL_KEY")" "$ETCDCTL_KEY" | xargs)" = "700 600" ] || exit 3
+        $etcdctl put key value && [ "$($etcdctl get key --print-value-only)" = value ] || exit 4
+        export ETCDCTL_DIAL_TIMEOUT=2s ETCDCTL_COMMAND_TIMEOUT=2s
+        env -u ETCDCTL_CERT -u ETCDCTL_KEY $etcdctl get key && exit 6
+        ETCDCTL_CERT={dir}/tls.crt ETCDCTL_KEY={dir}/tls.key $etcdctl get key && exit 7
+        echo "$ETCDCTL_KEY" >{dir}/key-file"#,
+        etcdctl.display()
+    );
+    fs::write(world.server.dir().join("script"), script).unwrap();
+    assert_eq!(world.plugin(&all, &format!("run db -- sh {dir}/script")).await.0.unwrap(), 0);
+    let key = fs::read_to_string(world.server.dir().join("key-file")).unwrap();
+    assert!(!Path::new(key.trim()).exists(), "the key outlives the session");
 }
