@@ -62,7 +62,7 @@ crds: ## Write deploy/crds and deploy/examples from the Rust types
 image: ## Build the operator's image as an archive, without a container engine. ARCH=arm64 for that processor
 	@.ci/image
 
-plugin: ## Build kubectl-etcd as one static file, with its krew manifest
+plugin: ## Build kubectl-etcd for this machine, with its krew manifest
 	@.ci/plugin
 
 bench: ## Measure the decisions (criterion; results in target/criterion)

@@ -22,8 +22,31 @@ jobs:
       # The testbed needs root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
 
+  # The plugin and etcd-migrate, each built and started once on its own platform.
+  tools:
+    strategy:
+      matrix:
+        include:
+          - {runner: ubuntu-24.04, prepare: sudo apt-get update && sudo apt-get install -y protobuf-compiler}
+          - {runner: ubuntu-24.04-arm, prepare: sudo apt-get update && sudo apt-get install -y protobuf-compiler}
+          - {runner: macos-15-intel, prepare: brew install protobuf}
+          - {runner: macos-15, prepare: brew install protobuf}
+          - {runner: windows-2025, prepare: choco install -y protoc}
+    runs-on: ${{ matrix.runner }}
+    defaults:
+      run: {shell: bash}
+    steps:
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      - run: ${{ matrix.prepare }}
+      - run: .ci/plugin --with-migrate
+      - uses: actions/upload-artifact@v4
+        with: {name: "tools-${{ matrix.runner }}", path: target/plugin/*.tar.gz, if-no-files-found: error}
+
   publish:
-    needs: test
+    needs: [test, tools]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -36,8 +59,10 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y buildah gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static
           sudo tests/testbed/prerequisites --build
+      - uses: actions/download-artifact@v4
+        with: {pattern: tools-*, merge-multiple: true, path: "${{ runner.temp }}/tools"}
       - run: |
-          export HOMEPAGE=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY
+          export ARCHIVES=$RUNNER_TEMP/tools HOMEPAGE=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY
           DOWNLOADS=$HOMEPAGE/releases/download .ci/release build "ghcr.io/${GITHUB_REPOSITORY,,}" "$GITHUB_REF_NAME"
       - env:
           GH_TOKEN: ${{ github.token }}

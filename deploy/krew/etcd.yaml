@@ -1,4 +1,4 @@
-# The krew manifest of kubectl-etcd. `make plugin` fills in version, address and checksums.
+# The krew manifest of kubectl-etcd. `.ci/krew` fills in version, address and checksums.
 apiVersion: krew.googlecontainertools.github.com/v1alpha2
 kind: Plugin
 metadata:
@@ -16,10 +16,23 @@ spec:
       kubectl etcd completion kubectl > ~/.local/bin/kubectl_complete-etcd
       chmod +x ~/.local/bin/kubectl_complete-etcd
   platforms:
-    - selector:
-        matchLabels:
-          os: linux
-          arch: amd64
+    - selector: {matchLabels: {os: linux, arch: amd64}}
       uri: ${DOWNLOADS}/v${VERSION}/kubectl-etcd-linux-amd64.tar.gz
-      sha256: ${SHA256_LINUX_AMD64}
+      sha256: "${SHA256_LINUX_AMD64}"
       bin: kubectl-etcd
+    - selector: {matchLabels: {os: linux, arch: arm64}}
+      uri: ${DOWNLOADS}/v${VERSION}/kubectl-etcd-linux-arm64.tar.gz
+      sha256: "${SHA256_LINUX_ARM64}"
+      bin: kubectl-etcd
+    - selector: {matchLabels: {os: darwin, arch: amd64}}
+      uri: ${DOWNLOADS}/v${VERSION}/kubectl-etcd-darwin-amd64.tar.gz
+      sha256: "${SHA256_DARWIN_AMD64}"
+      bin: kubectl-etcd
+    - selector: {matchLabels: {os: darwin, arch: arm64}}
+      uri: ${DOWNLOADS}/v${VERSION}/kubectl-etcd-darwin-arm64.tar.gz
+      sha256: "${SHA256_DARWIN_ARM64}"
+      bin: kubectl-etcd
+    - selector: {matchLabels: {os: windows, arch: amd64}}
+      uri: ${DOWNLOADS}/v${VERSION}/kubectl-etcd-windows-amd64.tar.gz
+      sha256: "${SHA256_WINDOWS_AMD64}"
+      bin: kubectl-etcd.exe

@@ -5,6 +5,9 @@
 mod tests {
     use std::process::{Command, Output};
 
+    use serde_json::{Value, json};
+    use sha2::{Digest as _, Sha256};
+
     fn plugin(arguments: &[&str]) -> Output {
         let output = Command::new(env!("CARGO_BIN_EXE_kubectl-etcd"))
             .args(arguments)
@@ -22,6 +25,29 @@ mod tests {
         {
             let output = plugin(arguments);
             assert!(output.status.success() && !output.stdout.is_empty(), "{arguments:?}: {output:?}");
+        }
+    }
+
+    #[test]
+    fn the_krew_manifest_has_each_platform_that_was_built_with_its_checksum() {
+        let archives = tempfile::tempdir().unwrap();
+        let mut expected = Vec::new();
+        for (os, arch, bin) in [
+            ("linux", "amd64", "kubectl-etcd"),
+            ("linux", "arm64", "kubectl-etcd"),
+            ("darwin", "amd64", "kubectl-etcd"),
+            ("darwin", "arm64", "kubectl-etcd"),
+            ("windows", "amd64", "kubectl-etcd.exe"),
+        ] {
+            let name = format!("kubectl-etcd-{os}-{arch}.tar.gz");
+            std::fs::write(archives.path().join(&name), &name).unwrap();
+            expected.push(json!({"selector": {"matchLabels": {"os": os, "arch": arch}}, "bin": bin,
+                "uri": format!("https://example.org/v{}/{name}", env!("CARGO_PKG_VERSION")),
+                "sha256": format!("{:x}", Sha256::digest(&name))}));
+            let mut krew = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/krew"));
+            let output = krew.arg(archives.path()).env("DOWNLOADS", "https://example.org").output().unwrap();
+            let manifest: Value = serde_yaml_ng::from_slice(&output.stdout).unwrap();
+            assert_eq!(manifest["spec"]["platforms"], json!(expected), "{output:?}");
         }
     }
 
