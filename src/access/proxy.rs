@@ -42,14 +42,16 @@ impl Proxy {
         proxy.ok_or_else(|| Error("it is not an http, https or socks5 URL".into()))
     }
 
-    /// The proxy that the environment names for this URL. As in Go, a value that is no URL counts as none.
-    pub(crate) fn of_environment(url: &Uri) -> Option<Self> {
+    /// The proxy that the environment names for this URL.
+    pub(crate) fn of_environment(url: &Uri) -> Result<Option<Self>, Error> {
         let names = match url.scheme_str() {
             Some("https") => ["HTTPS_PROXY", "https_proxy"],
             _ => ["HTTP_PROXY", "http_proxy"],
         };
-        let proxy = Self::parse(&variable(&names)?, names[0])?;
-        (!is_exempt(url, &variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default())).then_some(proxy)
+        let no_proxy = variable(&["NO_PROXY", "no_proxy"]).unwrap_or_default();
+        let value = variable(&names).filter(|value| !value.trim().is_empty() && !is_exempt(url, &no_proxy));
+        let parse = |value: String| Self::parse(value.trim(), names[0]);
+        value.map(|value| parse(value).ok_or_else(|| Error(format!("{} is not a URL", names[0])))).transpose()
     }
 
     fn parse(url: &str, source: &'static str) -> Option<Self> {

@@ -168,7 +168,7 @@ impl World {
         });
         let (method, user) = (head.word(0), user.unwrap_or_default());
         let host = head.word(1).trim_start_matches("http://").split(':').next().unwrap();
-        self.log.send_modify(|log| drop(log.proxied.insert(format!("{tls}{method} {host}{user}"))));
+        self.log.send_modify(|log| _ = log.proxied.insert(format!("{tls}{method} {host}{user}")));
         if user.contains("wrong") {
             return stream
                 .write_all(b"HTTP/1.1 407 Proxy Authentication Required\r\nContent-Length: 0\r\n\r\n")
@@ -208,7 +208,7 @@ impl World {
             _ => std::net::Ipv4Addr::from(stream.read_u32().await?).to_string(),
         };
         assert_eq!(stream.read_u16().await?, self.port);
-        self.log.send_modify(|log| drop(log.proxied.insert(format!("SOCKS {host}{user}"))));
+        self.log.send_modify(|log| _ = log.proxied.insert(format!("SOCKS {host}{user}")));
         stream.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0]).await?;
         let mut upstream = TcpStream::connect(("127.0.0.1", self.port)).await?;
         tokio::io::copy_bidirectional(&mut stream, &mut upstream).await.map(drop)

@@ -29,14 +29,18 @@ mod tests {
     const LOCAL: &str = "server: 'https://127.0.0.1:$PORT', certificate-authority-data: $CA";
     const V1: &str = "apiVersion: client.authentication.k8s.io/v1";
 
-    /// The testbed's kubectl. Without it, only the plugin is tested.
+    /// The testbed's kubectl: its own, else the machine's. Without it, only the plugin is tested.
     static KUBECTL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/testbed/build");
         let directory = Command::new(script).arg("--print-dir").output().unwrap().stdout;
-        let path = Path::new(String::from_utf8(directory).unwrap().trim()).join("bin/kubectl");
+        let own = Path::new(String::from_utf8(directory).unwrap().trim()).join("bin");
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let mut candidates =
+            [own].into_iter().chain(std::env::split_paths(&path)).map(|dir| dir.join("kubectl"));
+        let found = candidates.find(|file| file.is_file());
         let required = std::env::var_os("ETCD_OPERATOR_REQUIRE_BINARIES").is_some();
-        assert!(path.is_file() || !required, "kubectl is missing: run tests/testbed/build");
-        path.is_file().then_some(path)
+        assert!(found.is_some() || !required, "kubectl is missing: run tests/testbed/build");
+        found
     });
 
     /// Has both programs list the clusters, each with a new copy of the kubeconfig. Returns the plugin's stderr.
@@ -93,7 +97,8 @@ mod tests {
             ),
             ("https://0.0.0.0", "HTTPS_PROXY=https://$PROXY", "TLS CONNECT 0.0.0.0"),
             ("https://0.0.0.0", "HTTPS_PROXY=socks5://a:1@$PROXY", "SOCKS 0.0.0.0 as a:1"),
-            ("https://0.0.0.0", "HTTPS_PROXY= ", ""),
+            ("https://0.0.0.0", "HTTPS_PROXY=;https_proxy=", ""),
+            ("https://0.0.0.0", "HTTPS_PROXY=http://$PROXY:port;NO_PROXY=*", ""),
             ("https://0.0.0.0", "HTTP_PROXY=$PROXY;ALL_PROXY=$PROXY", ""),
             ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=;no_proxy=x, 0.0.0.0/8", ""),
             ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=000.0.0.0/8", ""),
