@@ -338,6 +338,9 @@
 - case: a restore from a volume with an empty path
   spec: {version: 3.6.16, bootstrap: {restore: {source: {pvc: {claimName: c, subPath: ""}}}}}
   refused: restore.source.pvc.subPath must be the exact path
+- case: a restore from a copy of a member's database
+  spec: {version: 3.6.16, bootstrap: {restore: {source: {allowMissingHash: true, pvc: {claimName: c, subPath: db}}}}}
+  stored: {bootstrap: {restore: {source: {allowMissingHash: true, pvc: {claimName: c, subPath: db}}}}}
 - case: a restore from two places
   spec: {version: 3.6.16, bootstrap: {restore: {source: {pvc: {claimName: c, subPath: a.db}, s3: {endpoint: "https://s3.example.com", bucket: b, key: a.db, credentialsSecretRef: {name: c}}}}}}
   refused: exactly one of s3 and pvc
