@@ -83,7 +83,8 @@ impl Location {
         if trimmed.is_empty() {
             return Err(Failure::Final(format!("s3.key {key:?} must be the exact key of an object")));
         }
-        let mut keys = vec![key.to_owned(), self.tidy(key)?, trimmed.clone()];
+        let as_stored = self.tidy(key.trim_matches(char::is_control))?;
+        let mut keys = vec![key.to_owned(), as_stored, trimmed.clone()];
         keys.dedup();
         // A URL has no way to say `.`, and object_store takes no control character in a name.
         keys.retain(|key| {
