@@ -1,21 +1,38 @@
-//! Reads certificates as Secrets have them, and finds what etcd would refuse before etcd does. Makes those that the operator
-//! signs itself. Pure: no I/O, no clock.
+//! Reads certificates as Secrets have them, and finds what etcd would refuse before etcd does. Verifies and signs the
+//! handshakes of etcd's clients by the same rules. Makes the certificates that the operator signs itself. Pure: no I/O, no
+//! clock.
+//!
+//! The rules are those of Go's `crypto/tls` and `crypto/x509`. `tests/table.sh` has a row for each, and real etcd judges them.
 //!
 //! Texts name the key of the Secret and what is wrong with it. They never contain a part of it.
 
+mod blocks;
+mod certificate;
+mod chain;
+mod client;
+mod der;
 mod issue;
+mod names;
+mod policies;
+mod private_key;
+mod public_key;
 
-use std::{collections::BTreeSet, ops::Range, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use pem::{EncodeConfig, LineEnding, Pem};
-use rustls::{
-    crypto::ring::sign::any_supported_type,
-    pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime, pem::PemObject},
-    server::ParsedCertificate,
-};
-use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
+use crate::{
+    blocks::{blocks, hint},
+    certificate::Certificate,
+    chain::{Chain, chains, without},
+    names::Name,
+    private_key::PrivateKey,
+};
+pub use client::{Untrusted, client_config};
 pub use issue::{Issued, Request, Signer, authority, issue};
+
+/// The label of a PEM block with a certificate.
+const LABEL: &str = "CERTIFICATE";
 
 /// The key of a Secret that has the certificate, followed by those that link it to its authority.
 pub const CERTIFICATE: &str = "tls.crt";
@@ -34,7 +51,7 @@ pub struct Authority {
     pub id: String,
     /// When it is valid.
     pub valid: Validity,
-    der: CertificateDer<'static>,
+    certificate: Arc<Certificate>,
 }
 
 /// A certificate whose private key is at hand.
@@ -46,11 +63,13 @@ pub struct Leaf {
     pub valid: Validity,
     /// The DNS names that it is valid for, in lower case.
     pub names: Vec<String>,
-    chain: Vec<CertificateDer<'static>>,
+    purpose: Purpose,
+    certificate: Arc<Certificate>,
+    intermediates: Arc<[Certificate]>,
 }
 
 /// What a certificate must be good for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Purpose {
     /// To serve.
     pub server: bool,
@@ -58,19 +77,26 @@ pub struct Purpose {
     pub client: bool,
 }
 
-/// The authorities in `ca.crt`, each once.
+/// The authorities in `ca.crt`, each once. Blocks of other kinds, such as keys, are left out: etcd would exit on them, but it
+/// reads a copy.
 ///
 /// # Errors
 /// What is wrong with it, in words.
 pub fn authorities(pem: Option<&[u8]>) -> Result<Vec<Authority>, String> {
+    let pem = pem.ok_or_else(|| format!("{AUTHORITIES} is missing"))?;
     let mut all: Vec<Authority> = Vec::new();
-    for der in certificates(AUTHORITIES, pem)? {
-        let (id, valid) = identity(AUTHORITIES, &der)?;
+    for (index, block) in blocks(pem).iter().enumerate() {
+        let certificate = match Certificate::parse(&block.der) {
+            Ok(certificate) => Arc::new(certificate),
+            Err(why) if block.label == LABEL => return Err(refused(AUTHORITIES, index, &why)),
+            Err(_) => continue,
+        };
+        let id = certificate.id();
         if all.iter().all(|known| known.id != id) {
-            all.push(Authority { id, valid, der });
+            all.push(Authority { id, valid: certificate.valid.clone(), certificate });
         }
     }
-    Ok(all)
+    if all.is_empty() { Err(none(AUTHORITIES, pem)) } else { Ok(all) }
 }
 
 /// The certificate in `tls.crt` with its key in `tls.key`, if it is good for `purpose` and for every name in `names`. A name
@@ -84,39 +110,44 @@ pub fn leaf(
     purpose: Purpose,
     names: &[String],
 ) -> Result<Leaf, Vec<String>> {
-    let chain = certificates(CERTIFICATE, certificate);
-    let key = private_key(key);
-    let (chain, key) = match (chain, key) {
+    let ((certificate, intermediates), key) = match (presented(certificate), PrivateKey::read(key)) {
         (Ok(chain), Ok(key)) => (chain, key),
         (chain, key) => return Err([chain.err(), key.err()].into_iter().flatten().collect()),
     };
-    let mut valid = 0..u64::MAX;
-    let mut ids = Vec::new();
-    for der in &chain {
-        let (id, one) = identity(CERTIFICATE, der).map_err(|wrong| vec![wrong])?;
-        valid = valid.start.max(one.start)..valid.end.min(one.end);
-        ids.push(id);
-    }
-    let (Some(first), Some(id)) = (chain.first(), ids.into_iter().next()) else { return Err(vec![]) };
     let mut wrong = Vec::new();
-    let own = ParsedCertificate::try_from(first).map(|parsed| parsed.subject_public_key_info().to_vec());
-    if key.is_some_and(|public| own.is_ok_and(|own| own != public)) {
-        wrong.push(format!("{KEY} is not the key of the certificate in {CERTIFICATE}"));
+    if let Err(why) = key.pair(&certificate.key) {
+        // Each try costs a check of the key, and no real chain is longer.
+        if intermediates.iter().take(8).any(|other| key.pair(&other.key).is_ok()) {
+            return Err(vec![format!(
+                "{CERTIFICATE} must begin with the certificate of {KEY}, not with a CA"
+            )]);
+        }
+        wrong.push(why);
     }
-    wrong.extend(usages(first, &valid, purpose));
-    let known = dns_names(first);
+    wrong.extend(certificate.fault(purpose).map(|why| format!("{CERTIFICATE} {why}")));
     let missing: Vec<&str> =
-        names.iter().filter(|name| !known.iter().any(|san| covers(san, name))).map(String::as_str).collect();
+        names.iter().map(String::as_str).filter(|name| !certificate.covers(name)).collect();
     if !missing.is_empty() {
         wrong.push(format!("{CERTIFICATE} is not valid for {}", missing.join(" and ")));
     }
-    if wrong.is_empty() { Ok(Leaf { id, valid, names: known, chain }) } else { Err(wrong) }
+    if !wrong.is_empty() {
+        return Err(wrong);
+    }
+    let dns = |name: &Name| if let Name::Dns(name) = name { Some(name.clone()) } else { None };
+    Ok(Leaf {
+        id: certificate.id(),
+        valid: linked(&certificate, &intermediates),
+        names: certificate.extensions.names.iter().filter_map(dns).collect(),
+        purpose,
+        certificate: Arc::new(certificate),
+        intermediates: intermediates.into(),
+    })
 }
 
 impl Authority {
     /// As it stands in a bundle.
     pub fn pem(&self) -> String {
-        pem::encode_config(&Pem::new("CERTIFICATE", self.der.as_ref()), lines())
+        pem::encode_config(&Pem::new(LABEL, self.certificate.der.as_slice()), lines())
     }
 }
 
@@ -125,86 +156,64 @@ fn lines() -> EncodeConfig {
 }
 
 impl Leaf {
-    /// Which of these authorities vouch for the certificate, by themselves or through those that come with it. When they are
-    /// valid does not count here.
+    /// Which of these authorities vouch for the certificate and its purpose, by themselves or through those that come with
+    /// it. When they are valid does not count here.
     pub fn signed_by<'a>(&self, all: impl IntoIterator<Item = &'a Authority>) -> BTreeSet<String> {
-        let vouches = |authority: &&Authority| {
-            let Ok(anchor) = anchor_from_trusted_cert(&authority.der) else { return false };
-            let [first, rest @ ..] = self.chain.as_slice() else { return false };
-            let verified =
-                |usage| verify(first, std::slice::from_ref(&anchor), rest, self.valid.start, usage);
-            verified(KeyUsage::server_auth()).is_ok() || verified(KeyUsage::client_auth()).is_ok()
-        };
-        all.into_iter().filter(vouches).map(|authority| authority.id.clone()).collect()
+        let roots: Vec<_> = all.into_iter().map(|authority| &*authority.certificate).collect();
+        self.chains(&roots).iter().flatten().filter_map(Chain::root).map(Certificate::id).collect()
+    }
+
+    /// When the certificate is valid with the intermediate CAs that these authorities need. That is longer than
+    /// [`Leaf::valid`] if `tls.crt` goes on above a trusted CA.
+    ///
+    /// # Errors
+    /// Why none of them vouches for it, in words.
+    pub fn verify(&self, all: &[Authority]) -> Result<Validity, String> {
+        let roots: Vec<_> = all.iter().map(|authority| &*authority.certificate).collect();
+        let longest = self.chains(&roots)?.iter().map(Chain::valid).max_by_key(|valid| valid.end);
+        Ok(longest.unwrap_or_default())
+    }
+
+    fn chains<'a>(&'a self, roots: &[&'a Certificate]) -> Result<Vec<Chain<'a>>, String> {
+        without(chains(&self.certificate, &self.intermediates, roots)?, |chain| {
+            let apart =
+                || "the certificate and its intermediate CAs are never valid at the same time".to_owned();
+            chain.fault(self.purpose).or_else(|| chain.valid().is_empty().then(apart))
+        })
     }
 }
 
-fn verify(
-    certificate: &CertificateDer<'_>,
-    anchors: &[TrustAnchor<'_>],
-    rest: &[CertificateDer<'_>],
-    at: u64,
-    usage: KeyUsage,
-) -> Result<(), Error> {
-    let (parsed, at) =
-        (EndEntityCert::try_from(certificate)?, UnixTime::since_unix_epoch(Duration::from_secs(at)));
-    parsed.verify_for_usage(ALL_VERIFICATION_ALGS, anchors, rest, at, usage, None, None).map(drop)
+/// When a certificate is valid with its issuers in `tls.crt`. etcd ignores what else is there: a copy of the root, an
+/// intermediate CA beside its renewal, or an unrelated certificate.
+fn linked(leaf: &Certificate, intermediates: &[Certificate]) -> Validity {
+    let (mut valid, mut child) = (leaf.valid.clone(), leaf);
+    for _ in intermediates {
+        let shared = |one: &Certificate| valid.start.max(one.valid.start)..valid.end.min(one.valid.end);
+        let issuers = intermediates.iter().filter(|one| one.subject == child.issuer && !one.is_self_issued());
+        let Some(issuer) = issuers.filter(|one| !shared(one).is_empty()).max_by_key(|one| one.valid.end)
+        else {
+            break;
+        };
+        (valid, child) = (shared(issuer), issuer);
+    }
+    valid
 }
 
-fn certificates(key: &str, pem: Option<&[u8]>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let pem = pem.ok_or_else(|| format!("{key} is missing"))?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| format!("{key} has no certificate in PEM format"))
+/// The first certificate in `tls.crt`, and the others.
+fn presented(pem: Option<&[u8]>) -> Result<(Certificate, Vec<Certificate>), String> {
+    let pem = pem.ok_or_else(|| format!("{CERTIFICATE} is missing"))?;
+    let all = blocks(pem).into_iter().enumerate().filter(|(_, block)| block.label == LABEL);
+    let mut all = all.map(|(index, block)| {
+        Certificate::presented(&block.der).map_err(|why| refused(CERTIFICATE, index, &why))
+    });
+    let first = all.next().ok_or_else(|| none(CERTIFICATE, pem))??;
+    Ok((first, all.collect::<Result<_, _>>()?))
 }
 
-/// The public half of the private key. None if it cannot be derived.
-fn private_key(pem: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
-    let pem = pem.ok_or_else(|| format!("{KEY} is missing"))?;
-    let unusable = || {
-        format!("{KEY} has no usable private key in PEM format. It must be RSA or ECDSA, without a password")
-    };
-    let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| unusable())?;
-    let key = any_supported_type(&key).map_err(|_| unusable())?;
-    Ok(key.public_key().map(|public| public.as_ref().to_vec()))
+fn none(key: &str, pem: &[u8]) -> String {
+    format!("{key} has no certificate in PEM format{}", hint(pem, LABEL))
 }
 
-/// Fingerprint and validity.
-fn identity(key: &str, der: &CertificateDer<'_>) -> Result<(String, Validity), String> {
-    // The verifier returns the limits when asked about a time outside them.
-    let asked = |at| verify(der, &[], &[], at, KeyUsage::server_auth());
-    let valid = match (asked(0), asked(u64::MAX)) {
-        (Err(Error::CertNotValidYet { not_before, .. }), Err(Error::CertExpired { not_after, .. })) => {
-            not_before.as_secs()..not_after.as_secs()
-        }
-        _ => return Err(format!("{key} has a certificate that cannot be read")),
-    };
-    let digest = ring::digest::digest(&ring::digest::SHA256, der.as_ref());
-    // Half of it tells certificates apart as well.
-    let id = digest.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    Ok((id, valid))
-}
-
-/// The usages that a certificate lacks.
-fn usages(certificate: &CertificateDer<'_>, valid: &Validity, purpose: Purpose) -> Option<String> {
-    let lacks = |usage| {
-        let answer = verify(certificate, &[], &[], valid.start, usage);
-        matches!(answer, Err(Error::RequiredEkuNotFoundContext(_) | Error::EmptyEkuExtension))
-    };
-    let server = (purpose.server && lacks(KeyUsage::server_auth())).then_some("serverAuth");
-    let client = (purpose.client && lacks(KeyUsage::client_auth())).then_some("clientAuth");
-    let missing: Vec<&str> = server.into_iter().chain(client).collect();
-    (!missing.is_empty())
-        .then(|| format!("{CERTIFICATE} lacks the extended key usage {}", missing.join(" and ")))
-}
-
-fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
-    let parsed = EndEntityCert::try_from(certificate);
-    parsed.map(|parsed| parsed.valid_dns_names().map(str::to_ascii_lowercase).collect()).unwrap_or_default()
-}
-
-/// Whether a name in a certificate stands for `name`. A wildcard stands for one label.
-fn covers(san: &str, name: &str) -> bool {
-    let name = &name.to_ascii_lowercase();
-    let rest = |name: &str| name.split_once('.').map(|(_, rest)| rest.to_owned());
-    san == name || san.strip_prefix("*.").is_some_and(|domain| rest(name).as_deref() == Some(domain))
+fn refused(key: &str, index: usize, why: &str) -> String {
+    format!("etcd refuses the certificate in block {} of {key}: {why}", index + 1)
 }

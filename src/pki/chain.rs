@@ -1,0 +1,166 @@
+//! Finds the chains from a certificate to trusted CAs, by the rules of Go's `x509.Certificate.Verify`.
+
+use crate::{Purpose, Validity, certificate::Certificate, policies};
+
+/// Go gives up after so many candidates for an issuer. It bounds the work that a Secret or a server can cause.
+const CANDIDATES: usize = 100;
+
+/// A certificate, its issuer and so on. The last one is trusted, and may be the only one.
+pub(crate) struct Chain<'a>(Vec<&'a Certificate>);
+
+/// The chains whose signatures and constraints hold. Neither time nor usage counts here.
+///
+/// # Errors
+/// Why there is none.
+pub(crate) fn chains<'a>(
+    leaf: &'a Certificate,
+    intermediates: &'a [Certificate],
+    roots: &[&'a Certificate],
+) -> Result<Vec<Chain<'a>>, String> {
+    let mut search = Search { intermediates, roots, left: CANDIDATES, found: Vec::new(), fault: None };
+    if roots.iter().any(|root| root.der == leaf.der) {
+        search.found.push(Chain(vec![leaf]));
+    }
+    search.extend(&[leaf]);
+    if !search.found.is_empty() {
+        return Ok(search.found);
+    }
+    Err(match search.fault {
+        _ if search.left == 0 => format!("more than {CANDIDATES} possible issuers would have to be tried"),
+        Some((_, why)) => why,
+        None if leaf.is_self_issued() => "the certificate is self-signed and is not in ca.crt".to_owned(),
+        None => "the certificate is signed by an unknown CA. ca.crt must have the CA, and tls.crt the intermediate CAs".to_owned(),
+    })
+}
+
+struct Search<'a, 'b> {
+    intermediates: &'a [Certificate],
+    roots: &'b [&'a Certificate],
+    left: usize,
+    found: Vec<Chain<'a>>,
+    /// The fault of the chain that came furthest, with how far that is.
+    fault: Option<((usize, bool), String)>,
+}
+
+impl<'a> Search<'a, '_> {
+    fn extend(&mut self, below: &[&'a Certificate]) {
+        let Some(child) = below.last() else { return };
+        let (roots, intermediates) = (self.roots, self.intermediates);
+        let all = roots.iter().map(|root| (*root, true)).chain(intermediates.iter().map(|one| (one, false)));
+        for (issuer, trusted) in all.filter(|(issuer, _)| issuer.subject == child.issuer) {
+            let Some(left) = self.left.checked_sub(1) else { return };
+            self.left = left;
+            let is_same = |one: &&Certificate| {
+                (&one.subject, &one.key, &one.extensions.names)
+                    == (&issuer.subject, &issuer.key, &issuer.extensions.names)
+            };
+            if below.iter().any(is_same) {
+                continue;
+            }
+            let chain = Chain([below, &[issuer]].concat());
+            let (who, whom) = (if trusted { ROOT } else { INTERMEDIATE }, role(below.len() - 1, usize::MAX));
+            let fault = match signature_fault(child, issuer, who, whom) {
+                Some(why) => Some((false, why)),
+                None => issuer_fault(issuer, trusted, below).map(|why| (true, format!("{who} {why}"))),
+            };
+            match fault.or_else(|| (trusted && !chain.policies_hold()).then(|| (true, NO_POLICY.to_owned())))
+            {
+                Some((signed, why)) => {
+                    let reach = (below.len(), signed);
+                    if self.fault.as_ref().is_none_or(|(known, _)| *known < reach) {
+                        self.fault = Some((reach, why));
+                    }
+                }
+                None if trusted => self.found.push(chain),
+                None => self.extend(&chain.0),
+            }
+        }
+    }
+}
+
+const ROOT: &str = "the CA";
+const INTERMEDIATE: &str = "an intermediate CA";
+const NO_POLICY: &str = "a CA requires an explicit certificate policy, and the chain has none";
+
+fn role(index: usize, last: usize) -> &'static str {
+    match index {
+        0 => "the certificate",
+        _ if index == last => ROOT,
+        _ => INTERMEDIATE,
+    }
+}
+
+fn signature_fault(child: &Certificate, issuer: &Certificate, who: &str, whom: &str) -> Option<String> {
+    match (child.algorithm, issuer.key.fault()) {
+        (_, Some(why)) => Some(format!("{who} cannot sign: {why}")),
+        (Err(name), _) => Some(format!("{whom} is signed with {name}, which etcd refuses")),
+        (Ok(algorithm), _) => (!issuer.key.verifies(algorithm, &child.signed, &child.signature))
+            .then(|| format!("{who} has the name of the issuer, but its key has not signed {whom}")),
+    }
+}
+
+/// Why `issuer` may not stand above these certificates, as the rest of a sentence.
+fn issuer_fault(issuer: &Certificate, trusted: bool, below: &[&Certificate]) -> Option<&'static str> {
+    let own = &issuer.extensions;
+    let mut names = below.iter().flat_map(|one| &one.extensions.names);
+    if !(own.is_ca || trusted && issuer.predates_extensions) {
+        Some("lacks the basic constraint CA:TRUE")
+    } else if own.signs_no_certificates {
+        Some("lacks the key usage keyCertSign")
+    } else if own.path_length.is_some_and(|most| below.len() - 1 > most as usize) {
+        Some("has a path length constraint that allows fewer intermediate CAs")
+    } else if own.constraints.as_ref().is_some_and(|constraints| !names.all(|name| constraints.allow(name))) {
+        Some("has name constraints that do not allow every SAN of the certificate")
+    } else {
+        None
+    }
+}
+
+impl<'a> Chain<'a> {
+    pub(crate) fn root(&self) -> Option<&'a Certificate> {
+        self.0.last().copied()
+    }
+
+    /// When all but the root are valid. A certificate that is its own root counts.
+    pub(crate) fn valid(&self) -> Validity {
+        let below = self.0.iter().take((self.0.len() - 1).max(1));
+        below.fold(0..u64::MAX, |all, one| all.start.max(one.valid.start)..all.end.min(one.valid.end))
+    }
+
+    /// Why it is of no use for `purpose`.
+    pub(crate) fn fault(&self, purpose: Purpose) -> Option<String> {
+        self.first(|one| one.fault(purpose))
+    }
+
+    /// Why it is not valid at this time.
+    pub(crate) fn fault_at(&self, now: u64) -> Option<String> {
+        self.first(|one| {
+            let early = (now < one.valid.start).then_some("is not valid yet");
+            early.or((now > one.valid.end).then_some("has expired")).map(str::to_owned)
+        })
+    }
+
+    fn first(&self, fault: impl Fn(&Certificate) -> Option<String>) -> Option<String> {
+        let mut all = self.0.iter().enumerate();
+        all.find_map(|(index, one)| Some(format!("{} {}", role(index, self.0.len() - 1), fault(one)?)))
+    }
+
+    fn policies_hold(&self) -> bool {
+        let [leaf, cas @ .., _] = self.0.as_slice() else { return true };
+        let cas = cas.iter().rev().map(|ca| (&ca.extensions.policies, ca.is_self_issued()));
+        policies::hold(cas, &leaf.extensions.policies)
+    }
+}
+
+/// The chains in which `fault` finds nothing.
+///
+/// # Errors
+/// The first fault, if no chain is left.
+pub(crate) fn without<'a>(
+    mut chains: Vec<Chain<'a>>,
+    fault: impl Fn(&Chain<'a>) -> Option<String>,
+) -> Result<Vec<Chain<'a>>, String> {
+    let first = chains.iter().find_map(&fault);
+    chains.retain(|chain| fault(chain).is_none());
+    first.filter(|_| chains.is_empty()).map_or(Ok(chains), Err)
+}

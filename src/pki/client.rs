@@ -1,0 +1,200 @@
+//! The rustls configuration of a client of etcd. It verifies and signs as etcd's own client does.
+
+use std::{fmt, sync::Arc};
+
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, SignatureAlgorithm,
+    SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey},
+};
+
+use crate::{
+    Purpose, authorities,
+    blocks::blocks,
+    certificate::Certificate,
+    chain::{chains, without},
+    presented,
+    private_key::{KeyPair, PrivateKey},
+    public_key::{Algorithm, Curve, Hash, PublicKey},
+};
+
+/// The signatures that a server may make in a handshake, and the curve that TLS 1.3 ties to each.
+const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
+    (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256), Some(Curve::P256)),
+    (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384), Some(Curve::P384)),
+    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Hash::Sha512), Some(Curve::P521)),
+    (SignatureScheme::ED25519, Algorithm::Ed25519, None),
+    (SignatureScheme::RSA_PSS_SHA256, Algorithm::Pss(Hash::Sha256), None),
+    (SignatureScheme::RSA_PSS_SHA384, Algorithm::Pss(Hash::Sha384), None),
+    (SignatureScheme::RSA_PSS_SHA512, Algorithm::Pss(Hash::Sha512), None),
+    (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::Pkcs1(Hash::Sha256), None),
+    (SignatureScheme::RSA_PKCS1_SHA384, Algorithm::Pkcs1(Hash::Sha384), None),
+    (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::Pkcs1(Hash::Sha512), None),
+];
+
+/// A client that trusts the CAs in `ca`, and presents `identity`: the contents of `tls.crt` and `tls.key`.
+///
+/// # Errors
+/// What is wrong with one of the files, in words.
+pub fn client_config(ca: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<ClientConfig, String> {
+    // `ca` may join several Secrets. A bad certificate in one must not lock the client out.
+    let roots: Vec<_> = blocks(ca).iter().filter_map(|block| Certificate::parse(&block.der).ok()).collect();
+    if roots.is_empty() {
+        authorities(Some(ca))?;
+    }
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier { roots }));
+    let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
+    let (leaf, rest) = presented(Some(certificate))?;
+    let key = Key(Arc::new(PrivateKey::read(Some(key))?.pair(&leaf.key)?));
+    let chain = [leaf].into_iter().chain(rest).map(|one| CertificateDer::from(one.der)).collect();
+    let identity = SingleCertAndKey::from(CertifiedKey::new(chain, Arc::new(key)));
+    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
+}
+
+/// Why a client has refused the server's certificate.
+#[derive(Clone, Debug)]
+pub struct Untrusted(String);
+
+impl Untrusted {
+    /// The refusal inside an error of rustls, whose own message prints it as a data structure.
+    pub fn of(error: &Error) -> Option<&Self> {
+        match error {
+            Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref(),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Untrusted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cannot verify the server: {}", self.0)
+    }
+}
+
+impl std::error::Error for Untrusted {}
+
+fn untrusted(why: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Untrusted(why)))).into()
+}
+
+struct Verifier {
+    roots: Vec<Certificate>,
+}
+
+impl Verifier {
+    fn verify(&self, leaf: &[u8], rest: &[CertificateDer<'_>], host: &str, now: u64) -> Result<(), String> {
+        let leaf = Certificate::presented(leaf)?;
+        let rest: Vec<_> = rest.iter().map(|der| Certificate::presented(der)).collect::<Result<_, _>>()?;
+        let roots: Vec<_> = self.roots.iter().collect();
+        let serving = Purpose { server: true, client: false };
+        let found = chains(&leaf, &rest, &roots)?;
+        without(found, |chain| chain.fault(serving).or_else(|| chain.fault_at(now)))?;
+        if leaf.covers(host) { Ok(()) } else { Err(format!("the certificate is not valid for {host}")) }
+    }
+}
+
+/// Checks that the server has the key of its certificate.
+fn verify_handshake(
+    message: &[u8],
+    certificate: &[u8],
+    signed: &DigitallySignedStruct,
+    tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = Certificate::presented(certificate).map_err(untrusted)?.key;
+    let holds = |(scheme, algorithm, tied): (SignatureScheme, Algorithm, Option<Curve>)| {
+        let suits_tls13 = match &key {
+            PublicKey::Ecdsa(curve, _) => tied == Some(*curve),
+            _ => !matches!(algorithm, Algorithm::Pkcs1(_)),
+        };
+        scheme == signed.scheme
+            && (suits_tls13 || !tls13)
+            && key.verifies(algorithm, message, signed.signature())
+    };
+    if SCHEMES.into_iter().any(holds) {
+        return Ok(HandshakeSignatureValid::assertion());
+    }
+    let wrong = || "the handshake is not signed with the key of the certificate".to_owned();
+    Err(untrusted(key.fault().unwrap_or_else(wrong)))
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.verify(leaf, rest, &name.to_str(), now.as_secs()).map_err(untrusted)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake(message, certificate, signed, false)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_handshake(message, certificate, signed, true)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        SCHEMES.iter().map(|(scheme, ..)| *scheme).collect()
+    }
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Verifier")
+    }
+}
+
+/// The client's private key. `Debug` shows nothing of it.
+#[derive(Clone)]
+struct Key(Arc<KeyPair>);
+
+impl SigningKey for Key {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        offered.contains(&self.0.scheme()).then(|| Box::new(self.clone()) as Box<dyn Signer>)
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        match *self.0 {
+            KeyPair::Rsa(_) | KeyPair::AnyRsa(_) => SignatureAlgorithm::RSA,
+            KeyPair::P256(_) | KeyPair::P384(_) | KeyPair::P521(_) => SignatureAlgorithm::ECDSA,
+            KeyPair::Ed25519(_) => SignatureAlgorithm::ED25519,
+        }
+    }
+}
+
+impl Signer for Key {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        self.0.sign(message).ok_or_else(|| Error::General("the client's key cannot sign".to_owned()))
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        self.0.scheme()
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Key")
+    }
+}
