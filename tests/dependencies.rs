@@ -16,7 +16,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("access", &[]),
     ("api", &["core"]),
     ("pki", &[]),
-    ("etcd", &["core", "failpoints"]),
+    ("etcd", &["core", "pki", "failpoints"]),
     ("kubernetes", &["access", "core", "api", "pki", "failpoints"]),
     ("backup", &["core", "etcd"]),
     ("actors", &["core", "etcd", "kubernetes"]),
@@ -26,7 +26,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("demo", &["api"]),
     ("fleet", &["api", "testbed"]),
     // The root package: binaries, integration tests and benches.
-    ("", &["core", "api", "etcd", "kubernetes", "actors", "failpoints", "kubectl", "migrate"]),
+    ("", &["core", "api", "pki", "etcd", "kubernetes", "actors", "failpoints", "kubectl", "migrate"]),
 ];
 
 /// Crates that only one layer may use, so that there is one place to look when they change. Tests may use

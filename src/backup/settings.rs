@@ -39,7 +39,7 @@ pub(crate) fn access() -> Result<Access, Failure> {
     let file = |name: &str| match optional(name) {
         Some(path) => {
             // Its Secret may come later.
-            let read = std::fs::read_to_string(&path);
+            let read = std::fs::read(&path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
             read.map(Some).map_err(|error| Failure::Passing(format!("cannot read {path}: {error}")))
         }
         None => Ok(None),

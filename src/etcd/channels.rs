@@ -195,7 +195,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn beyond_the_limit_the_channel_unused_for_longest_is_closed_and_counted_unless_it_has_tls() {
-        let tls = Arc::new(TlsConfig { ca: String::new(), identity: None });
+        let ca = etcd_operator_pki::authority("ca", 0..1).unwrap().certificate;
+        let tls = Arc::new(TlsConfig { ca, identity: None });
         for (certificates, surplus) in [(None, 8), (Some(tls), 0)] {
             let closed = Arc::new(AtomicUsize::new(0));
             let count = closed.clone();

@@ -11,6 +11,7 @@ use etcd_operator_core::{
     etcd::{EtcdFailure, Refusal},
     seen::Endpoint,
 };
+use etcd_operator_pki::Untrusted;
 use tonic::{Code, ConnectError, Status};
 
 /// What one of etcd's texts means.
@@ -184,28 +185,35 @@ fn transport(error: &(dyn Error + 'static)) -> Option<EtcdFailure> {
 }
 
 fn is_tls(error: &(dyn Error + 'static)) -> bool {
-    error.is::<rustls::Error>() || is_handshake_alert(error)
+    error.is::<rustls::Error>() || error.is::<Untrusted>() || is_handshake_alert(error)
 }
 
 /// With TLS 1.3 a client learns only after its first bytes that the server did not accept its
 /// certificate. A server sends these alerts during the handshake alone, before it reads a request.
 /// The h2 crate keeps nothing of such an error but its text.
 fn is_handshake_alert(error: &(dyn Error + 'static)) -> bool {
+    handshake_alert(error).is_some()
+}
+
+/// What such an alert means when etcd sends it.
+fn handshake_alert(error: &(dyn Error + 'static)) -> Option<&'static str> {
     use rustls::AlertDescription as A;
+    const REFUSED: &str = "etcd refuses the client certificate. Its log has the cause";
     let text = error.to_string();
     [
-        A::CertificateRequired,
-        A::BadCertificate,
-        A::UnsupportedCertificate,
-        A::CertificateRevoked,
-        A::CertificateExpired,
-        A::CertificateUnknown,
-        A::UnknownCA,
-        A::AccessDenied,
-        A::HandshakeFailure,
+        (A::CertificateRequired, "etcd requires a client certificate"),
+        (A::BadCertificate, REFUSED),
+        (A::UnsupportedCertificate, REFUSED),
+        (A::CertificateRevoked, REFUSED),
+        (A::CertificateExpired, "the client certificate has expired or is not valid yet"),
+        (A::CertificateUnknown, REFUSED),
+        (A::UnknownCA, "etcd does not trust the CA of the client certificate"),
+        (A::AccessDenied, REFUSED),
+        (A::HandshakeFailure, "etcd ended the handshake. Its log has the cause"),
     ]
     .into_iter()
-    .any(|alert| text.ends_with(&rustls::Error::AlertReceived(alert).to_string()))
+    .find(|(alert, _)| text.ends_with(&rustls::Error::AlertReceived(*alert).to_string()))
+    .map(|(_, meaning)| meaning)
 }
 
 /// The error and all its sources. An `io::Error` names the source of what it holds as its own, and
@@ -231,6 +239,7 @@ pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
             parts.push(text);
         }
     }
+    parts.extend(sources(error).find_map(handshake_alert).map(str::to_owned));
     parts.join(": ")
 }
 

@@ -10,9 +10,15 @@ use etcd_operator_core::{
     ids::ClusterId,
     version::EtcdVersion,
 };
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, Endpoint};
 
-use crate::{classify, credentials::Token, dial::TlsConfig, wire::Wire};
+use crate::{
+    classify,
+    credentials::Token,
+    dial::TlsConfig,
+    handshake::{self, Connector, Handshake},
+    wire::Wire,
+};
 
 /// Limit of each call but the stream. The caller waits for a whole snapshot, so a slow member is given more time than in
 /// the operator's own looks.
@@ -76,19 +82,23 @@ impl Connection {
         let failed = |error: tonic::transport::Error| {
             EtcdFailure::Unreachable(format!("{url}: {}", classify::chain(&error)))
         };
-        let mut endpoint = Endpoint::from_shared(url.to_owned())
-            .map_err(failed)?
-            .connect_timeout(CALL)
-            .http2_keep_alive_interval(CALL)
-            .keep_alive_timeout(CALL);
-        if let Some(tls) = access.tls.as_ref().filter(|_| url.starts_with("https")) {
-            let mut config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&tls.ca));
-            if let Some((certificate, key)) = &tls.identity {
-                config = config.identity(Identity::from_pem(certificate, key));
+        let limited = |endpoint: Endpoint| {
+            endpoint.connect_timeout(CALL).http2_keep_alive_interval(CALL).keep_alive_timeout(CALL)
+        };
+        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(failed)?;
+        let uri = endpoint.uri().clone();
+        let channel = match (&access.tls, uri.scheme_str(), uri.host()) {
+            (Some(tls), Some("https"), Some(host)) => {
+                let tls = Handshake::new(tls).map_err(|why| EtcdFailure::Tls(format!("{url}: {why}")))?;
+                let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
+                let endpoint = limited(handshake::endpoint(&address, true).map_err(failed)?);
+                let open = move || handshake::tcp(address.clone());
+                let tls = Some((tls, host.trim_matches(['[', ']']).to_owned()));
+                endpoint.connect_with_connector(Connector::new(open, tls)).await
             }
-            endpoint = endpoint.tls_config(config).map_err(failed)?;
-        }
-        let channel = endpoint.connect().await.map_err(failed)?;
+            _ => limited(endpoint).connect().await,
+        };
+        let channel = channel.map_err(failed)?;
         let mut connection = Self { channel, token: None };
         if let Some((name, password)) = &access.user {
             connection.token = match connection.call(|wire| wire.authenticate(name, password)).await {

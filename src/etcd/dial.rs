@@ -1,18 +1,20 @@
 //! Owns how one member is dialled: URL, TLS, deadlines, keep-alive. Does I/O.
 
 use std::{
-    fmt, io,
+    collections::BTreeMap,
+    fmt,
+    future::ready,
+    io,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use etcd_operator_core::{etcd::EtcdFailure, ids::MemberName, seen::Endpoint, time::timeouts};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint as Transport, Identity, Uri};
+use tonic::transport::{Channel, Endpoint as Transport};
 
 use crate::{
     classify,
+    handshake::{self, Connector, Handshake},
     tunnel::{Stream, Tunnel},
 };
 
@@ -90,6 +92,8 @@ pub struct Dialer {
     deadlines: Deadlines,
     certificates: Arc<dyn Certificates>,
     tunnel: Option<Tunnel>,
+    /// The TLS failure of each member that was logged last.
+    logged: Arc<Mutex<BTreeMap<MemberName, String>>>,
 }
 
 impl Default for Dialer {
@@ -108,7 +112,7 @@ impl fmt::Debug for Dialer {
 impl Dialer {
     /// A dialer for the members of one cluster.
     pub fn new(deadlines: Deadlines, certificates: Arc<dyn Certificates>) -> Self {
-        Self { deadlines, certificates, tunnel: None }
+        Self { deadlines, certificates, tunnel: None, logged: Arc::default() }
     }
 
     /// The same, over connections that `tunnel` makes.
@@ -131,69 +135,74 @@ impl Dialer {
     ///
     /// For reads only: a process that took over the address between two calls would answer the second.
     pub(crate) fn lazy(&self, target: &Endpoint, tls: Option<&TlsConfig>) -> Result<Channel, EtcdFailure> {
-        let endpoint = self.endpoint(target, tls)?;
-        Ok(match &self.tunnel {
-            Some(tunnel) => endpoint.connect_with_connector_lazy(tunnel.connector(target)),
-            None => endpoint.connect_lazy(),
-        })
+        let (endpoint, tls) = (self.endpoint(target, tls.is_some())?, handshake_with(target, tls)?);
+        let (tunnel, target, limit) = (self.tunnel.clone(), target.clone(), self.deadlines.connect);
+        let open = move || connect(tunnel.clone(), target.clone(), limit);
+        Ok(endpoint.connect_with_connector_lazy(Connector::new(open, tls)))
     }
 
     /// A channel over exactly one connection, made now. When it is lost, calls fail with "not
     /// connected" instead of reaching whatever answers at that address by then.
     pub(crate) async fn single(&self, target: &Endpoint) -> Result<Channel, EtcdFailure> {
-        let endpoint = self.endpoint(target, self.tls(target)?.as_deref())?;
-        let unreachable = |why: &dyn fmt::Display| {
+        let tls = handshake_with(target, self.tls(target)?.as_deref())?;
+        let endpoint = self.endpoint(target, tls.is_some())?.connect_timeout(self.deadlines.connect);
+        let stream = connect(self.tunnel.clone(), target.clone(), self.deadlines.connect).await;
+        let mut once = Some(stream.map_err(|why| {
             EtcdFailure::Unreachable(format!("member {} at {}: {why}", target.member, target.address))
-        };
-        let stream = tokio::time::timeout(self.deadlines.connect, self.connect(target))
-            .await
-            .map_err(|_| unreachable(&"it did not accept the connection in time"))?
-            .map_err(|e| unreachable(&e))?;
-        let once = Mutex::new(Some(TokioIo::new(stream)));
-        let connector = tower::service_fn(move |_: Uri| {
-            let stream = once.lock().map_or(None, |mut slot| slot.take());
-            async move { stream.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
-        });
-        endpoint.connect_with_connector(connector).await.map_err(|e| classify::connect_error(&e, target))
+        })?);
+        let open = move || ready(once.take().ok_or_else(|| io::ErrorKind::NotConnected.into()));
+        let connected = endpoint.connect_with_connector(Connector::new(open, tls)).await;
+        connected.map_err(|e| classify::connect_error(&e, target))
     }
 
-    async fn connect(&self, target: &Endpoint) -> io::Result<Box<dyn Stream>> {
-        if let Some(tunnel) = &self.tunnel {
-            return tunnel.connect(target).await;
+    /// Logs why TLS with a member fails, once for each cause. None says that the member has answered.
+    pub(crate) fn log_tls(&self, member: &MemberName, failure: Option<String>) {
+        let Ok(mut logged) = self.logged.lock() else { return };
+        match failure {
+            None => _ = logged.remove(member),
+            Some(cause) if logged.get(member) == Some(&cause) => {}
+            Some(cause) => {
+                tracing::warn!(%member, %cause, "no TLS connection to the member");
+                logged.insert(member.clone(), cause);
+            }
         }
-        let stream = TcpStream::connect(target.address).await?;
-        stream.set_nodelay(true)?;
-        Ok(Box::new(stream))
     }
 
-    fn endpoint(&self, target: &Endpoint, tls: Option<&TlsConfig>) -> Result<Transport, EtcdFailure> {
-        let broken = |e: &(dyn std::error::Error + 'static)| {
-            EtcdFailure::Tls(format!(
-                "member {}: the connection cannot be set up, check the cluster's TLS Secrets: {}",
-                target.member,
-                classify::chain(e)
-            ))
-        };
+    fn endpoint(&self, target: &Endpoint, tls: bool) -> Result<Transport, EtcdFailure> {
         let d = &self.deadlines;
         // A socket address writes an IPv6 host in brackets, as a URL needs it.
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        let mut endpoint = Transport::from_shared(format!("{scheme}://{}", target.address))
-            .map_err(|e| broken(&e))?
-            .connect_timeout(d.connect)
+        Ok(handshake::endpoint(&target.address.to_string(), tls)
+            .map_err(|e| broken(target, &classify::chain(&e)))?
             .http2_keep_alive_interval(d.keep_alive)
             .keep_alive_timeout(d.keep_alive_timeout)
-            .keep_alive_while_idle(true);
-        if let Some(tls) = tls {
-            let mut config = ClientTlsConfig::new()
-                .domain_name(&target.server_name)
-                .ca_certificate(Certificate::from_pem(&tls.ca));
-            if let Some((cert, key)) = &tls.identity {
-                config = config.identity(Identity::from_pem(cert, key));
-            }
-            endpoint = endpoint.tls_config(config).map_err(|e| broken(&e))?;
-        }
-        Ok(endpoint)
+            .keep_alive_while_idle(true))
     }
+}
+
+async fn connect(tunnel: Option<Tunnel>, target: Endpoint, limit: Duration) -> io::Result<Box<dyn Stream>> {
+    let connected = async {
+        match tunnel {
+            Some(tunnel) => tunnel.connect(&target).await,
+            None => handshake::tcp(target.address).await,
+        }
+    };
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it did not accept the connection in time");
+    tokio::time::timeout(limit, connected).await.map_err(late)?
+}
+
+fn handshake_with(
+    target: &Endpoint,
+    tls: Option<&TlsConfig>,
+) -> Result<Option<(Handshake, String)>, EtcdFailure> {
+    let handshake = tls.map(Handshake::new).transpose().map_err(|why| broken(target, &why))?;
+    Ok(handshake.map(|handshake| (handshake, target.server_name.clone())))
+}
+
+fn broken(target: &Endpoint, why: &str) -> EtcdFailure {
+    EtcdFailure::Tls(format!(
+        "member {}: the connection cannot be set up, check the cluster's TLS Secrets: {why}",
+        target.member
+    ))
 }
 
 #[cfg(test)]
@@ -210,7 +219,7 @@ mod tests {
             "a.c.ns.svc",
             Expected::default(),
         );
-        let endpoint = Dialer::default().endpoint(&target, None).unwrap();
+        let endpoint = Dialer::default().endpoint(&target, false).unwrap();
         assert_eq!(endpoint.uri().to_string(), "http://[fd00::7]:2379/");
     }
 

@@ -18,6 +18,7 @@ mod database;
 mod dial;
 mod etcd;
 mod handover;
+mod handshake;
 mod keys;
 mod ports;
 mod reads;
@@ -35,6 +36,7 @@ pub use credentials::{Credentials, NoCredentials, Token};
 pub use database::{Access, Database};
 pub use dial::{Certificates, Deadlines, Dialer, TlsConfig};
 pub use etcd::{Clock, Etcd};
+pub use handshake::Handshake;
 pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan};
 pub use ports::{
     Added, EtcdReads, EtcdUpkeep, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,

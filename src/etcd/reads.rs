@@ -62,13 +62,16 @@ impl EtcdReads for Etcd {
                 Err(failed) => {
                     tracing::debug!(member = %target.member, address = %target.address, failure = %failed, "no Status");
                     let now = self.now();
-                    return if failed.is_silence() {
-                        Look::Silent { at: now }
-                    } else {
-                        Look::Unknown { since: now }
-                    };
+                    if failed.is_silence() {
+                        return Look::Silent { at: now };
+                    }
+                    if let EtcdFailure::Tls(cause) = failed.into_failure() {
+                        self.dialer().log_tls(&target.member, Some(cause));
+                    }
+                    return Look::Unknown { since: now };
                 }
             };
+            self.dialer().log_tls(&target.member, None);
             let served = match early {
                 Some(served) => served,
                 None if status.is_learner => Err(EtcdFailure::Refused(Refusal::LearnerAsked)),

@@ -5,9 +5,7 @@ use std::{fmt, io, sync::Arc};
 
 use etcd_operator_core::seen::Endpoint;
 use futures::future::BoxFuture;
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::transport::Uri;
 
 /// A connection to a member, before TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -15,7 +13,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// What a connection to a member comes to.
-type Connected = BoxFuture<'static, io::Result<Box<dyn Stream>>>;
+pub(crate) type Connected = BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
 /// Makes the connections to members.
 #[derive(Clone)]
@@ -33,24 +31,6 @@ impl Tunnel {
     /// As it could not be made.
     pub async fn connect(&self, target: &Endpoint) -> io::Result<Box<dyn Stream>> {
         (self.0)(target.clone()).await
-    }
-
-    /// Connects to this member, whatever address it is asked for.
-    pub(crate) fn connector(
-        &self,
-        target: &Endpoint,
-    ) -> impl tower::Service<
-        Uri,
-        Response = TokioIo<Box<dyn Stream>>,
-        Error = io::Error,
-        Future = impl Future<Output = io::Result<TokioIo<Box<dyn Stream>>>> + Send,
-    > + Send
-    + 'static {
-        let (tunnel, target) = (self.clone(), target.clone());
-        tower::service_fn(move |_: Uri| {
-            let (tunnel, target) = (tunnel.clone(), target.clone());
-            async move { tunnel.connect(&target).await.map(TokioIo::new) }
-        })
     }
 }
 

@@ -242,7 +242,7 @@ async fn certificates(
 fn tls(wanted: &ServedBy, read: Vec<Result<Secret, Failure>>) -> Result<TlsConfig, Failure> {
     let text = |secret: &Secret, key: &str| {
         let value = secret.data.as_ref()?.get(key)?;
-        String::from_utf8(value.0.clone()).ok().filter(|text| !text.trim().is_empty())
+        Some(String::from_utf8_lossy(&value.0).into_owned()).filter(|text| !text.trim().is_empty())
     };
     let pair = |secret: &Secret| Some((text(secret, "tls.crt")?, text(secret, "tls.key")?));
     let found = || read.iter().flatten();

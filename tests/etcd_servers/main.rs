@@ -26,11 +26,16 @@ mod queries;
 #[cfg(test)]
 mod refusals;
 #[cfg(test)]
+#[path = "../../src/pki/tests/rows/mod.rs"]
+mod rows;
+#[cfg(test)]
 mod server;
 #[cfg(test)]
 mod space;
 #[cfg(test)]
 mod stages;
+#[cfg(test)]
+mod table;
 #[cfg(test)]
 mod tls;
 #[cfg(test)]
