@@ -5,10 +5,11 @@ use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 use kube::api::PostParams;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::converged::{converged, says};
 use crate::support::history::History;
+use crate::support::shell::sh;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, certificates::Ca, spec, tls, trace};
 
@@ -98,5 +99,40 @@ async fn the_operator_signs_certificates_itself_and_renews_them_under_a_client()
     assert_eq!(pods.objects(), 3, "a renewed certificate restarts no member");
     writer.finish(&scene).await;
     trace::check(&scene, &[]);
+    scene.finish().await;
+}
+
+// All other kinds of certificates are in `tests/etcd_servers/table.rs`.
+#[tokio::test]
+async fn a_cluster_forms_with_p_521_for_clients_and_one_self_signed_certificate_for_peers() {
+    let scene = Scene::new("p521").await;
+    let namespace = scene.namespace.name();
+    let script = format!(
+        r#"cd "$(mktemp -d)"; trap 'rm -r "$PWD"' EXIT
+        new() {{ openssl req -x509 -nodes -subj "/CN=$1" -keyout "$1.key" -out "$1.crt" "${{@:2}}"; }}
+        p521='-newkey ec -pkeyopt ec_paramgen_curve:P-521 -sha512'
+        names='subjectAltName=DNS:*.db.{namespace}.svc,DNS:*.db.{namespace}.svc.cluster.local'
+        new ca $p521
+        for name in server operator; do new $name $p521 -CA ca.crt -CAkey ca.key -addext "$names"; done
+        new peer -newkey rsa:2048 -addext "$names"
+        for file in *; do jq -Rs --arg file $file '{{($file): .}}' $file; done | jq -s add"#
+    );
+    let files: Value = serde_json::from_str(&sh(&scene, &script).await).unwrap();
+    for (name, ca) in [("server", "ca.crt"), ("operator", "ca.crt"), ("peer", "peer.crt")] {
+        let data = json!({"tls.crt": files[format!("{name}.crt")], "tls.key": files[format!("{name}.key")], "ca.crt": files[ca]});
+        let secret = json!({"metadata": {"name": format!("db-{name}")}, "stringData": data});
+        let secret: Secret = serde_json::from_value(secret).unwrap();
+        scene.api::<Secret>().create(&PostParams::default(), &secret).await.unwrap();
+    }
+    let mut cluster = spec::cluster("db", 3);
+    cluster.spec.tls = serde_json::from_value(tls::own_secrets("db")).unwrap();
+    scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
+    // The test's own etcd client has no P-521. A member counts as ready only after the operator has spoken to it.
+    eventually("three ready members", LIMIT, async || {
+        let status = scene.api::<EtcdCluster>().get("db").await.unwrap().status.unwrap_or_default();
+        if status.ready_members == 3 { Ok(()) } else { Err(format!("{:?}", status.conditions)) }
+    })
+    .await
+    .unwrap();
     scene.finish().await;
 }
