@@ -7,21 +7,15 @@
 use std::{
     ffi::{OsStr, OsString},
     io,
-    sync::Arc,
 };
 
 use etcd_operator_core::seen::Endpoint;
-use etcd_operator_etcd::{Stream, TlsConfig, Tunnel};
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject as _},
-};
+use etcd_operator_etcd::{Handshake, Stream, Tunnel};
 use tokio::process::Command;
-use tokio_rustls::TlsConnector;
 
 use crate::{
     args::{Place, Which},
-    failure::{Failure, chain},
+    failure::Failure,
     kubernetes::Kubernetes,
     listeners::{self, Listener},
     screen::Screen,
@@ -56,7 +50,9 @@ async fn start(subject: &Subject, program: &[OsString]) -> Result<u8, Failure> {
     let Some((name, arguments)) = program.split_first() else {
         return Err(Failure::refused("no program was named"));
     };
-    let connector = subject.reach.tls.as_ref().map(connector).transpose()?;
+    let connector = subject.reach.tls.as_ref().map(Handshake::new).transpose();
+    let connector =
+        connector.map_err(|why| Failure::refused(format!("the certificates cannot be used: {why}")))?;
     let (members, targets): (Vec<&str>, Vec<_>) =
         subject.reach.targets.iter().map(|(member, target)| (member.as_str(), target)).unzip();
     if members.is_empty() {
@@ -116,7 +112,7 @@ fn no_program(name: &OsStr, error: &io::Error) -> Failure {
 struct Way {
     tunnel: Tunnel,
     target: Endpoint,
-    tls: Option<TlsConnector>,
+    tls: Option<Handshake>,
 }
 
 impl Way {
@@ -131,31 +127,8 @@ impl Way {
     async fn join(self, mut local: Box<dyn Stream>) -> io::Result<()> {
         let mut remote = self.tunnel.connect(&self.target).await?;
         if let Some(tls) = &self.tls {
-            let name = ServerName::try_from(self.target.server_name.clone()).map_err(io::Error::other)?;
-            remote = Box::new(tls.connect(name, remote).await?) as Box<dyn Stream>;
+            remote = tls.connect(&self.target.server_name, remote).await?;
         }
         tokio::io::copy_bidirectional(&mut local, &mut remote).await.map(drop)
     }
-}
-
-fn connector(tls: &TlsConfig) -> Result<TlsConnector, Failure> {
-    let broken = |e: &dyn std::error::Error| {
-        Failure::refused(format!("the certificates cannot be used: {}", chain(e)))
-    };
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(tls.ca.as_bytes()) {
-        roots.add(certificate.map_err(|e| broken(&e))?).map_err(|e| broken(&e))?;
-    }
-    let config = ClientConfig::builder().with_root_certificates(roots);
-    let mut config = match &tls.identity {
-        None => config.with_no_client_auth(),
-        Some((certificate, key)) => {
-            let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
-            let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|e| broken(&e))?;
-            config.with_client_auth_cert(chain.map_err(|e| broken(&e))?, key).map_err(|e| broken(&e))?
-        }
-    };
-    // etcd takes a connection without it for one of HTTP/1.
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(TlsConnector::from(Arc::new(config)))
 }

@@ -190,10 +190,10 @@ fn told(seen: &Seen) -> impl Iterator<Item = Certificate> {
 
 /// When a PEM file ends: its first certificate, which is the one that is presented, or the last of its authorities.
 fn ends(key: &str, pem: &[u8]) -> Option<i64> {
-    let certificates = x509_parser::pem::Pem::iter_from_buffer(pem);
-    let all = certificates.map(|pem| Some(pem.ok()?.parse_x509().ok()?.validity().not_after.timestamp()));
-    let all: Option<Vec<i64>> = all.collect();
-    let mut all = all?.into_iter();
+    // The file may have text and keys beside its certificates.
+    let text = String::from_utf8_lossy(pem);
+    let blocks = x509_parser::pem::Pem::iter_from_buffer(text.as_bytes()).map_while(Result::ok);
+    let mut all = blocks.filter_map(|pem| Some(pem.parse_x509().ok()?.validity().not_after.timestamp()));
     if key == "ca.crt" { all.max() } else { all.next() }
 }
 
