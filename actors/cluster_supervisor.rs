@@ -440,7 +440,7 @@ impl SupervisorState {
         s: &ClusterSituation,
         now: Time,
     ) {
-        self.context.metrics.acted(action.name(), action.why());
+        self.context.metrics.cluster_acted(&action);
         if let ClusterAction::DeleteMember { why, lost: true, .. } = action {
             self.context.metrics.replaced(why);
         }

@@ -33,6 +33,6 @@ pub use intake::Intake;
 pub use launch::{LaunchError, News, Running};
 pub use limits::{Replacements, Starts};
 pub use messages::OperatorMsg;
-pub use metrics::{Metric, Metrics};
+pub use metrics::{Metric, Metrics, Series};
 pub use operator::{Operator, OperatorArgs};
 pub use wake::{Waker, WakerSlot};

@@ -1,5 +1,6 @@
 //! Owns the operator's own metrics. Of a cluster it keeps what its last report said, and shows that when it is asked.
 
+mod deprecated;
 mod schedules;
 mod table;
 
@@ -35,8 +36,16 @@ struct Inner {
     clusters: Mutex<BTreeMap<ClusterKey, Standing>>,
     /// Of each shard that is worked on.
     schedules: Mutex<BTreeMap<u32, Arc<dyn ScheduleReads>>>,
+    series: Series,
+}
+
+/// Which series are served.
+#[derive(Debug, Clone, Copy)]
+pub struct Series {
     /// Whether each cluster has series of its own.
-    each: bool,
+    pub per_cluster: bool,
+    /// Whether the deprecated metrics and labels are served too.
+    pub deprecated: bool,
 }
 
 /// What a cluster's last report said.
@@ -54,10 +63,10 @@ struct Standing {
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.0.process.encode(&mut encoder)?;
-        let shown = OfClusters::default();
+        let shown = OfClusters::new(self.0.series.deprecated);
         for (key, standing) in self.standings().iter() {
             standing.add_to_sums(&shown);
-            if self.0.each {
+            if self.0.series.per_cluster {
                 standing.show(&shown, key);
             }
         }
@@ -67,13 +76,13 @@ impl Collector for Metrics {
 }
 
 impl Metrics {
-    /// Metrics that are part of `registry`. Without `each`, no series names a cluster.
-    pub fn register(registry: &mut Registry, each: bool) -> Self {
+    /// Metrics that are part of `registry`.
+    pub fn register(registry: &mut Registry, series: Series) -> Self {
         let inner = Inner {
-            process: OfProcess::default(),
+            process: OfProcess::new(series.deprecated),
             clusters: Mutex::default(),
             schedules: Mutex::default(),
-            each,
+            series,
         };
         inner.process.build_info(env!("CARGO_PKG_VERSION")).set(1);
         // They are there from the start, so that their absence means that there is no operator.
@@ -160,15 +169,7 @@ impl Metrics {
             Answer::Wait { reason, .. } => ("wait", Some(*reason)),
             Answer::Refused(reason) => ("refuse", Some(*reason)),
         };
-        let change = match change {
-            Change::Add { .. } => "add",
-            Change::Promote { .. } => "promote",
-            Change::Update { .. } => "update",
-            Change::Remove { .. } => "remove",
-            Change::Restart { .. } => "restart",
-            Change::Defragment { .. } => "defragment",
-        };
-        self.0.process.guard_decisions(change, decision, word(reason)).inc();
+        self.0.process.guard_decisions(change_label(change), decision, word(reason)).inc();
         self.0.process.guard_decision_duration_seconds().observe(took.as_secs_f64());
     }
 
@@ -306,6 +307,17 @@ impl Standing {
     }
 }
 
+fn change_label(change: &Change) -> &'static str {
+    match change {
+        Change::Add { .. } => "add",
+        Change::Promote { .. } => "promote",
+        Change::Update { .. } => "update",
+        Change::Remove { .. } => "remove",
+        Change::Restart { .. } => "restart",
+        Change::Defragment { .. } => "defragment",
+    }
+}
+
 fn word(reason: Option<Reason>) -> &'static str {
     reason.map_or("", Reason::as_str)
 }
@@ -325,7 +337,7 @@ mod tests {
     #[test]
     fn dropped_events_are_counted_from_zero() {
         let mut registry = Registry::default();
-        let metrics = Metrics::register(&mut registry, true);
+        let metrics = Metrics::register(&mut registry, Series { per_cluster: true, deprecated: false });
         for count in 0..2 {
             let mut text = String::new();
             prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
@@ -338,7 +350,7 @@ mod tests {
     #[test]
     fn the_expiry_of_a_certificate_is_shown_in_seconds_with_its_port() {
         let mut registry = Registry::default();
-        let metrics = Metrics::register(&mut registry, true);
+        let metrics = Metrics::register(&mut registry, Series { per_cluster: true, deprecated: false });
         let standing = Standing {
             conditions: Vec::new(),
             ready: None,

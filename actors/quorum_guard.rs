@@ -202,7 +202,9 @@ impl GuardState {
             let second = self.second_look(&change, &list, &looks, &by_id).await;
             let turn = guard::Turn { began: now, list: &list, looks: &looks, second_look: second.as_ref() };
             let evidence = self.memory.evidence(&change, &turn, &seen);
-            match judge(&change, &evidence) {
+            let verdict = judge(&change, &evidence);
+            self.args.metrics.judged(&change, &verdict);
+            match verdict {
                 Verdict::AlreadyDone => {
                     let answer = match &change {
                         Change::Defragment { peer_url, .. } => {
@@ -338,6 +340,7 @@ impl GuardState {
             return Answer::Wait { reason: Reason::NotOwner, again: Duration::from_secs(1) };
         }
         let sent = self.now();
+        self.args.metrics.called(&call);
         let writer = &mut self.args.writer;
         let result = match &call {
             Call::Add(peer_url) => writer.add_learner(&voters, peer_url).await.map(|added| Some(added.list)),

@@ -63,13 +63,15 @@ fn options_table() -> String {
 
 fn metrics_table() -> String {
     let mut text = "| metric | type | labels | series | what |\n| --- | --- | --- | --- | --- |\n".to_owned();
-    for Metric { name, kind, labels, each, help } in Metric::all() {
+    for metric @ Metric { name, kind, labels, each, help } in Metric::all() {
+        let deprecated = metric.deprecated_label().map(|label| format!(" (deprecated: {label})"));
+        let labels = labels.join(", ") + &deprecated.unwrap_or_default();
         let series = match each {
             0 => String::new(),
             1 => "1 for each cluster".to_owned(),
             each => format!("up to {each} for each cluster"),
         };
-        let _ = writeln!(text, "| `{name}` | {kind} | {} | {series} | {help} |", labels.join(", "));
+        let _ = writeln!(text, "| `{name}` | {kind} | {labels} | {series} | {help} |");
     }
     text
 }

@@ -27,7 +27,7 @@ impl Metrics {
             shown
                 .schedules_in_trouble(Reason::VerificationFailed.as_str())
                 .inc_by(failed.unwrap_or_default());
-            if !self.0.each {
+            if !self.0.series.per_cluster {
                 continue;
             }
             let (namespace, cluster, name) = (&*schedule.namespace, &*schedule.cluster, &*schedule.name);
@@ -74,7 +74,8 @@ mod tests {
     fn a_schedule_has_its_series_while_its_shard_is_owned() {
         for each in [true, false] {
             let mut registry = Registry::default();
-            let metrics = Metrics::register(&mut registry, each);
+            let metrics =
+                Metrics::register(&mut registry, crate::Series { per_cluster: each, deprecated: false });
             let page = || {
                 let mut page = String::new();
                 encode(&mut page, &registry).unwrap();

@@ -23,7 +23,16 @@ pub struct Metric {
     pub help: &'static str,
 }
 
+/// Labels that only exist beside their successor: the deprecated name, and the one to use.
+const DEPRECATED_LABELS: [(&str, &str); 2] = [("cluster", "etcd_cluster"), ("name", "action")];
+
 impl Metric {
+    /// The label that it has beside `labels`, unless deprecated series are turned off. Every metric of a cluster has
+    /// `cluster`, so that two of them still match in a query without `on`.
+    pub fn deprecated_label(&self) -> Option<&'static str> {
+        DEPRECATED_LABELS.iter().find(|(_, new)| self.labels.contains(new)).map(|(old, _)| *old)
+    }
+
     /// Every metric of the operator.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         OfProcess::ROWS.iter().chain(OfClusters::ROWS)
@@ -31,6 +40,16 @@ impl Metric {
 }
 
 type Labels = Vec<(&'static str, String)>;
+
+/// Adds the deprecated label, with the value of its successor unless `value` is given.
+fn with_deprecated(mut labels: Labels, value: Option<&str>) -> Labels {
+    for (old, new) in DEPRECATED_LABELS {
+        if let Some((_, same)) = labels.iter().find(|(name, _)| *name == new) {
+            labels.push((old, value.unwrap_or(same).to_owned()));
+        }
+    }
+    labels
+}
 
 /// How a series begins, and how its name ends.
 trait Kind: Clone + EncodeMetric + TypedMetric {
@@ -84,15 +103,17 @@ macro_rules! metrics {
     )+ }) => {
         $(#[doc = $about])+
         #[derive(Debug)]
-        pub(super) struct $table { $($name: Family<Labels, $kind>,)+ }
-
-        impl Default for $table {
-            fn default() -> Self {
-                Self { $($name: Family::new_with_constructor(<$kind as Kind>::begin as fn() -> $kind),)+ }
-            }
+        pub(super) struct $table {
+            /// Whether series have the deprecated labels.
+            deprecated: bool,
+            $($name: Family<Labels, $kind>,)+
         }
 
         impl $table {
+            pub(super) fn new(deprecated: bool) -> Self {
+                Self { deprecated, $($name: Family::new_with_constructor(<$kind as Kind>::begin as fn() -> $kind),)+ }
+            }
+
             const ROWS: &'static [Metric] = &[$(Metric {
                 name: full_name!($kind $name),
                 kind: kind_name!($kind),
@@ -104,7 +125,8 @@ macro_rules! metrics {
             $(
                 /// The series with these labels.
                 pub(super) fn $name(&self, $($label: &str),*) -> $kind {
-                    self.$name.get_or_create_owned(&vec![$((stringify!($label), $label.to_owned())),*])
+                    let labels = vec![$((stringify!($label), $label.to_owned())),*];
+                    self.$name.get_or_create_owned(&if self.deprecated { with_deprecated(labels, None) } else { labels })
                 }
             )+
 
@@ -162,6 +184,18 @@ metrics! {
         Histogram etcd_call_duration_seconds(call, code) 0;
         /// When the API server last accepted this watch. It ends each within a minute, so an older one is broken
         Gauge watch_accepted_timestamp_seconds(resource, namespace) 0;
+        /// Deprecated, use guard_decisions_total. Verdicts of the guard: allow, already-done, wait or refuse
+        Counter guard_verdicts(change, verdict, reason) 0;
+        /// Deprecated, use etcd_call_duration_seconds_count. Membership calls made to etcd
+        Counter membership_calls(name) 0;
+    }
+}
+
+impl OfProcess {
+    /// The series of an action that has another value in the deprecated label `name`.
+    pub(super) fn renamed_actions(&self, action: &str, reason: &str, name: &str) -> Counter {
+        let labels = vec![("action", action.to_owned()), ("reason", reason.to_owned())];
+        self.actions.get_or_create_owned(&with_deprecated(labels, Some(name)))
     }
 }
 

@@ -84,7 +84,7 @@ async fn a_cluster_has_no_more_series_than_the_table_says_and_none_once_it_is_go
 #[tokio::test(start_paused = true)]
 async fn without_series_for_each_cluster_their_number_does_not_grow_with_clusters() {
     let mut world = World::new(1);
-    world.metrics_per_cluster = false;
+    world.series.per_cluster = false;
     world.create_cluster("c", 1);
     world.start_operator().await;
     eventful(&world).await;
@@ -210,4 +210,59 @@ async fn a_recovery_shows_as_the_reason_of_its_actions() {
     assert_eq!(fenced(&world), None);
     world.edit_cluster("c", |c| c.recover_from = Some(format!("{} force", members[2])));
     world.until("the recovery shows", secs(60), |w| fenced(w).is_some()).await;
+}
+
+/// The same history with and without the deprecated series.
+async fn with_and_without_deprecated() -> [World; 2] {
+    let mut worlds = [World::new(1), World::new(1)];
+    worlds[0].series.deprecated = true;
+    for world in &mut worlds {
+        world.create_cluster("c", 1);
+        world.start_operator().await;
+        world.until_settled("c", 1, secs(120)).await;
+        eventful(world).await;
+    }
+    worlds
+}
+
+/// The values of the series that a query `name{label, ...}` selects.
+fn select(world: &World, name: &str, labels: &[&str]) -> Vec<f64> {
+    let page = world.metrics();
+    let lines = page.lines().filter_map(|line| line.strip_prefix(&format!("etcd_operator_{name}{{")));
+    let series = lines.map(|line| line.split_once("} ").unwrap());
+    let selected = series.filter(|(has, _)| labels.iter().all(|label| has.split(',').any(|l| l == *label)));
+    selected.map(|(_, value)| value.parse().unwrap()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn queries_with_the_deprecated_names_give_what_they_gave() {
+    let [world, without] = with_and_without_deprecated().await;
+    let sum = |name, labels: &[&str]| select(&world, name, labels).iter().sum::<f64>();
+    for cluster in [r#"cluster="c""#, r#"etcd_cluster="c""#] {
+        assert_eq!(select(&world, "cluster_ready_members", &[cluster]), [3.0]);
+        assert_eq!(select(&world, "cluster_condition", &[cluster, r#"condition="Available""#]), [1.0]);
+    }
+    assert_eq!(sum("cluster_ready_members", &[]), 3.0, "a cluster is counted twice");
+    assert_eq!(sum("actions_total", &[r#"name="CreateService""#]), 2.0);
+    assert_eq!(sum("actions_total", &[r#"action="CreateObject""#]), 2.0);
+    assert_eq!(sum("actions_total", &[r#"name="CreateMember""#]), 4.0);
+    assert_eq!(sum("membership_calls_total", &[r#"name="member-remove""#]), 1.0);
+    for change in ["add", "promote"] {
+        let calls = sum("membership_calls_total", &[&format!(r#"name="member-{change}""#)]);
+        let allowed = sum("guard_verdicts_total", &[&format!(r#"change="{change}""#), r#"verdict="allow""#]);
+        assert!(calls >= 3.0 && calls == allowed, "{change}: {calls} calls, {allowed} allowed");
+    }
+    assert_eq!(without.counter("guard_verdicts") + without.counter("membership_calls"), 0);
+    assert!(select(&without, "cluster_ready_members", &[r#"cluster="c""#]).is_empty());
+    assert!(select(&without, "actions_total", &[r#"name="CreateMember""#]).is_empty());
+
+    // The table names every label, and two metrics of a cluster have the same ones to match by.
+    for (name, all) in series(&world) {
+        let Some(row) = Metric::all().find(|row| row.name == name) else { continue };
+        let labels: Vec<_> = row.labels.iter().copied().chain(row.deprecated_label()).collect();
+        for series in all {
+            let has = series.split(['{', ',']).skip(1).filter_map(|label| Some(label.split_once('=')?.0));
+            assert_eq!(has.collect::<Vec<_>>(), labels, "{series}");
+        }
+    }
 }

@@ -17,7 +17,8 @@ mod writes;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, Intake, Metrics, Operator, OperatorArgs, OperatorMsg, Replacements, Starts, WakerSlot,
+    Clock, Context, Intake, Metrics, Operator, OperatorArgs, OperatorMsg, Replacements, Series, Starts,
+    WakerSlot,
 };
 use etcd_operator_core::{
     etcd::MemberList,
@@ -51,8 +52,8 @@ pub(crate) struct World {
     registry: Registry,
     /// See [`Context::lost_node_after`]; for the operator that is started next.
     pub(crate) lost_node_after: Option<Duration>,
-    /// Whether the operator that is started next has metrics for each cluster.
-    pub(crate) metrics_per_cluster: bool,
+    /// The metrics of the operator that is started next.
+    pub(crate) series: Series,
 }
 
 pub(crate) const fn secs(n: u64) -> Duration {
@@ -78,7 +79,8 @@ impl World {
         tokio::spawn(shared.clone().watch());
         let (owned, registry) = (Arc::new(|_: &ClusterKey| true), Registry::default());
         let lost_node_after = None;
-        World { seed, shared, operator: None, owned, registry, lost_node_after, metrics_per_cluster: true }
+        let series = Series { per_cluster: true, deprecated: false };
+        World { seed, shared, operator: None, owned, registry, lost_node_after, series }
     }
 
     /// A world with an operator and one cluster `c` that wants so many members.
@@ -121,7 +123,7 @@ impl World {
         };
         self.registry = Registry::default();
         let lease = self.shared.clone();
-        let metrics = Metrics::register(&mut self.registry, self.metrics_per_cluster);
+        let metrics = Metrics::register(&mut self.registry, self.series);
         let api = Arc::new(FakeApi(self.shared.clone()));
         let context = Arc::new(Context {
             owns_for: Arc::new(move |d| lease.lock().leased_until.is_none_or(|end| lease.now() + d <= end)),

@@ -130,6 +130,26 @@ reasons! {
 
     /// This build does not support this kind yet. Nothing was done. Use a build that supports it.
     Reserved KindNotSupportedYet,
+    /// The spec used a field that an earlier build did not support. This build supports every field.
+    Reserved FieldNotSupportedYet,
+    /// An earlier build replaced a learner that made no progress.
+    Reserved LearnerStalled,
+    /// Listed by an earlier build, and never given.
+    Reserved ClusterAdopted,
+    /// Listed by an earlier build, and never given.
+    Reserved MemberReplaced,
+    /// Listed by an earlier build, and never given.
+    Reserved MembersHealthy,
+    /// Listed by an earlier build, and never given.
+    Reserved PodReplaced,
+    /// Listed by an earlier build, and never given.
+    Reserved PodStarting,
+    /// Listed by an earlier build, and never given.
+    Reserved ScalingUp,
+    /// Listed by an earlier build, and never given.
+    Reserved VolumeDeleted,
+    /// Listed by an earlier build, and never given.
+    Reserved VolumePending,
     /// The spec contradicts itself or asks for something impossible. Nothing was changed, and
     /// members that lose their Pod get another one. The message says what to correct.
     Warning InvalidSpec,
