@@ -2,8 +2,10 @@
 
 mod operator {
     pub(crate) mod args;
+    pub(crate) mod command_line;
     pub(crate) mod etcd;
     pub(crate) mod http;
+    pub(crate) mod listen;
     pub(crate) mod run;
     pub(crate) mod telemetry;
     pub(crate) mod work;
@@ -14,9 +16,8 @@ use std::{
     process::{Command, ExitCode},
 };
 
-use clap::Parser;
 use operator::{
-    args::{Args, from_go},
+    command_line,
     run::{End, run},
     telemetry,
 };
@@ -38,9 +39,8 @@ fn main() -> ExitCode {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         return fail("a TLS provider is installed already");
     }
-    let (args, ignored) = from_go(std::env::args_os());
-    let args = match Args::try_parse_from(args) {
-        Ok(args) => args,
+    let (args, ignored) = match command_line::parse(std::env::args_os()) {
+        Ok(parsed) => parsed,
         Err(error) => error.exit(),
     };
     if let Err(error) = etcd_operator_failpoints::check_environment() {
@@ -49,9 +49,8 @@ fn main() -> ExitCode {
     if let Err(error) = telemetry::start(&args.log, args.log_text) {
         return fail(&error);
     }
-    for flag in ignored {
-        tracing::warn!(flag, "this flag of the Go operator has no effect here and is ignored");
-    }
+    ignored.iter().for_each(command_line::Ignored::warn);
+    tracing::debug!(?args, "settings");
     raise_file_limit();
     // Keeps memory, with its keys and passwords, out of core dumps. A size limit would not: Linux ignores it for piped dumps.
     if let Err(error) = std::fs::write("/proc/self/coredump_filter", "0") {

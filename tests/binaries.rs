@@ -1,6 +1,6 @@
 //! Each binary alone: what it needs of the process is in place before it needs it. Needs no cluster.
 
-#![allow(clippy::unwrap_used, reason = "a helper of a test fails the test")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a helper of a test fails the test")]
 
 use std::io::Read;
 use std::net::TcpListener;
@@ -8,6 +8,9 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
+
+#[path = "binaries/settings.rs"]
+mod settings;
 
 fn words(output: &Output) -> String {
     let text =

@@ -74,7 +74,8 @@ pub fn identity() -> String {
     match std::env::var("POD_UID") {
         Ok(uid) if !uid.is_empty() => uid,
         _ => {
-            let host = std::env::var("HOSTNAME").unwrap_or_else(|_| "host".to_owned());
+            let host = std::env::var("HOSTNAME").ok().filter(|host| !host.is_empty());
+            let host = host.as_deref().unwrap_or("host");
             format!("{host}_{:016x}", rand::random::<u64>())
         }
     }

@@ -1,7 +1,6 @@
-//! Owns the command line: our flags, and those that the Go operator of the same API group takes, in
-//! Go's forms too (`-flag`, `--flag=false`). Does no I/O.
+//! Owns the flags: ours, and those that the Go operator of the same API group takes. Does no I/O.
 
-use std::{ffi::OsString, net::SocketAddr, num::NonZeroU32, path::PathBuf, time::Duration};
+use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
 use clap::{
     ArgAction, Parser,
@@ -12,7 +11,7 @@ use kube::core::Selector;
 
 /// Runs etcd clusters on Kubernetes through etcd's own membership API.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "etcd-operator", version)]
+#[command(name = "etcd-operator", version, args_override_self = true)]
 pub(crate) struct Args {
     /// Address for /metrics: host:port, or :port for all interfaces. 0 disables it.
     #[arg(long, default_value = ":8080")]
@@ -22,6 +21,11 @@ pub(crate) struct Args {
     #[arg(long, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true,
           action = ArgAction::Set, value_parser = BoolishValueParser::new())]
     pub(crate) metrics_per_cluster: bool,
+
+    /// Also serve the deprecated metrics and labels. Disable it if your Prometheus has a label cluster of its own.
+    #[arg(long, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true,
+          action = ArgAction::Set, value_parser = BoolishValueParser::new())]
+    pub(crate) metrics_deprecated: bool,
 
     /// Address for /healthz and /readyz, in the same form. 0 disables them.
     #[arg(long, default_value = ":8081")]
@@ -61,7 +65,7 @@ pub(crate) struct Args {
     #[arg(long, default_value = "150")]
     pub(crate) max_idle_connections: usize,
 
-    /// Replace a member after its node has been gone for this long, such as 30m or 2h. Minimum 1m. 0 disables it. A node
+    /// Replace a member after its node has been gone for this long, such as 30m or 1h30m. Minimum 1m. 0 disables it. A node
     /// that is only down looks the same, so set it longer than your longest repair.
     #[arg(long, env = "ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", default_value = "0", value_parser = duration)]
     pub(crate) replace_lost_node_after: Duration,
@@ -102,48 +106,6 @@ pub(crate) struct Args {
     pub(crate) log_text: bool,
 }
 
-/// Flags of the Go operator that mean nothing here. They are accepted, so that its chart's
-/// arguments start this binary, and named in a warning.
-const MEANINGLESS: [&str; 8] = [
-    "metrics-secure",
-    "metrics-cert-path",
-    "metrics-cert-name",
-    "metrics-cert-key",
-    "webhook-cert-path",
-    "webhook-cert-name",
-    "webhook-cert-key",
-    "enable-http2",
-];
-
-/// The arguments in clap's form, and the flags that were left out because they mean nothing here.
-///
-/// Go takes one dash or two, and `--flag value` for everything but booleans.
-pub(crate) fn from_go(args: impl IntoIterator<Item = OsString>) -> (Vec<OsString>, Vec<String>) {
-    let (mut kept, mut ignored) = (Vec::new(), Vec::new());
-    let mut args = args.into_iter();
-    kept.extend(args.next());
-    let mut args = args.peekable();
-    while let Some(arg) = args.next() {
-        let Some(text) = arg.to_str().filter(|t| t.starts_with('-') && t.len() > 2) else {
-            kept.push(arg);
-            continue;
-        };
-        let bare = text.trim_start_matches('-');
-        let name = bare.split('=').next().unwrap_or(bare);
-        if name.starts_with("zap-") || MEANINGLESS.contains(&name) {
-            ignored.push(name.to_owned());
-            let takes_next = !bare.contains('=')
-                && args.peek().and_then(|next| next.to_str()).is_some_and(|next| !next.starts_with('-'));
-            if takes_next {
-                args.next();
-            }
-            continue;
-        }
-        kept.push(OsString::from(format!("--{bare}")));
-    }
-    (kept, ignored)
-}
-
 /// Members are restarted within half a minute; what is shorter would take that for a lost node.
 const SHORTEST: Duration = Duration::from_secs(60);
 
@@ -176,21 +138,42 @@ fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A whole number of seconds, minutes or hours.
+/// A duration as Go writes it, or a whole number of seconds. kube's parser is not used: it panics on a large number.
 ///
 /// # Errors
 /// The text, if it is none.
 fn time(text: &str) -> Result<Duration, String> {
-    let (number, unit) = match text.as_bytes().last() {
-        Some(b's') => (&text[..text.len() - 1], 1),
-        Some(b'm') => (&text[..text.len() - 1], 60),
-        Some(b'h') => (&text[..text.len() - 1], 3_600),
-        _ => (text, 1),
-    };
-    let number = number
-        .parse::<u32>()
-        .map_err(|_| format!("invalid duration {text:?}: use 0, or a value such as 90s, 30m or 2h"))?;
-    Ok(Duration::from_secs(u64::from(number) * unit))
+    let text = text.trim();
+    let seconds = text.parse::<u32>().map(f64::from).ok().or_else(|| go_seconds(text));
+    // The limit keeps every sum with a point in time from overflowing.
+    seconds
+        .filter(|seconds| *seconds <= f64::from(u32::MAX) * 3_600.0)
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+        .ok_or_else(|| format!("invalid duration {text:?}: use 0, or a value such as 90s, 30m or 1h30m"))
+}
+
+/// Seconds in a Go duration: numbers that may have a fraction, each with a unit.
+fn go_seconds(text: &str) -> Option<f64> {
+    let is_number = |c: char| c.is_ascii_digit() || c == '.';
+    let (mut rest, mut seconds) = (text.strip_prefix('+').unwrap_or(text), 0.0);
+    loop {
+        let (number, after) = rest.split_at(rest.find(|c| !is_number(c))?);
+        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
+        let unit = match unit {
+            "ns" => 1e-9,
+            "us" | "\u{b5}s" | "\u{3bc}s" => 1e-6,
+            "ms" => 1e-3,
+            "s" => 1.0,
+            "m" => 60.0,
+            "h" => 3_600.0,
+            _ => return None,
+        };
+        seconds += number.parse::<f64>().ok()? * unit;
+        if after.is_empty() {
+            return Some(seconds);
+        }
+        rest = after;
+    }
 }
 
 /// The domain under which Services have their long names, by the resolver's configuration of a Pod.
@@ -205,51 +188,12 @@ pub(crate) fn domain_of(resolv_conf: &str) -> String {
         .to_owned()
 }
 
-/// Where to listen: Go's `:port` means every address, of both families where there are two.
-///
-/// # Errors
-/// The text, if it is no address.
-pub(crate) fn bind_address(text: &str) -> Result<Option<SocketAddr>, String> {
-    if text == "0" || text.is_empty() {
-        return Ok(None);
-    }
-    let full = text.strip_prefix(':').map_or_else(|| text.to_owned(), |port| format!("[::]:{port}"));
-    full.parse().map(Some).map_err(|_| format!("invalid address {text:?}: use host:port, :port or 0"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(args: &[&str]) -> (Args, Vec<String>) {
-        let all = std::iter::once("etcd-operator").chain(args.iter().copied()).map(OsString::from);
-        let (kept, ignored) = from_go(all);
-        (Args::try_parse_from(kept).unwrap(), ignored)
-    }
-
-    // What the Go operator's chart renders by default.
-    #[test]
-    fn the_arguments_of_the_go_chart_start_this_binary() {
-        let (args, ignored) = parse(&[
-            "--leader-elect",
-            "--health-probe-bind-address=:8081",
-            "--metrics-bind-address=127.0.0.1:8080",
-            "--etcd-image-repository=quay.io/coreos/etcd",
-            "--zap-log-level=info",
-            "--zap-devel=false",
-        ]);
-        assert!(args.leader_elect);
-        assert_eq!(args.metrics_bind_address, "127.0.0.1:8080");
-        assert_eq!(ignored, ["zap-log-level", "zap-devel"]);
-    }
-
-    #[test]
-    fn one_dash_and_an_explicit_false_are_understood() {
-        let (args, ignored) =
-            parse(&["-leader-elect=false", "-zap-encoder", "json", "-cluster-domain", "x.y"]);
-        assert!(!args.leader_elect);
-        assert_eq!(ignored, ["zap-encoder"]);
-        assert_eq!(args.cluster_domain.as_deref(), Some("x.y"));
+    fn parse(args: &[&str]) -> Args {
+        Args::try_parse_from(std::iter::once("etcd-operator").chain(args.iter().copied())).unwrap()
     }
 
     #[test]
@@ -264,30 +208,24 @@ mod tests {
 
     #[test]
     fn the_lease_is_on_unless_turned_off() {
-        assert!(parse(&[]).0.leader_elect);
-    }
-
-    #[test]
-    fn a_flag_that_nobody_knows_is_refused() {
-        let (kept, _) = from_go(["etcd-operator", "--leader-elct"].map(OsString::from));
-        assert!(Args::try_parse_from(kept).is_err());
+        assert!(parse(&[]).leader_elect);
     }
 
     #[test]
     fn a_lost_node_is_waited_for_unless_a_time_is_given_that_a_restart_does_not_take() {
-        let after = |args: &[&str]| parse(args).0.replace_lost_node_after.as_secs();
+        let after = |args: &[&str]| parse(args).replace_lost_node_after.as_secs();
         assert_eq!(after(&[]), 0);
         assert_eq!(after(&["--replace-lost-node-after=30m"]), 1_800);
-        assert_eq!(after(&["-replace-lost-node-after", "2h"]), 7_200);
+        assert_eq!(after(&["--replace-lost-node-after", "2h"]), 7_200);
         assert_eq!((duration("90"), duration("0h")), (Ok(Duration::from_secs(90)), Ok(Duration::ZERO)));
-        for bad in ["", "m", "-1m", "1.5h", "1d", "59s", "1", "99999999999h", "5ä"] {
+        for bad in ["", "m", "-1m", "1d", "59s", "1", "99999999999h", "5ä"] {
             assert!(duration(bad).is_err(), "{bad:?}");
         }
     }
 
     #[test]
     fn certificates_live_long_enough_not_to_be_signed_again_at_once() {
-        assert_eq!(parse(&[]).0.self_signed_lifetime.as_secs(), 90 * 24 * 3_600);
+        assert_eq!(parse(&[]).self_signed_lifetime.as_secs(), 90 * 24 * 3_600);
         assert_eq!(lifetime("3m"), Ok(SHORTEST_LIFETIME));
         for bad in ["0", "179s", "2m", "long"] {
             assert!(lifetime(bad).is_err(), "{bad:?}");
@@ -296,8 +234,8 @@ mod tests {
 
     #[test]
     fn a_number_of_calls_that_would_stop_the_operator_or_limit_nothing_is_refused() {
-        assert_eq!(parse(&[]).0.max_api_calls, 50);
-        assert_eq!(parse(&["-max-api-calls", "200"]).0.max_api_calls, 200);
+        assert_eq!(parse(&[]).max_api_calls, 50);
+        assert_eq!(parse(&["--max-api-calls", "200"]).max_api_calls, 200);
         for bad in ["0", "4", "1001", "-1", "many"] {
             let refused = Args::try_parse_from(["etcd-operator", &format!("--max-api-calls={bad}")]);
             let words = refused.unwrap_err().to_string();
@@ -305,11 +243,26 @@ mod tests {
         }
     }
 
+    // The numbers are those of Go's time.ParseDuration.
     #[test]
-    fn a_bare_port_listens_on_both_families() {
-        assert_eq!(bind_address(":8080"), Ok(Some("[::]:8080".parse().unwrap())));
-        assert_eq!(bind_address("0"), Ok(None));
-        assert_eq!(bind_address("10.0.0.1:1"), Ok(Some("10.0.0.1:1".parse().unwrap())));
-        assert!(bind_address("8080").is_err());
+    fn a_duration_is_read_as_go_reads_it() {
+        for (text, millis) in [
+            ("1h30m", 5_400_000),
+            ("30m1h", 5_400_000),
+            ("1.5h", 5_400_000),
+            (".5h", 1_800_000),
+            ("1.h", 3_600_000),
+            ("+2h0m0s", 7_200_000),
+            ("1.5h30m", 7_200_000),
+            ("1m500ms", 60_500),
+            ("2000us1000\u{b5}s1000\u{3bc}s1000000ns", 5),
+            ("0s", 0),
+        ] {
+            assert_eq!(time(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for bad in ["1h30", "1h-5m", "1e3s", ".h", "1..5h", "1H", "1h 30m", "+", "infh", "NaNs"] {
+            assert!(time(bad).is_err(), "{bad}");
+        }
+        assert!(time(&format!("{}h", "9".repeat(400))).is_err());
     }
 }

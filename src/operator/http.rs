@@ -1,12 +1,10 @@
 //! Owns what the operator serves over HTTP: /healthz, /readyz and /metrics. Does I/O.
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, PoisonError, RwLock},
-};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use axum::{Router, extract::State, http::StatusCode, response::IntoResponse, routing::get};
 use prometheus_client::{encoding::text::encode, registry::Registry};
+use tokio::net::TcpListener;
 
 /// Whether the operator can do its work, or stands by for the replica that does it. At first it is ready.
 #[derive(Clone)]
@@ -38,24 +36,24 @@ impl Ready {
 /// Serves /healthz and /readyz until the process ends.
 ///
 /// # Errors
-/// The address cannot be listened on.
-pub(crate) async fn serve_health(address: SocketAddr, ready: Ready) -> std::io::Result<()> {
+/// The server has failed.
+pub(crate) async fn serve_health(listener: TcpListener, ready: Ready) -> std::io::Result<()> {
     let app = Router::new()
         // That this answers shows that the runtime runs. Whether etcd or the API server is well is no
         // reason to restart the operator: it would make an outage worse.
         .route("/healthz", get(|| async { "ok" }))
         .route("/readyz", get(|State(ready): State<Ready>| async move { ready.answer() }))
         .with_state(ready);
-    axum::serve(tokio::net::TcpListener::bind(address).await?, app).await
+    axum::serve(listener, app).await
 }
 
 /// Serves /metrics until the process ends.
 ///
 /// # Errors
-/// The address cannot be listened on.
-pub(crate) async fn serve_metrics(address: SocketAddr, registry: Arc<Registry>) -> std::io::Result<()> {
+/// The server has failed.
+pub(crate) async fn serve_metrics(listener: TcpListener, registry: Arc<Registry>) -> std::io::Result<()> {
     let app = Router::new().route("/metrics", get(metrics)).with_state(registry);
-    axum::serve(tokio::net::TcpListener::bind(address).await?, app).await
+    axum::serve(listener, app).await
 }
 
 async fn metrics(State(registry): State<Arc<Registry>>) -> impl IntoResponse {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use etcd_operator_actors::{Clock, LaunchError, Metrics, Replacements, Starts};
+use etcd_operator_actors::{Clock, LaunchError, Metrics, Replacements, Series, Starts};
 use etcd_operator_core::reason::Reason;
 use etcd_operator_etcd::Channels;
 use etcd_operator_kubernetes::{
@@ -22,13 +22,15 @@ use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use kube::Client;
 use prometheus_client::registry::Registry;
 use tokio::{
+    net::TcpListener,
     signal::unix::{SignalKind, signal},
     task::JoinSet,
 };
 
 use super::{
-    args::{Args, bind_address, domain_of},
+    args::{Args, domain_of},
     http::{self, Ready},
+    listen::listen,
     work::{Halt, Work},
 };
 
@@ -50,12 +52,11 @@ pub(crate) enum RunError {
     /// Flags that contradict each other.
     #[error("--shards needs the Lease to divide the clusters. Remove --shards or --leader-elect=false")]
     ShardsWithoutLease,
-    /// A bad address.
-    #[error("{0}")]
-    Address(String),
     /// An address cannot be listened on.
-    #[error("cannot serve on {address}: {source}")]
+    #[error("cannot serve on --{flag}={address}: {source}")]
     Serve {
+        /// The flag that names it.
+        flag: &'static str,
         /// The address.
         address: String,
         /// Why.
@@ -80,6 +81,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
     let Args {
         metrics_bind_address,
         metrics_per_cluster,
+        metrics_deprecated,
         health_probe_bind_address,
         leader_elect,
         leader_elect_namespace,
@@ -106,7 +108,8 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
     let config = client::config(kubeconfig.as_deref()).await?;
     let lease_namespace = leader_elect_namespace.unwrap_or_else(|| config.config.default_namespace.clone());
     let mut registry = Registry::default();
-    let (metrics, clock) = (Metrics::register(&mut registry, metrics_per_cluster), Clock::system());
+    let series = Series { per_cluster: metrics_per_cluster, deprecated: metrics_deprecated };
+    let (metrics, clock) = (Metrics::register(&mut registry, series), Clock::system());
     let tell: Tell = Arc::new({
         let (metrics, clock) = (metrics.clone(), clock.clone());
         move |request| metrics.asked_api(request, clock.now())
@@ -120,7 +123,7 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
 
     let namespaces: Vec<String> =
         watch_namespace.iter().map(|n| n.trim().to_owned()).filter(|n| !n.is_empty()).collect();
-    let instance = std::env::var("POD_NAME").unwrap_or_else(|_| "etcd-operator".to_owned());
+    let instance = variable("POD_NAME").unwrap_or_else(|| "etcd-operator".to_owned());
     let events = Events::start_counting(api.clone(), instance, {
         let metrics = metrics.clone();
         move || metrics.event_dropped()
@@ -238,9 +241,13 @@ fn tell_of_others(others: &Others, metrics: &Metrics, events: &Events) {
     metrics.yields(matches!(others, Others::Running(_)));
 }
 
+/// An environment variable. None if it is unset or empty.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
 /// The Pod that this process runs in, as its manifest tells it.
 fn own_pod() -> Option<ObjectReference> {
-    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     Some(ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Pod".to_owned()),
@@ -279,19 +286,32 @@ type Servers = JoinSet<Result<(), RunError>>;
 
 fn serve(health: &str, metrics: &str, ready: &Ready, registry: Registry) -> Result<Servers, RunError> {
     let mut servers = JoinSet::new();
-    if let Some(address) = bind_address(health).map_err(RunError::Address)? {
-        let server = http::serve_health(address, ready.clone());
-        servers.spawn(async move {
-            server.await.map_err(|source| RunError::Serve { address: address.to_string(), source })
-        });
-    }
-    if let Some(address) = bind_address(metrics).map_err(RunError::Address)? {
-        let server = http::serve_metrics(address, Arc::new(registry));
-        servers.spawn(async move {
-            server.await.map_err(|source| RunError::Serve { address: address.to_string(), source })
-        });
-    }
+    let ready = ready.clone();
+    spawn(&mut servers, "health-probe-bind-address", health, |listener| http::serve_health(listener, ready))?;
+    spawn(&mut servers, "metrics-bind-address", metrics, |listener| {
+        http::serve_metrics(listener, Arc::new(registry))
+    })?;
     Ok(servers)
+}
+
+/// Starts a server on the address of this flag, unless the flag disables it.
+fn spawn<F: Future<Output = std::io::Result<()>> + Send + 'static>(
+    servers: &mut Servers,
+    flag: &'static str,
+    address: &str,
+    server: impl FnOnce(TcpListener) -> F,
+) -> Result<(), RunError> {
+    if ["0", ""].contains(&address) {
+        return Ok(());
+    }
+    let listener = listen(address).and_then(TcpListener::from_std);
+    let address = address.to_owned();
+    let failed = move |source| RunError::Serve { flag, address: address.clone(), source };
+    let listener = listener.map_err(&failed)?;
+    tracing::info!(flag, address = %listener.local_addr().map_err(&failed)?, "listening");
+    let server = server(listener);
+    servers.spawn(async move { server.await.map_err(failed) });
+    Ok(())
 }
 
 fn served(ended: Result<Result<(), RunError>, tokio::task::JoinError>) -> RunError {

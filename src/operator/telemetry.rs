@@ -2,7 +2,7 @@
 
 use tracing_subscriber::{
     Layer as _,
-    filter::{LevelFilter, Targets},
+    filter::{LevelFilter, ParseError, Targets},
     fmt,
     layer::SubscriberExt as _,
     util::SubscriberInitExt as _,
@@ -13,11 +13,7 @@ use tracing_subscriber::{
 /// # Errors
 /// The filter is not one; the text says what is wrong with it.
 pub(crate) fn start(filter: &str, text: bool) -> Result<(), String> {
-    let filter: Targets = filter.parse().map_err(|e| format!("--log {filter:?}: {e}"))?;
-    // It shows the whole of an answer that it cannot read, which may be a Secret. The error itself reaches whoever asked.
-    let filter = filter.with_target("kube_client::client", LevelFilter::ERROR);
-    // It opens two spans for each actor, which take memory and name no cluster. The actors have their own.
-    let filter = filter.with_target("ractor", LevelFilter::WARN);
+    let (targets, widened) = targets(filter).map_err(|e| format!("--log {filter:?}: {e}"))?;
     let layer = if text {
         fmt::layer().with_writer(std::io::stderr).boxed()
     } else {
@@ -30,5 +26,73 @@ pub(crate) fn start(filter: &str, text: bool) -> Result<(), String> {
             .with_writer(std::io::stderr)
             .boxed()
     };
-    tracing_subscriber::registry().with(filter).with(layer).try_init().map_err(|e| e.to_string())
+    tracing_subscriber::registry().with(targets).with(layer).try_init().map_err(|e| e.to_string())?;
+    if widened {
+        tracing::warn!(
+            filter,
+            "--log cannot filter by span or field value. The level applies to the whole target"
+        );
+    }
+    Ok(())
+}
+
+/// The filter, and whether it named a span. `target[span{field=value}]=level` is read as `target=level`.
+fn targets(filter: &str) -> Result<(Targets, bool), ParseError> {
+    let (mut plain, mut rest, mut widened) = (String::new(), filter, false);
+    while let Some((before, after)) = rest.split_once('[')
+        && let Some((inside, after)) = after.split_once(']')
+    {
+        plain += before;
+        // `Targets` understands the name of one field.
+        if inside.starts_with('{') && !inside.contains(['=', ',']) {
+            plain += &format!("[{inside}]");
+        } else {
+            widened = true;
+        }
+        rest = after;
+    }
+    plain += rest;
+    let directives = plain.split(',').map(|directive| directive.trim().trim_start_matches('='));
+    let mut directives: Vec<&str> = directives.filter(|directive| !directive.is_empty()).collect();
+    if directives.is_empty() {
+        directives.push("info");
+    }
+    // It opens two spans for each actor, which take memory and name no cluster. The actors have their own.
+    let targets: Targets = format!("ractor=warn,{}", directives.join(",")).parse()?;
+    // It shows the whole of an answer that it cannot read, which may be a Secret. The error itself reaches whoever asked.
+    Ok((targets.with_target("kube_client::client", LevelFilter::ERROR), widened))
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    fn logs(filter: &str, target: &str, level: Level) -> bool {
+        targets(filter).unwrap().0.would_enable(target, &level)
+    }
+
+    #[test]
+    fn a_filter_by_span_applies_to_its_whole_target() {
+        for filter in [
+            "info,etcd_operator_actors[cluster]=debug",
+            "info, etcd_operator_actors[cluster{namespace=a,cluster=db}]=debug,",
+            "info,etcd_operator_actors[{cluster=db}]=debug",
+        ] {
+            assert!(targets(filter).unwrap().1, "{filter}");
+            assert!(logs(filter, "etcd_operator_actors::member", Level::DEBUG), "{filter}");
+            assert!(logs(filter, "kube", Level::INFO) && !logs(filter, "kube", Level::DEBUG), "{filter}");
+        }
+        assert!(logs("info,[cluster{cluster=db}]=debug", "etcd_operator_actors", Level::DEBUG));
+        assert!(!targets("info,etcd_operator_actors[{member}]=debug").unwrap().1);
+        assert!(targets("etcd_operator=loud").is_err());
+    }
+
+    #[test]
+    fn ractor_logs_only_when_it_is_named_and_answers_of_the_api_server_never() {
+        assert!(!logs("debug", "ractor::actor", Level::INFO));
+        assert!(logs("info,ractor=debug", "ractor::actor", Level::DEBUG));
+        assert!(!logs("trace,kube_client::client=trace", "kube_client::client", Level::WARN));
+    }
 }
