@@ -1,4 +1,5 @@
-# For a namespace where all other traffic to Pods is denied: what etcd clusters need. Apply it in each such namespace.
+# For a namespace that denies traffic by default: what etcd clusters need, in both directions. Apply it in each such namespace.
+# Members and the Pods of snapshots then reach nothing else, so add what their sidecars need.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -8,7 +9,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: etcd
       app.kubernetes.io/managed-by: etcd-operator
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
   ingress:
     # The operator asks each member how it is, and changes the membership. Write the operator's namespace here, if it is another.
     - from:
@@ -40,3 +41,61 @@ spec:
         - podSelector: {}
       ports:
         - port: 2379
+  egress:
+    # The other members, and etcdctl --cluster in a member's Pod.
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: etcd
+              app.kubernetes.io/managed-by: etcd-operator
+      ports:
+        - port: 2379
+        - port: 2380
+---
+# The Pods that take, verify and delete snapshots, and restore prefixes.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: etcd-snapshots
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: etcd-snapshot
+      app.kubernetes.io/managed-by: etcd-operator
+  policyTypes: [Egress]
+  egress:
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: etcd
+              app.kubernetes.io/managed-by: etcd-operator
+      ports:
+        - port: 2379
+---
+# Both kinds of Pods: a snapshot is restored in a Pod with the labels of a member.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: etcd-dns-and-object-store
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/managed-by: etcd-operator
+    matchExpressions:
+      - key: app.kubernetes.io/name
+        operator: In
+        values: [etcd, etcd-snapshot]
+  policyTypes: [Egress]
+  egress:
+    # DNS, at any address: a cache on the node is no Pod. OpenShift's listens on 5353.
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53, protocol: TCP}
+        - {port: 5353, protocol: UDP}
+        - {port: 5353, protocol: TCP}
+    # The object store: S3, MinIO, SeaweedFS. Write the port of yours or of your proxy here, and narrow it down with `to`.
+    - ports:
+        - port: 443
+        - port: 80
+        - port: 9000
+        - port: 8333

@@ -1,8 +1,8 @@
 //! Owns the content of the Secrets that clusters name, and of no others. Does I/O: a GET for each, and a watch that says when
 //! one has changed.
 //!
-//! The watch asks for metadata alone, so the content of no other Secret ever reaches this process. It is open only while a
-//! cluster names a Secret, and nothing waits for it.
+//! The watch asks for metadata alone and keeps only versions. Content passes through it where client-side `kubectl apply` has
+//! copied it into an annotation. The watch is open only while a cluster names a Secret, and nothing waits for it.
 //!
 //! A Secret may have 1 MiB, tenants write them, and all are held at once. So only the values that are used are kept, and nothing
 //! of a Secret in which they are too large.
