@@ -56,8 +56,9 @@ docs: crds ## Write the generated pages, manifests and stories
 	UPDATE_DOCS=1 cargo test --quiet --locked --test docs --test texts
 	UPDATE_DOCS=1 cargo test --quiet --locked -p etcd-operator-core --test simulation the_stories
 
-crds: ## Write deploy/crds and deploy/examples from the Rust types
+crds: ## Write deploy/crds and deploy/examples from the Rust types, and the chart's copies
 	cargo run --quiet --locked --bin crdgen -- deploy/crds
+	.ci/chart-files
 
 image: ## Build the operator's image as an archive, without a container engine. ARCH=arm64 for that processor
 	@.ci/image

@@ -5,6 +5,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
+    clippy::print_stdout,
     reason = "a helper of a test fails the test"
 )]
 
@@ -29,10 +30,16 @@ use k8s_openapi::{
 };
 use serde_json::{Value, json};
 
+#[path = "support/built.rs"]
+mod built;
+#[path = "chart/installed.rs"]
+mod installed;
 #[path = "support/manifest.rs"]
 mod manifest;
 #[path = "support/queries.rs"]
 mod queries;
+#[path = "../src/kubernetes/tests/server/mod.rs"]
+mod server;
 #[path = "support/tools.rs"]
 mod tools;
 use manifest::typed;
@@ -115,6 +122,25 @@ fn the_chart_grants_the_rights_of_the_plain_manifest_and_runs_the_same_pod() {
     assert_eq!(ours, theirs);
     let strategy = |objects| get(objects, "Deployment", "etcd-operator")["spec"]["strategy"].clone();
     assert_eq!(strategy(&rendered), strategy(&plain));
+}
+
+#[test]
+fn the_pod_has_the_ids_of_the_values_and_otherwise_leaves_them_to_the_platform() {
+    let Some(helm) = tool("helm") else { return };
+    let context = |given: Value| {
+        let values = json!({"image": {"repository": "x"}, "podSecurityContext": given});
+        json!(pod(&render(&helm, &values).unwrap()).security_context)
+    };
+    let restricted = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
+    assert_eq!(context(json!({})), restricted);
+    let ids = context(json!({"runAsUser": 1000600000, "fsGroup": 0}));
+    assert_eq!(
+        ids,
+        json!({"runAsUser": 1000600000, "fsGroup": 0, "runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}})
+    );
+    let own =
+        json!({"runAsNonRoot": false, "seccompProfile": {"type": "Localhost", "localhostProfile": "p"}});
+    assert_eq!(context(own.clone()), own);
 }
 
 #[test]

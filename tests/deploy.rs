@@ -17,8 +17,12 @@ use k8s_openapi::serde::Deserialize as _;
 use k8s_openapi::serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
+#[path = "support/built.rs"]
+mod built;
 #[path = "support/manifest.rs"]
 mod manifest;
+#[path = "deploy/network.rs"]
+mod network;
 use manifest::typed;
 
 const GROUP: &str = "etcd-operator.cozystack.io";
@@ -290,19 +294,21 @@ fn the_pod_meets_the_restricted_standard() {
     let pod = deployment.spec.and_then(|s| s.template.spec).expect("the Deployment has a Pod");
     let security = pod.security_context.expect("the Pod has a security context");
     assert_eq!(security.run_as_non_root, Some(true));
-    // The user that .ci/image writes into the image.
-    assert_eq!(security.run_as_user, Some(65532));
+    // OpenShift refuses any ID outside the range of the namespace.
+    assert_eq!((security.run_as_user, security.run_as_group, security.fs_group), (None, None, None));
     assert_eq!(security.seccomp_profile.expect("a seccomp profile").type_, "RuntimeDefault");
     assert_eq!(pod.enable_service_links, Some(false));
     assert!(pod.volumes.is_none() && pod.host_network.is_none() && pod.host_pid.is_none());
     for container in &pod.containers {
         let security = container.security_context.as_ref().expect("the container has a security context");
+        assert_eq!((security.run_as_user, security.run_as_group), (None, None));
         assert_eq!(security.allow_privilege_escalation, Some(false));
         assert_eq!(security.read_only_root_filesystem, Some(true));
         let capabilities = security.capabilities.as_ref().expect("capabilities are named");
         assert_eq!(capabilities.drop.as_deref(), Some(&["ALL".to_owned()][..]));
         assert!(capabilities.add.is_none());
     }
+    // The kubelet checks runAsNonRoot against the user of the image, which must be a number.
     for script in [include_str!("../.ci/image"), include_str!("../deploy/docker/Dockerfile")] {
         assert!(script.contains("65532:65532"), "the image is built for another user:\n{script}");
     }
@@ -343,6 +349,34 @@ fn deleting_what_was_applied_with_the_operator_deletes_no_cluster() {
     for (kind, name) in manifests().keys() {
         assert_ne!(kind, "CustomResourceDefinition", "{name} would take every EtcdCluster with it");
     }
+}
+
+/// The files below a directory of this repository, by their path in it. Fails on a symbolic link.
+fn files_in(directory: &str) -> BTreeMap<String, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in
+        std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)).expect("a directory")
+    {
+        let entry = entry.expect("it can be listed");
+        let (name, kind) =
+            (entry.file_name().display().to_string(), entry.file_type().expect("it has a type"));
+        assert!(!kind.is_symlink(), "{directory}/{name} is a symbolic link, which Flux drops");
+        if kind.is_dir() {
+            let inner = files_in(&format!("{directory}/{name}"));
+            files.extend(inner.into_iter().map(|(path, bytes)| (format!("{name}/{path}"), bytes)));
+        } else {
+            files.insert(name, std::fs::read(entry.path()).expect("it can be read"));
+        }
+    }
+    files
+}
+
+#[test]
+fn nothing_is_a_symbolic_link_and_the_copies_in_the_chart_equal_their_sources() {
+    let all = files_in("deploy");
+    let manifest = all["helm/etcd-operator/files/operator.yaml"] == all["kustomize/base/operator.yaml"];
+    let crds = files_in("deploy/helm/etcd-operator/files/crds") == files_in("deploy/crds");
+    assert!(manifest && crds, "the copies in deploy/helm/etcd-operator/files are stale: run make crds");
 }
 
 #[test]

@@ -13,7 +13,10 @@ pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     if path.is_file() {
         return Some(path);
     }
-    assert!(env::var_os("ETCD_OPERATOR_REQUIRE_BINARIES").is_none(), "{name} is missing: run .ci/tools");
-    eprintln!("{name} is missing, so nothing was tested: run .ci/tools");
+    let needs = if name.starts_with("kube-apiserver") { "micromamba, mamba or conda" } else { "Go" };
+    let missing =
+        format!("{name} is missing, so nothing was tested: run .ci/tools, which needs {needs} for it");
+    assert!(env::var_os("ETCD_OPERATOR_REQUIRE_BINARIES").is_none(), "{missing}");
+    eprintln!("{missing}");
     None
 }

@@ -55,7 +55,9 @@ metricsService:
 
 # A proxy that asks the API server who may read the metrics. It has an image of its own.
 kubeRbacProxy:
-  enabled: false
+  # Default: false, but true in a release that was upgraded from the Go operator's chart with its proxy.
+  # Argo CD and helm template cannot see the previous release: set it yourself there.
+  enabled: null
   image:
     repository: ghcr.io/kube-rbac-proxy/kube-rbac-proxy
     tag: v0.22.0
@@ -76,6 +78,9 @@ serviceAccount:
 imagePullSecrets: []
 podAnnotations: {}
 podLabels: {}
+# As securityContext of a Pod, on top of runAsNonRoot and the default seccomp profile.
+# {} leaves the IDs to the platform: OpenShift assigns them, elsewhere the image's 65532 applies.
+podSecurityContext: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}

@@ -167,10 +167,9 @@ spec:
       # Time to finish the call in flight and to hand back the Lease, so that a successor need not wait for
       # it to expire. A membership call takes 8 s at most.
       terminationGracePeriodSeconds: 30
+      # No user or group: OpenShift assigns its own, and elsewhere those of the image apply.
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:

@@ -59,7 +59,7 @@ fn former_chart() -> String {
 /// A copy of this chart in which EtcdDefragPolicy lacks the column Schedule. No test needs that column if this one fails.
 async fn earlier_chart(scene: &Scene) -> &'static str {
     let chart = concat!(env!("CARGO_TARGET_TMPDIR"), "/earlier-chart");
-    sh(scene, &format!("rm -rf {chart}; cp -rL deploy/helm/etcd-operator {chart}")).await;
+    sh(scene, &format!("rm -rf {chart}; cp -r deploy/helm/etcd-operator {chart}")).await;
     let file = format!("{chart}/files/crds/etcd-operator.cozystack.io_etcddefragpolicies.yaml");
     let column = "    - jsonPath: .spec.schedule\n      name: Schedule\n      type: string\n";
     let without = fs::read_to_string(&file).unwrap().replace(column, "");

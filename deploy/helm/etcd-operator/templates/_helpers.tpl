@@ -43,3 +43,27 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{- /*
+Why the proxy runs: "asked" by the values, or "inherited". Empty if it does not.
+
+The Go operator's chart has the proxy by default, and Helm does not carry defaults over to another chart. So without a
+value, the Deployment that is there decides: the Go chart's with a proxy, or ours with the mark that it inherited one.
+*/ -}}
+{{- define "etcd-operator.proxy" -}}
+{{- $enabled := .Values.kubeRbacProxy.enabled }}
+{{- if or $enabled (not (kindIs "bool" $enabled)) }}
+{{- $live := dict }}
+{{- if .Release.IsUpgrade }}
+{{- $live = lookup "apps/v1" "Deployment" .Release.Namespace (include "etcd-operator.fullname" .) }}
+{{- end }}
+{{- $names := list }}
+{{- range dig "spec" "template" "spec" "containers" list $live }}
+{{- $names = append $names .name }}
+{{- end }}
+{{- $marked := eq (dig "metadata" "annotations" "etcd-operator.cozystack.io/metrics-proxy" "" $live) "inherited" }}
+{{- if or $marked (and (has "manager" $names) (has "kube-rbac-proxy" $names)) }}inherited
+{{- else if $enabled }}asked
+{{- end }}
+{{- end }}
+{{- end }}

@@ -2,9 +2,10 @@
 {{- $plain := include "etcd-operator.plain" (list . "Deployment") | fromYaml }}
 {{- $pod := $plain.spec.template.spec }}
 {{- $operator := first $pod.containers }}
-{{- $args := .Values.manager.extraArgs }}
+{{- $proxy := include "etcd-operator.proxy" . }}
+{{- $args := .Values.manager.extraArgs | default list }}
 {{- /* Other operators can see by it that this one waits for its turn. */}}
-{{- if not (regexMatch "(^| )--leader-elect(=| |$)" (join " " $args)) }}
+{{- if not (regexMatch "(^| )--?leader-elect(=| |$)" (join " " $args)) }}
 {{- $args = prepend $args "--leader-elect=true" }}
 {{- end }}
 {{- $env := concat $operator.env (list
@@ -21,7 +22,7 @@
 {{- end }}
 {{- $containers := list $operator }}
 {{- with .Values.kubeRbacProxy }}
-{{- if .enabled }}
+{{- if $proxy }}
 {{- $args = prepend $args "--metrics-bind-address=127.0.0.1:8080" }}
 {{- $containers = append $containers (dict
   "name" "kube-rbac-proxy"
@@ -44,6 +45,9 @@
 {{- end }}
 {{- $_ := set $pod "containers" $containers }}
 {{- $_ := set $pod "serviceAccountName" (include "etcd-operator.serviceAccountName" .) }}
+{{- range $field, $value := .Values.podSecurityContext }}
+{{- $_ := set $pod.securityContext $field $value }}
+{{- end }}
 {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
 {{- with index $.Values $field }}
 {{- $_ := set $pod $field . }}
@@ -57,6 +61,10 @@ metadata:
   labels:
     {{- include "etcd-operator.labels" . | nindent 4 }}
     control-plane: controller-manager
+  {{- if eq $proxy "inherited" }}
+  annotations:
+    etcd-operator.cozystack.io/metrics-proxy: inherited
+  {{- end }}
 spec:
   replicas: {{ .Values.replicaCount }}
   strategy:

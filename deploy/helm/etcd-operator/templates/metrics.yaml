@@ -1,5 +1,5 @@
 {{- $name := include "etcd-operator.fullname" . }}
-{{- $proxy := .Values.kubeRbacProxy.enabled }}
+{{- $proxy := ne (include "etcd-operator.proxy" .) "" }}
 {{- $port := ternary "https" "metrics" $proxy }}
 apiVersion: v1
 kind: Service
@@ -45,7 +45,7 @@ spec:
         insecureSkipVerify: true
       {{- end }}
 {{- end }}
-{{- if .Values.metrics.podMonitor.enabled }}
+{{- if (.Values.metrics.podMonitor).enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -70,7 +70,7 @@ spec:
         - sourceLabels: [__meta_kubernetes_pod_label_etcd_operator_cozystack_io_cluster]
           targetLabel: etcd_cluster
 {{- end }}
-{{- if .Values.metrics.rules.enabled }}
+{{- if (.Values.metrics.rules).enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -85,7 +85,7 @@ metadata:
 spec:
   {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
 {{- end }}
-{{- if .Values.metrics.dashboards.enabled }}
+{{- if (.Values.metrics.dashboards).enabled }}
 {{- range $path, $text := .Files.Glob "files/dashboards/*.json" }}
 ---
 apiVersion: v1

@@ -16,7 +16,7 @@ automountServiceAccountToken: false
 {{- $everywhere := (include "etcd-operator.plain" (list . "ClusterRole") | fromYaml).rules }}
 {{- $atHome := (include "etcd-operator.plain" (list . "Role") | fromYaml).rules }}
 {{- $roles := list (list "Cluster" "manager" $everywhere) (list "" "leader-election" $atHome) }}
-{{- if .Values.kubeRbacProxy.enabled }}
+{{- if include "etcd-operator.proxy" . }}
 {{- $asks := list
   (dict "apiGroups" (list "authentication.k8s.io") "resources" (list "tokenreviews") "verbs" (list "create"))
   (dict "apiGroups" (list "authorization.k8s.io") "resources" (list "subjectaccessreviews") "verbs" (list "create")) }}
@@ -56,7 +56,7 @@ subjects:
     name: {{ include "etcd-operator.serviceAccountName" $ }}
     namespace: {{ $.Release.Namespace }}
 {{- end }}
-{{- if .Values.kubeRbacProxy.enabled }}
+{{- if include "etcd-operator.proxy" . }}
 ---
 # Bound to nobody. Bind it to the account of your Prometheus.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,8 +1,10 @@
-//! A real kube-apiserver with its own etcd, without nodes or controllers, for tests of this crate.
+//! A real kube-apiserver with its own etcd, without nodes or controllers, for tests of this crate and of the chart.
 //!
 //! The binaries are those that the testbed built. Tests that run at the same time share one server;
 //! the last one stops it. If the test process is killed, the servers end by themselves: their
 //! parent is a shell that waits for a pipe to close.
+
+#![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::{
     fs,
@@ -119,11 +121,7 @@ impl Server {
         if let Some(server) = shared.upgrade() {
             return Some(server);
         }
-        let Some((apiserver, etcd)) = built() else {
-            println!("NOT TESTED: no kube-apiserver; build the testbed first");
-            return None;
-        };
-        let server = Arc::new(start_all(&apiserver, &etcd));
+        let server = Arc::new(Self::start(None)?);
         let preparing = server.clone();
         // A runtime of its own: the caller's may not be blocked on.
         std::thread::spawn(move || {
@@ -134,6 +132,28 @@ impl Server {
         .unwrap();
         *shared = Arc::downgrade(&server);
         Some(server)
+    }
+
+    /// Starts a server that is not shared: this kube-apiserver, or the testbed's. None without binaries, which it says.
+    pub(crate) fn start(apiserver: Option<&Path>) -> Option<Server> {
+        let Some((newest, etcd)) = built() else {
+            println!("NOT TESTED: no kube-apiserver; build the testbed first");
+            return None;
+        };
+        Some(start_all(apiserver.unwrap_or(&newest), &etcd))
+    }
+
+    /// Writes a kubeconfig for other programs: the administrator's, or one that impersonates this user.
+    pub(crate) fn kubeconfig(&self, user: Option<&str>) -> PathBuf {
+        let config = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "c",
+            "clusters": [{"name": "c", "cluster": {"server": self.url, "insecure-skip-tls-verify": true}}],
+            "users": [{"name": "u", "user": {"token": TOKEN, "as": user}}],
+            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+        });
+        let path = self.dir.join(format!("{}.kubeconfig", user.unwrap_or("admin").replace(':', "-")));
+        fs::write(&path, config.to_string()).unwrap();
+        path
     }
 
     /// A new client with its own connections.
@@ -155,7 +175,8 @@ impl Server {
         name.to_owned()
     }
 
-    async fn prepare(&self) {
+    /// Waits until it is ready.
+    pub(crate) async fn ready(&self) {
         let began = Instant::now();
         let client = self.client();
         let ready = || async {
@@ -170,6 +191,11 @@ impl Server {
             );
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
+    }
+
+    async fn prepare(&self) {
+        self.ready().await;
+        let (began, client) = (Instant::now(), self.client());
         let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
         for definition in etcd_operator_api::crds().unwrap() {
             definitions.create(&PostParams::default(), &definition).await.unwrap();
