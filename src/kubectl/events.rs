@@ -34,7 +34,7 @@ pub(crate) async fn of(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Result
     Ok(lines(events, &cluster.name_any(), &members, Timestamp::now()))
 }
 
-fn lines(events: Vec<Event>, cluster: &str, members: &[String], now: Timestamp) -> Vec<Line> {
+pub(crate) fn lines(events: Vec<Event>, cluster: &str, members: &[String], now: Timestamp) -> Vec<Line> {
     let ours = |kind: &str, name: &str| match kind {
         "EtcdCluster" => name == cluster,
         // A member that is gone is told of by its name.

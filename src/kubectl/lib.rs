@@ -14,6 +14,8 @@ mod events;
 mod failure;
 #[cfg(test)]
 mod fixtures;
+#[cfg(test)]
+mod json_tests;
 mod kubernetes;
 mod listeners;
 mod login;

@@ -165,7 +165,7 @@ async fn one(
             Some(doctor::Severity::Warning) => WARNING,
             Some(doctor::Severity::Hint) | None => DONE,
         };
-        let data = json!({ "cluster": heading, "findings": findings });
+        let data = diagnosis(&heading, &findings);
         return Ok(Frame { text: doctor::report(&heading, &findings, &around, style), data, code });
     }
     let mut picture = Picture::of(&seen);
@@ -196,7 +196,11 @@ fn code(health: Health) -> u8 {
     }
 }
 
-fn list(seen: &Seen) -> Value {
+pub(crate) fn diagnosis(cluster: &str, findings: &[doctor::Finding]) -> Value {
+    json!({ "cluster": cluster, "findings": findings })
+}
+
+pub(crate) fn list(seen: &Seen) -> Value {
     let members = seen.list.iter().flat_map(|list| &list.members).map(|m| {
         let peers: Vec<&str> = m.peer_urls.iter().map(|url| url.as_str()).collect();
         json!({
