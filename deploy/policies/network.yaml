@@ -52,7 +52,7 @@ spec:
         - port: 2379
         - port: 2380
 ---
-# The Pods that take, verify and delete snapshots, and restore prefixes.
+# The helper Pods, which take, verify, restore and delete snapshots.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -72,7 +72,7 @@ spec:
       ports:
         - port: 2379
 ---
-# Both kinds of Pods: a snapshot is restored in a Pod with the labels of a member.
+# Both kinds of Pods: the Go operator restores a snapshot in the Pod of a member.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, LocalObjectReference, ResourceRequirements, Toleration, TopologySpreadConstraint,
+    Affinity, LocalObjectReference, PodSecurityContext, ResourceRequirements, Toleration,
+    TopologySpreadConstraint,
 };
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_status::EtcdClusterStatus;
 use crate::{
-    AdditionalMetadata, AuthSpec, BootstrapSpec, EtcdClusterTls, EtcdOptions, RestoreInPlace, StorageSpec,
-    UpdateStrategy,
+    AdditionalMetadata, AuthSpec, BootstrapSpec, EtcdClusterTls, EtcdOptions, HelperPods, RestoreInPlace,
+    StorageSpec, UpdateStrategy,
 };
 
 /// What the cluster should be.
@@ -183,6 +184,16 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
 
+    /// Security context of the Pods of members and of helper Pods, as in a Pod. Absent means user, group and fsGroup 65532.
+    /// `{}` leaves the IDs to the platform, as OpenShift requires. Unless you set them, seccompProfile is RuntimeDefault, and
+    /// runAsNonRoot is true for every user but 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_security_context: Option<PodSecurityContext>,
+
+    /// Resources and proxy of the Pods that take, restore, verify and delete snapshots. A change restarts no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub helper_pods: Option<HelperPods>,
+
     /// How a changed spec reaches members that run. Absent means RollingUpdate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update_strategy: Option<UpdateStrategy>,
@@ -220,6 +231,8 @@ impl EtcdClusterSpec {
             priority_class_name: None,
             tolerations: Vec::new(),
             node_selector: BTreeMap::new(),
+            pod_security_context: None,
+            helper_pods: None,
             update_strategy: None,
         }
     }

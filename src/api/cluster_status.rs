@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, LocalObjectReference, ResourceRequirements, Toleration, TopologySpreadConstraint,
+    Affinity, LocalObjectReference, PodSecurityContext, ResourceRequirements, Toleration,
+    TopologySpreadConstraint,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
@@ -239,6 +240,10 @@ pub struct ObservedClusterSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
 
+    /// Security context of the members' Pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_security_context: Option<PodSecurityContext>,
+
     /// What the members read their certificates from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<EtcdMemberTls>,
@@ -260,6 +265,7 @@ impl From<&EtcdMemberSpec> for ObservedClusterSpec {
             priority_class_name: spec.priority_class_name.clone(),
             tolerations: spec.tolerations.clone(),
             node_selector: spec.node_selector.clone(),
+            pod_security_context: spec.pod_security_context.clone(),
             tls: spec.tls.clone(),
         }
     }
@@ -281,6 +287,7 @@ impl From<&EtcdClusterSpec> for ObservedClusterSpec {
             priority_class_name: spec.priority_class_name.clone(),
             tolerations: spec.tolerations.clone(),
             node_selector: spec.node_selector.clone(),
+            pod_security_context: spec.pod_security_context.clone(),
             tls: None,
         }
     }

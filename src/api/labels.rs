@@ -24,6 +24,8 @@ pub const CLUSTER: &str = "etcd-operator.cozystack.io/cluster";
 pub const ROLE: &str = "etcd-operator.cozystack.io/role";
 /// Value of [`ROLE`].
 pub const ROLE_VOTER: &str = "voter";
+/// On a helper Pod, in place of [`CLUSTER`]: name of the EtcdCluster. No Service and no PDB selects by it.
+pub const HELPER_OF: &str = "etcd-operator.cozystack.io/helper-of";
 /// On a Secret: name of the EtcdCluster that may give its password to a user. The operator never sets it.
 pub const PASSWORD_FOR: &str = "etcd-operator.cozystack.io/password-for";
 
@@ -31,6 +33,9 @@ pub const PASSWORD_FOR: &str = "etcd-operator.cozystack.io/password-for";
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Kubernetes' own: the zone of a node, and since 1.35 of a Pod, which gets it when it is bound.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// The cluster autoscaler's own annotation. Without it, the autoscaler keeps every node with a Pod of a custom kind.
+pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 
 /// Finalizer of an EtcdMember: the member is taken out of etcd before the object goes.
 pub const MEMBER_FINALIZER: &str = "etcd-operator.cozystack.io/member-cleanup";
@@ -90,6 +95,8 @@ pub const DEFRAG_POLICY: &str = "etcd-operator.cozystack.io/defrag-policy";
 pub const SCHEDULED_AT: &str = "etcd-operator.cozystack.io/scheduled-at";
 /// On the same: its number, one more than that of the newest one before it. No clock that was wrong can change their order.
 pub const SCHEDULED_NUMBER: &str = "etcd-operator.cozystack.io/scheduled-number";
+/// On a helper Pod: `metadata.generation` of the EtcdCluster that it was made from.
+pub const CLUSTER_GENERATION: &str = "etcd-operator.cozystack.io/cluster-generation";
 /// On the Pod of a sample restore: name of the EtcdSnapshot.
 pub const VERIFIES: &str = "etcd-operator.cozystack.io/verifies";
 
@@ -118,6 +125,23 @@ pub fn for_member(cluster: &str, member: &str) -> BTreeMap<String, String> {
     let mut labels = for_cluster(cluster);
     labels.insert(COMPONENT.to_owned(), member.to_owned());
     labels
+}
+
+/// Labels of a helper Pod. It has each standard key that a member has, because admission policies ask for them. The values
+/// differ, because Services select by them. No cluster has a dot in its name.
+#[must_use]
+pub fn for_helper(cluster: &str) -> BTreeMap<String, String> {
+    let instance = format!("{cluster}.helper");
+    [
+        (NAME, "etcd-snapshot"),
+        (INSTANCE, &instance),
+        (COMPONENT, "helper"),
+        (MANAGED_BY, MANAGED_BY_VALUE),
+        (HELPER_OF, cluster),
+    ]
+    .into_iter()
+    .map(|(key, value)| (key.to_owned(), value.to_owned()))
+    .collect()
 }
 
 /// Selects every Pod of the cluster.

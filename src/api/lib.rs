@@ -24,6 +24,7 @@ mod defrag;
 #[allow(unreachable_pub, reason = "see above")]
 mod defrag_policy;
 pub mod examples;
+mod helper_pods;
 #[allow(unreachable_pub, reason = "see above")]
 mod in_place;
 pub mod labels;
@@ -64,6 +65,7 @@ pub use defrag::{
 };
 pub use defrag_policy::{DefragRun, EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragPolicyStatus};
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
+pub use helper_pods::{HelperPods, HelperProxy};
 pub use in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use location::{
     BootstrapSpec, PvcSnapshotLocation, RestoreSource, RestoreSpec, S3SnapshotLocation, SnapshotLocation,
@@ -73,7 +75,7 @@ pub use options::{
     AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, LogLevel, MetricsDetail,
 };
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
-pub use quantity::{bytes, canonical};
+pub use quantity::{bytes, canonical, thousandths};
 pub use schedule::{
     EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,
     SnapshotRetention, SnapshotVerification, StoredSnapshot,

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, LocalObjectReference, ResourceRequirements, Toleration, TopologySpreadConstraint,
+    Affinity, LocalObjectReference, PodSecurityContext, ResourceRequirements, Toleration,
+    TopologySpreadConstraint,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::CustomResource;
@@ -98,6 +99,10 @@ pub struct EtcdMemberSpec {
     /// Labels that a node must have for the Pod.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_selector: BTreeMap<String, String>,
+
+    /// Security context of the Pod. Absent means user, group and fsGroup 65532.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_security_context: Option<PodSecurityContext>,
 
     /// This member is the seed: the first one, with which the cluster begins.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -247,6 +252,7 @@ impl EtcdMemberSpec {
             priority_class_name: target.priority_class_name.clone(),
             tolerations: target.tolerations.clone(),
             node_selector: target.node_selector.clone(),
+            pod_security_context: target.pod_security_context.clone(),
             bootstrap: false,
             initial_cluster: String::new(),
             cluster_token: cluster_token.into(),

@@ -15,6 +15,22 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 #[must_use]
 pub fn bytes(quantity: &Quantity) -> Option<i128> {
     let (scaled, power) = decimal(quantity)?;
+    whole(scaled, power)
+}
+
+/// The same in thousandths, in which CPU is counted.
+///
+/// ```
+/// # use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+/// assert_eq!(etcd_operator_api::thousandths(&Quantity("0.25".to_owned())), Some(250));
+/// ```
+#[must_use]
+pub fn thousandths(quantity: &Quantity) -> Option<i128> {
+    let (scaled, power) = decimal(quantity)?;
+    whole(scaled, power.checked_add(3)?)
+}
+
+fn whole(scaled: i128, power: i32) -> Option<i128> {
     Some(if power >= 0 {
         if scaled == 0 { 0 } else { scaled.checked_mul(pow10(power)?)? }
     } else {

@@ -13,8 +13,9 @@ const QUANTITY_PATTERN: &str = r"^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGT
 
 /// Properties that hold Kubernetes' own types. Their descriptions are dropped below the first level: they
 /// are 9/10 of the text, and client-side apply keeps a second copy of all of it in an annotation.
-const EMBEDDED: [&str; 6] = [
+const EMBEDDED: [&str; 7] = [
     "affinity",
+    "podSecurityContext",
     "resources",
     "topologySpreadConstraints",
     "imagePullSecrets",

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::{
     reason::Reason,
-    snapshot::ClusterState,
+    snapshot::{AgentView, ClusterState, LastWords},
     time::Time,
     verification::{Step, VerificationView},
     view::SnapshotState,
@@ -78,6 +78,8 @@ pub struct Removal {
 /// How far a deletion is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RemovalState {
+    /// The Pod has not started yet.
+    Starting,
     /// Under way.
     Running,
     /// A try failed or cannot begin, and the next one may succeed. Why.
@@ -86,8 +88,31 @@ pub enum RemovalState {
     Refused(String),
     /// The file is gone.
     Done,
-    /// The Pod has ended without a result.
+    /// The Pod will bring no result, and is to be deleted.
     Ended,
+    /// The Pod is deleted, and a finalizer keeps it.
+    Held,
+}
+
+impl RemovalState {
+    /// What the Pod shows. `succeeded` is whether its container has ended with success.
+    pub fn of(pod: &AgentView, succeeded: bool, now: Time) -> Self {
+        match (&pod.last_words, pod.given_up()) {
+            _ if pod.needs_force(now) => Self::Ended,
+            (_, Some(at)) if at <= now => Self::Held,
+            // A node that is gone must not hold anything off.
+            (_, Some(_)) => Self::Running,
+            _ if succeeded => Self::Done,
+            (Some(LastWords::Refused(why)), _) => Self::Refused(why.clone()),
+            _ if pod.ended || pod.needs_recreation(now) => Self::Ended,
+            (Some(LastWords::Failed(why)), _) => Self::Failed(why.clone()),
+            _ => match pod.obstacle(now) {
+                Some(trouble) => Self::Failed(trouble.words().to_owned()),
+                None if pod.pending.is_some() => Self::Starting,
+                None => Self::Running,
+            },
+        }
+    }
 }
 
 /// What happens next.
@@ -207,13 +232,13 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Op
 /// What follows from the Pod that deletes a file. None while it works.
 fn finish(schedule: &ScheduleView, removal: &Removal, after: &dyn Fn(Time) -> Option<Time>) -> Option<Next> {
     match (&removal.state, &removal.snapshot) {
-        (RemovalState::Running, _) => None,
+        (RemovalState::Running | RemovalState::Held, _) => None,
         (RemovalState::Ended, _) | (_, None) => Some(Next::DeletePod),
         (RemovalState::Done, Some(name)) => {
             Some(Next::Forget(name.clone(), "its stored file is deleted".to_owned()))
         }
         (RemovalState::Refused(why), Some(name)) => Some(Next::Forget(name.clone(), why.clone())),
-        (RemovalState::Failed(_), Some(name)) => {
+        (RemovalState::Starting | RemovalState::Failed(_), Some(name)) => {
             // It must not succeed later, when the snapshot is to stay after all. And it looks for the one that was the newest
             // when it began.
             let still = !schedule.suspended
@@ -330,6 +355,10 @@ fn health(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Option<Tim
             Reason::SnapshotNotDeleted,
             format!("cannot delete the file of expired EtcdSnapshot {name}: {why}. The operator tries again"),
         );
+    }
+    if matches!(schedule.removal, Some(Removal { state: RemovalState::Held, .. })) {
+        let words = "a finalizer keeps the Pod of the last deletion, so no expired snapshot is deleted. Remove the finalizer";
+        return (Reason::SnapshotNotDeleted, words.to_owned());
     }
     (Reason::ScheduleActive, "snapshots are taken as the schedule says".to_owned())
 }

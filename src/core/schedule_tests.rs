@@ -238,6 +238,29 @@ fn a_file_goes_before_its_snapshot_and_a_deletion_that_began_ends_whatever_happe
     assert_eq!(next(&schedule, past(10), &hourly), Next::DeletePod);
 }
 
+#[test]
+fn a_deletion_whose_pod_hangs_is_reported_and_begun_again_and_not_carried_out_after_a_suspension() {
+    let minutes = |n: u64| past(9) + Duration::from_secs(60 * n);
+    let pending = Some(crate::snapshot::Pending { since: past(9), waits_for: "its volumes".into() });
+    let pod = AgentView { pending, ..AgentView::default() };
+    let with = |pod: &AgentView, now| {
+        let state = RemovalState::of(pod, false, now);
+        let removal = Some(Removal { snapshot: Some("s8".into()), begun: past(9), state });
+        ScheduleView { keep_last: Some(1), removal, ..view(10, stored_at([8, 9])) }
+    };
+    let starting = with(&pod, minutes(1));
+    assert_eq!(said(&starting, minutes(1)).1, Reason::ScheduleActive);
+    assert_eq!(next(&ScheduleView { suspended: true, ..starting }, minutes(1), &hourly), Next::DeletePod);
+    assert_eq!(said(&with(&pod, minutes(2)), minutes(2)).1, Reason::SnapshotNotDeleted);
+    assert_eq!(next(&with(&pod, minutes(10)), minutes(10), &hourly), Next::DeletePod);
+    // Its node is lost.
+    let mut pod = AgentView { deleting: Some(minutes(10)), ..pod };
+    assert_eq!(said(&with(&pod, minutes(14)), minutes(14)).1, Reason::ScheduleActive);
+    assert_eq!(next(&with(&pod, minutes(15)), minutes(15), &hourly), Next::DeletePod);
+    pod.forced = true;
+    assert_eq!(said(&with(&pod, minutes(16)), minutes(16)).1, Reason::SnapshotNotDeleted);
+}
+
 proptest! {
     /// A schedule lives through jumps of both clocks, outages and failures.
     #[test]

@@ -5,7 +5,14 @@
 
 use std::time::Duration;
 
-use crate::{reason::Reason, time::Time, view::PodTrouble};
+use crate::{
+    reason::Reason,
+    time::{
+        Time,
+        timeouts::{HELPER_SLOW, HELPER_START},
+    },
+    view::PodTrouble,
+};
 
 /// Tries before a snapshot has failed. The kubelet waits longer before each, up to five minutes: a quarter of an hour in
 /// all, which outlasts a restart of the object store or of the cluster.
@@ -42,8 +49,8 @@ pub enum ClusterState {
     Formed,
 }
 
-/// The Pod of a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A helper Pod, judged by the agent's container alone: an injected sidecar may run for ever.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentView {
     /// Whether it will not be started again.
     pub ended: bool,
@@ -57,6 +64,21 @@ pub struct AgentView {
     pub trouble: Option<PodTrouble>,
     /// When it is to be gone. None if it is not being deleted.
     pub deleting: Option<Time>,
+    /// Whether its deletion no longer waits for its node. Only a finalizer can hold it then.
+    pub forced: bool,
+    /// None once its container has started.
+    pub pending: Option<Pending>,
+    /// Whether the spec of the EtcdCluster has changed since the Pod was created.
+    pub outdated: bool,
+}
+
+/// A helper Pod whose container has never started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pending {
+    /// When the Pod was created.
+    pub since: Time,
+    /// What its status shows it to wait for.
+    pub waits_for: String,
 }
 
 impl AgentView {
@@ -64,6 +86,41 @@ impl AgentView {
     /// its Node object is deleted. So no event comes.
     pub fn given_up(&self) -> Option<Time> {
         self.deleting.map(|due| due + OVERDUE)
+    }
+
+    /// Whether the Pod is to be deleted without waiting for its node any longer.
+    pub fn needs_force(&self, now: Time) -> bool {
+        !self.forced && self.given_up().is_some_and(|at| at <= now)
+    }
+
+    /// What keeps it from running. The kubelet reports a volume that does not attach only in Events, so time alone counts too.
+    pub fn obstacle(&self, now: Time) -> Option<PodTrouble> {
+        self.trouble.clone().or_else(|| {
+            let pending = self.pending.as_ref().filter(|pending| now >= pending.since + HELPER_SLOW)?;
+            Some(PodTrouble::CannotStart(format!(
+                "the Pod has not started within {} minutes: it waits for {}. See the Pod's events",
+                HELPER_SLOW.as_secs() / 60,
+                pending.waits_for
+            )))
+        })
+    }
+
+    /// Whether it is in trouble, and the spec that may correct this has not reached it.
+    pub fn misses_correction(&self, now: Time) -> bool {
+        let fails = matches!(self.last_words, Some(LastWords::Failed(_))) || self.obstacle(now).is_some();
+        self.outdated && fails && !self.running
+    }
+
+    /// Whether the Pod is to be created again from the current spec.
+    pub fn needs_recreation(&self, now: Time) -> bool {
+        let late = self.pending.as_ref().is_some_and(|pending| now >= pending.since + HELPER_START);
+        self.deleting.is_none() && (late || self.misses_correction(now))
+    }
+
+    /// When to look again even without news. None if no such time lies ahead.
+    pub fn due(&self, now: Time) -> Option<Time> {
+        let start = self.pending.iter().flat_map(|p| [p.since + HELPER_SLOW, p.since + HELPER_START]);
+        start.chain(self.given_up()).filter(|due| *due > now).min()
     }
 }
 
@@ -150,7 +207,7 @@ pub enum Next {
     Say(Cause),
     /// Make the Pod.
     CreatePod,
-    /// Delete the Pod.
+    /// Delete the Pod, by force if [`AgentView::needs_force`].
     DeletePod,
     /// Nothing is left to do.
     Done,
@@ -174,12 +231,13 @@ pub fn next(snapshot: &SnapshotView, now: Time) -> Next {
         Some(LastWords::Failed(why)) if pod.tries >= TRIES && !pod.running => {
             Cause::OutOfTries { why: why.clone(), node_lost }
         }
+        _ if pod.pending.is_some() && pod.needs_force(now) => return Next::DeletePod,
         _ if node_lost => Cause::NodeLost,
-        // Its node threw it out.
-        _ if pod.ended => return Next::DeletePod,
+        // Its node threw it out, or it does not get to run.
+        _ if pod.ended || pod.needs_recreation(now) => return Next::DeletePod,
         Some(LastWords::Failed(why)) => Cause::Retried(why.clone()),
-        None => match &pod.trouble {
-            Some(trouble) => Cause::Trouble(trouble.clone()),
+        None => match pod.obstacle(now) {
+            Some(trouble) => Cause::Trouble(trouble),
             None if pod.running => Cause::Running,
             None => Cause::Starting,
         },
@@ -211,7 +269,14 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             "the Pod that takes the snapshot has been terminating for more than 5 minutes: its node does not answer",
         ),
         Cause::Retried(why) => (Reason::SnapshotRetried, format!("{why}. The operator tries again")),
-        Cause::Trouble(trouble) => say(trouble.reason(), trouble.words()),
+        Cause::Trouble(trouble) => (
+            trouble.reason(),
+            format!(
+                "{}. The operator creates the Pod again after {} minutes, or when you edit the EtcdCluster",
+                trouble.words().trim_end_matches('.'),
+                HELPER_START.as_secs() / 60
+            ),
+        ),
         Cause::Running => say(Reason::SnapshotRunning, "the snapshot is being taken"),
         Cause::Starting => say(
             Reason::SnapshotStarting,
@@ -256,7 +321,7 @@ mod tests {
     }
 
     fn agent(tries: u32, last_words: Option<LastWords>) -> AgentView {
-        AgentView { ended: false, running: false, tries, last_words, trouble: None, deleting: None }
+        AgentView { tries, last_words, ..AgentView::default() }
     }
 
     fn said(snapshot: &SnapshotView) -> (Phase, Reason) {
@@ -316,6 +381,49 @@ mod tests {
         assert_eq!(said(&view(Some(ended))), (Phase::Failed, Reason::SnapshotFailed));
         let stored = AgentView { last_words: Some(LastWords::Stored), ..stuck };
         assert_eq!(said(&view(Some(stored))), (Phase::Complete, Reason::SnapshotStored));
+    }
+
+    fn pending(seconds: u64) -> AgentView {
+        let pending = Pending { since: Time(NOW.0 - seconds * 1_000), waits_for: "its volumes".into() };
+        AgentView { pending: Some(pending), ..AgentView::default() }
+    }
+
+    #[test]
+    fn a_pod_that_does_not_start_is_reported_after_two_minutes_and_created_again_after_ten() {
+        assert_eq!(said(&view(Some(pending(119)))), (Phase::Started, Reason::SnapshotStarting));
+        let Next::Say(cause) = next(&view(Some(pending(120))), NOW) else { panic!() };
+        let (reason, words) = explain(&cause);
+        assert!(reason == Reason::PodCannotStart && words.contains("waits for its volumes"), "{words}");
+        assert_eq!(next(&view(Some(pending(600))), NOW), Next::DeletePod);
+        for age in [119, 599] {
+            assert_eq!(pending(age).due(NOW), Some(NOW + Duration::from_secs(1)), "no event would come");
+        }
+    }
+
+    #[test]
+    fn an_edit_of_the_cluster_replaces_a_pod_in_trouble_and_no_other() {
+        let no_node = AgentView { trouble: Some(PodTrouble::Unschedulable("a taint".into())), ..pending(1) };
+        let failed = agent(1, Some(LastWords::Failed("no route".into())));
+        for (pod, replaced) in [
+            (no_node, true),
+            (AgentView { running: true, ..failed.clone() }, false),
+            (failed, true),
+            (pending(1), false),
+            (agent(1, Some(LastWords::Stored)), false),
+        ] {
+            assert_ne!(next(&view(Some(pod.clone())), NOW), Next::DeletePod);
+            let seen = view(Some(AgentView { outdated: true, ..pod }));
+            assert_eq!(next(&seen, NOW) == Next::DeletePod, replaced, "{seen:?}");
+        }
+    }
+
+    #[test]
+    fn a_pod_that_never_started_on_a_lost_node_is_deleted_by_force_once() {
+        let stuck = AgentView { deleting: Some(Time(NOW.0 - 300_000)), ..pending(900) };
+        assert!(stuck.needs_force(NOW));
+        assert_eq!(next(&view(Some(stuck.clone())), NOW), Next::DeletePod);
+        let held = AgentView { forced: true, ..stuck };
+        assert_eq!(said(&view(Some(held))), (Phase::Failed, Reason::SnapshotFailed));
     }
 
     #[test]

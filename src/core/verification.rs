@@ -54,7 +54,7 @@ pub struct Sample {
     pub begun: Time,
     /// Whether it mounts the volume that snapshots are stored on.
     pub on_volume: bool,
-    /// Whether it has ended with success.
+    /// Whether its container has ended with success.
     pub passed: bool,
     /// Its container.
     pub agent: AgentView,
@@ -98,7 +98,11 @@ impl Sample {
             _ if now < self.deadline() => return None,
             _ if self.has_started() => format!("it did not end within {} hours", LONGEST.as_secs() / 3_600),
             _ => {
-                let why = agent.trouble.as_ref().map_or("see the events of the namespace", |trouble| trouble.words());
+                let why = match (&agent.trouble, &agent.pending) {
+                    (Some(trouble), _) => trouble.words().to_owned(),
+                    (None, Some(pending)) => format!("it waits for {}", pending.waits_for),
+                    (None, None) => "see the events of the namespace".to_owned(),
+                };
                 format!("its Pod did not start within {} minutes: {why}", LONGEST_START.as_secs() / 60)
             }
         })
@@ -113,6 +117,9 @@ impl VerificationView {
 
     /// What follows from the Pod. None if there is none, or while it works. `saving` is whether a snapshot is being taken.
     pub(crate) fn finish(&self, saving: bool, now: Time) -> Option<Step> {
+        if let Some(lost) = self.pods.iter().find(|pod| pod.agent.needs_force(now)) {
+            return Some(Step::DeletePod(lost.snapshot.clone()));
+        }
         let pod = self.pod()?;
         let mut recorded = self.passed.iter().chain(&self.failed);
         if self.interval.is_none()
@@ -124,7 +131,8 @@ impl VerificationView {
         if pod.passed {
             return Some(Step::Passed(ended("etcd started on its data and served a read".to_owned())));
         }
-        pod.failure(saving, now).map(ended).map(Step::Failed)
+        let again = || pod.agent.misses_correction(now).then(|| Step::DeletePod(pod.snapshot.clone()));
+        pod.failure(saving, now).map(ended).map(Step::Failed).or_else(again)
     }
 
     /// The sample restore that is due. `stored` has each stored snapshot with the time that it was due, oldest first.

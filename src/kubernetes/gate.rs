@@ -175,8 +175,19 @@ impl Writer {
     /// # Errors
     /// See [`Writer::create`].
     pub async fn delete<K: Stored>(&self, effect: Effect, target: &Target) -> Result<Deleted, ApiFailure> {
+        self.delete_within::<K>(effect, target, None).await
+    }
+
+    /// The same with another grace period. With 0 a Pod goes although its containers may still run, so never for a member's.
+    pub(crate) async fn delete_within<K: Stored>(
+        &self,
+        effect: Effect,
+        target: &Target,
+        grace_period_seconds: Option<u32>,
+    ) -> Result<Deleted, ApiFailure> {
         let api: Api<K> = Api::namespaced(self.client.0.clone(), &target.namespace);
         let params = DeleteParams {
+            grace_period_seconds,
             propagation_policy: Some(PropagationPolicy::Background),
             preconditions: Some(Preconditions {
                 uid: Some(target.uid.clone()),

@@ -28,6 +28,7 @@ pub mod defrags;
 pub mod events;
 pub mod failure;
 pub mod gate;
+mod helper_pods;
 mod in_place;
 pub mod lease;
 pub mod meaning;

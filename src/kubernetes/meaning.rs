@@ -101,6 +101,8 @@ fn meaning(spec: &ObservedClusterSpec) -> Fields {
     let mut spec = spec.clone();
     spec.storage.size = canonical(&spec.storage.size);
     spec.resources = Some(amounts(objects::resources(spec.resources)));
+    let security = objects::security_context(spec.pod_security_context.as_ref());
+    spec.pod_security_context = (security != objects::security_context(None)).then_some(security);
     if let Some(extra) = &mut spec.additional_metadata {
         // Keys that builders drop mean nothing.
         for entries in [&mut extra.labels, &mut extra.annotations] {

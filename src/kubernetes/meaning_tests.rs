@@ -126,6 +126,18 @@ fn fields() -> Vec<(&'static str, Vec<Vec<Value>>)> {
                 vec![json!([{"name": "a"}])],
             ],
         ),
+        (
+            "podSecurityContext",
+            vec![
+                vec![
+                    Value::Null,
+                    json!({"runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532, "fsGroupChangePolicy": "OnRootMismatch"}),
+                ],
+                vec![json!({}), json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}})],
+                vec![json!({"runAsUser": 0}), json!({"runAsUser": 0, "runAsNonRoot": false})],
+                vec![json!({"supplementalGroups": [1, 2]}), json!({"supplementalGroups": [2, 1]})],
+            ],
+        ),
         ("priorityClassName", vec![vec![Value::Null, json!("")], vec![json!("high")]]),
         (
             "tolerations",
@@ -185,6 +197,12 @@ fn the_number_of_members_is_no_part_of_what_they_are_made_from() {
     assert_eq!((three.template, three.blueprint), (five.template, five.blueprint));
 }
 
+#[test]
+fn the_settings_of_helper_pods_are_no_part_of_what_members_are_made_from() {
+    let settings = json!({"resources": {"limits": {"cpu": "1"}}, "proxy": {"httpsProxy": "http://proxy"}});
+    assert_eq!(of(&json!({"helperPods": settings})), of(&json!({})));
+}
+
 /// The names of the lists, and of the maps with free keys, below `schema`.
 fn names(schema: &Value, lists: &mut BTreeSet<String>, maps: &mut BTreeSet<String>) {
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
@@ -217,6 +235,8 @@ fn every_list_that_members_are_made_from_is_a_set_and_every_map_is_known() {
         "nodeSelectorTerms",
         "preferredDuringSchedulingIgnoredDuringExecution",
         "requiredDuringSchedulingIgnoredDuringExecution",
+        "supplementalGroups",
+        "sysctls",
         "tolerations",
         "topologySpreadConstraints",
         "values",

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use etcd_operator_api::{
     EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, Reason, SnapshotPhase,
-    SnapshotReport, StoredSnapshot, conditions, labels, names,
+    StoredSnapshot, conditions, labels, names,
 };
 use etcd_operator_core::{
     ids::Uid,
@@ -23,11 +23,11 @@ use crate::{
     calendar::{Calendar, from, timestamp},
     failure::ApiFailure,
     gate::{Created, Deleted, Target},
+    helper_pods::{agent, succeeded},
     in_place, objects,
     per_object::{After, PerObject, Steps, Tools},
-    snapshots::{ended, progress, report, state},
+    snapshots::{progress, state},
     stores::Stores,
-    view,
 };
 
 pub use figures::{ScheduleFigures, ScheduleReads};
@@ -61,7 +61,7 @@ impl Steps for Schedule {
             }
         };
         let pod = self.pods(schedule).into_iter().rfind(|pod| verification::snapshot_of(pod).is_none());
-        let view = self.look(schedule, &snapshots, pod.as_deref());
+        let view = self.look(schedule, &snapshots, pod.as_deref(), from(now));
         let decided = next(&view, from(now), &|time| calendar.after(time));
         let named = |name: &str| {
             let found = snapshots.iter().find(|snapshot| snapshot.name_any() == name);
@@ -74,12 +74,14 @@ impl Steps for Schedule {
             }
             Next::Forget(name, words) => self.forget(schedule, named(&name)?, &words).await,
             Next::DeletePod => match &pod {
-                Some(pod) => self.0.delete_pod(pod).await,
+                Some(pod) => self.0.delete_helper(pod).await,
                 None => Ok(After::Look),
             },
             Next::Verify(step) => self.verify(schedule, step, from(now)).await,
             Next::Say(said) => {
-                let due = said.due.into_iter().chain(view.verification.due(from(now))).min();
+                let pods = self.pods(schedule);
+                let pods = pods.iter().filter_map(|pod| agent(pod, None).due(from(now)));
+                let due = said.due.into_iter().chain(view.verification.due(from(now))).chain(pods).min();
                 self.say(schedule, &snapshots, said, now).await?;
                 Ok(After::rest_until(due, from(now)))
             }
@@ -114,6 +116,7 @@ impl Schedule {
         schedule: &EtcdSnapshotSchedule,
         snapshots: &[Arc<EtcdSnapshot>],
         pod: Option<&Pod>,
+        now: etcd_operator_core::time::Time,
     ) -> ScheduleView {
         let (spec, status) = (&schedule.spec, schedule.status.as_ref());
         let cluster = self.cluster(schedule);
@@ -128,7 +131,7 @@ impl Schedule {
         let since = success.or_else(|| schedule.creation_timestamp());
         ScheduleView {
             suspended: spec.suspend,
-            cluster: cluster.map_or(ClusterState::Absent, |cluster| state(&cluster)),
+            cluster: cluster.as_deref().map_or(ClusterState::Absent, state),
             members_differ,
             serves,
             promised: status.and_then(|status| Some(from(status.next_schedule_time.as_ref()?.0))),
@@ -136,8 +139,8 @@ impl Schedule {
             since: since.map(|time| from(time.0)).unwrap_or_default(),
             keep_last: retention.and_then(|retention| usize::try_from(retention.keep_last?).ok()),
             keep_for: days.map(|days| Duration::from_secs(days * 24 * 3_600)),
-            removal: pod.map(|pod| removal(pod, snapshots)),
-            verification: verification::look(schedule, &self.pods(schedule)),
+            removal: pod.map(|pod| removal(pod, cluster.as_deref(), snapshots, now)),
+            verification: verification::look(schedule, cluster.as_deref(), &self.pods(schedule)),
         }
     }
 
@@ -193,7 +196,7 @@ impl Schedule {
             )
         })?;
         let pod = objects::deletion_pod(schedule, expired, newest, &cluster, image).map_err(unbuilt)?;
-        Ok(match self.0.writer.create(Effect::CreatePod, &pod).await? {
+        Ok(match self.0.create_helper(pod, &cluster).await? {
             Created::New(_) => After::Look,
             // Its last Pod is still on its way out.
             Created::Exists => After::Pause,
@@ -282,29 +285,20 @@ fn taken(snapshot: &EtcdSnapshot, schedule: &EtcdSnapshotSchedule, began: Option
 }
 
 /// What the Pod that deletes a file shows.
-fn removal(pod: &Pod, snapshots: &[Arc<EtcdSnapshot>]) -> Removal {
+fn removal(
+    pod: &Pod,
+    cluster: Option<&EtcdCluster>,
+    snapshots: &[Arc<EtcdSnapshot>],
+    now: etcd_operator_core::time::Time,
+) -> Removal {
     let is_for = |snapshot: &&Arc<EtcdSnapshot>| {
         let uid = snapshot.uid().unwrap_or_default();
         names::snapshot_pod(&snapshot.name_any(), &uid) == pod.name_any()
     };
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    let container = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?.first());
-    let state = match (phase, ended(pod).map(report)) {
-        // A node that is gone must not hold anything off.
-        _ if pod.metadata.deletion_timestamp.is_some() => RemovalState::Running,
-        (Some("Succeeded"), _) => RemovalState::Done,
-        (_, Some(SnapshotReport::Refused(why))) => RemovalState::Refused(why),
-        (Some("Failed"), _) => RemovalState::Ended,
-        (_, Some(SnapshotReport::Failed(why))) => RemovalState::Failed(why),
-        (_, Some(SnapshotReport::Stored(_)) | None) => match view::trouble(pod, container) {
-            Some(trouble) => RemovalState::Failed(trouble.words().to_owned()),
-            None => RemovalState::Running,
-        },
-    };
     Removal {
         snapshot: snapshots.iter().find(is_for).map(|snapshot| snapshot.name_any()),
         begun: pod.creation_timestamp().map(|time| from(time.0)).unwrap_or_default(),
-        state,
+        state: RemovalState::of(&agent(pod, cluster), succeeded(pod), now),
     }
 }
 

@@ -107,6 +107,13 @@ impl Scene {
     }
 }
 
+/// The status of a Pod whose own container has succeeded, and whose injected sidecar runs on.
+fn beside_a_sidecar(own: &str) -> Value {
+    let container = |name: &str, state: Value| json!({"name": name, "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": state});
+    json!({"phase": "Running", "containerStatuses": [container("istio-proxy", json!({"running": {}})),
+        container(own, json!({"terminated": {"exitCode": 0}}))]})
+}
+
 /// The status of a cluster whose condition Available says this.
 fn says(available: &str, reason: &str) -> Value {
     json!({"clusterID": "ab", "conditions": [{"type": "Available", "status": available, "reason": reason,
@@ -163,7 +170,7 @@ async fn a_snapshot_that_is_not_kept_goes_after_its_file_and_leaves_no_pod() {
     let (reason, words) = scene.said();
     // Nothing was stored for a year.
     assert_eq!(reason, "StaleBackup", "{words}");
-    scene.show::<Pod>(&path, |pod| pod["status"] = json!({"phase": "Succeeded"}));
+    scene.show::<Pod>(&path, |pod| pod["status"] = beside_a_sidecar("snapshot-agent"));
     assert_eq!(scene.step().await, After::Look);
     assert_eq!(scene.snapshots(), ["nightly-10", "nightly-11"]);
     scene.steps.stores().removed::<EtcdSnapshot>("ns", "nightly-9", "nightly-9-123456789");
@@ -182,7 +189,7 @@ async fn a_sample_restore_runs_in_a_bounded_pod_that_is_no_member_and_its_result
     let scene = Scene::new(json!({"schedule": "@daily", "verify": {}}), before, &[(1, "Complete")]).await;
     assert_eq!(scene.step().await, After::Look);
     let pod = scene.api.get(SAMPLE).unwrap();
-    let own = json!({labels::NAME: "etcd-snapshot", labels::MANAGED_BY: labels::MANAGED_BY_VALUE});
+    let own = json!(labels::for_helper("db"));
     assert_eq!(pod["metadata"]["labels"], own, "a Service or a budget may select it");
     let (spec, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
     assert_eq!(spec["initContainers"][0]["image"], "operator:1");
@@ -197,7 +204,7 @@ async fn a_sample_restore_runs_in_a_bounded_pod_that_is_no_member_and_its_result
 
     scene.show::<Pod>(SAMPLE, |pod| {
         pod["metadata"]["creationTimestamp"] = json!(then);
-        pod["status"] = json!({"phase": "Succeeded"});
+        pod["status"] = beside_a_sidecar("restore");
     });
     assert_eq!(scene.step().await, After::Look);
     assert_eq!(scene.step().await, After::Pause);
@@ -231,6 +238,37 @@ async fn a_snapshot_whose_pod_is_refused_says_so_and_so_does_its_schedule() {
     scene.step().await;
     let (_, words) = scene.said();
     assert!(words.contains("nightly-1: the API server refuses the Pod"), "{words}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_whose_pod_does_not_start_says_why_and_gets_a_pod_from_the_edited_spec() {
+    let scene = Scene::new(json!({"schedule": "@yearly"}), json!({}), &[(1, "Pending")]).await;
+    let steps = crate::snapshots::Snapshot(scene.steps.0.clone());
+    let step =
+        async || steps.step(&steps.stores().get::<EtcdSnapshot>("ns", "nightly-1").unwrap()).await.unwrap();
+    let path = "/api/v1/namespaces/ns/pods/nightly-1-nightly-";
+    step().await;
+    scene.show::<Pod>(path, |pod| {
+        pod["metadata"]["creationTimestamp"] =
+            json!((Timestamp::now() - Duration::from_secs(150)).to_string());
+        pod["spec"]["nodeName"] = json!("n1");
+        pod["status"] = json!({"conditions": [{"type": "PodReadyToStartContainers", "status": "False"}]});
+    });
+    step().await;
+    assert!(matches!(step().await, After::Rest(rest) if rest.as_secs() <= 450), "nothing would end the wait");
+    scene.step().await;
+    let (_, words) = scene.said();
+    assert!(words.contains("waits for its volumes or its network on node n1"), "{words}");
+
+    scene.show::<EtcdCluster>(&format!("{GROUP}/etcdclusters/db"), |cluster| {
+        cluster["metadata"]["generation"] = json!(2);
+        cluster["spec"]["nodeSelector"] = json!({"zone": "a"});
+    });
+    let old = scene.api.get(path).unwrap();
+    step().await;
+    steps.stores().removed::<Pod>("ns", "nightly-1-nightly-", old["metadata"]["uid"].as_str().unwrap());
+    step().await;
+    assert_eq!(scene.api.get(path).unwrap()["spec"]["nodeSelector"], json!({"zone": "a"}));
 }
 
 #[tokio::test(start_paused = true)]

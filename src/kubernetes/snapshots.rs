@@ -10,7 +10,7 @@ use etcd_operator_api::{
 use etcd_operator_core::{
     ids::Uid,
     reason::Reason,
-    snapshot::{AgentView, Cause, ClusterState, LastWords, Next, Phase, SnapshotView, explain, next},
+    snapshot::{Cause, ClusterState, Next, Phase, SnapshotView, explain, next},
     view::SnapshotState,
 };
 use etcd_operator_failpoints::Effect;
@@ -25,12 +25,12 @@ use crate::{
     calendar::from,
     failure::ApiFailure,
     gate::{Created, Target},
+    helper_pods::agent,
     in_place,
     objects::{self, BuildError},
     patch::diff_of,
     per_object::{After, PerObject, Steps, Tools, was_refused},
     stores::{Stored, Stores},
-    view,
 };
 
 /// The tasks of all EtcdSnapshots.
@@ -103,7 +103,7 @@ impl Tools {
             Next::Say(cause) => {
                 let (reason, words) = (K::EXPLAIN)(&cause);
                 let after = self.say(snapshot, pod.as_deref(), cause.phase(), reason, words).await?;
-                let due = seen.pod.as_ref().and_then(AgentView::given_up);
+                let due = seen.pod.as_ref().and_then(|pod| pod.due(now));
                 Ok(if after == After::Wait && due.is_some() { After::rest_until(due, now) } else { after })
             }
             Next::CreatePod => match self.create_pod(snapshot).await {
@@ -115,8 +115,8 @@ impl Tools {
                 other => other,
             },
             Next::DeletePod => match &pod {
-                Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete_pod(pod).await,
-                _ => Ok(After::Wait),
+                Some(pod) => self.delete_helper(pod).await,
+                None => Ok(After::Wait),
             },
         }
     }
@@ -128,8 +128,8 @@ impl Tools {
         SnapshotView {
             ended: matches!(phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed))
                 || snapshot.reported().is_some_and(|status| was_refused(&status.conditions)),
-            cluster: cluster.map_or(ClusterState::Absent, |cluster| state(&cluster)),
-            pod: pod.map(agent),
+            cluster: cluster.as_deref().map_or(ClusterState::Absent, state),
+            pod: pod.map(|pod| agent(pod, cluster.as_deref())),
             image_known: self.image.is_some(),
             // The store has no claims but those of members.
             into_member: snapshot.place().pvc.as_ref().is_some_and(|pvc| {
@@ -147,15 +147,11 @@ impl Tools {
         let members = self.stores.owned_by::<EtcdMember>(&cluster.uid().unwrap_or_default().into());
         let pod = snapshot.pod(&cluster, &members, image);
         let pod = pod.map_err(|error| ApiFailure::Other(error.to_string()))?;
-        Ok(match self.writer.create(Effect::CreatePod, &pod).await? {
+        Ok(match self.create_helper(pod, &cluster).await? {
             Created::New(_) => After::Look,
             // Ours, and the store shows it soon, or a foreign one.
             Created::Exists => After::Pause,
         })
-    }
-
-    pub(crate) async fn delete_pod(&self, pod: &Pod) -> Result<After, ApiFailure> {
-        self.writer.delete::<Pod>(Effect::DeletePod, &Target::of(pod)?).await.map(|_| After::Pause)
     }
 
     async fn say<K: AgentTask>(
@@ -214,26 +210,6 @@ pub(crate) fn progress(snapshot: &EtcdSnapshot) -> SnapshotState {
     }
 }
 
-/// The Pod that takes a snapshot.
-pub(crate) fn agent(pod: &Pod) -> AgentView {
-    let status = pod.status.as_ref();
-    let container = status.and_then(|status| status.container_statuses.as_ref()?.first());
-    let now = container.and_then(|c| c.state.as_ref()?.terminated.as_ref());
-    let restarts = container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or_default());
-    AgentView {
-        ended: matches!(status.and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded")),
-        running: container.is_some_and(view::is_running),
-        tries: restarts + u32::from(now.is_some()),
-        last_words: ended(pod).map(|end| match report(end) {
-            SnapshotReport::Stored(_) => LastWords::Stored,
-            SnapshotReport::Failed(why) => LastWords::Failed(why),
-            SnapshotReport::Refused(why) => LastWords::Refused(why),
-        }),
-        trouble: view::trouble(pod, container),
-        deleting: pod.metadata.deletion_timestamp.as_ref().map(view::time),
-    }
-}
-
 /// The last end of the Pod's container.
 pub(crate) fn ended(pod: &Pod) -> Option<&ContainerStateTerminated> {
     let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
@@ -246,7 +222,8 @@ pub(crate) fn report(end: &ContainerStateTerminated) -> SnapshotReport {
     let said = end.message.as_deref().and_then(|text| serde_json::from_str(text).ok());
     said.unwrap_or_else(|| {
         let why = end.reason.as_deref().unwrap_or("no reason given");
-        SnapshotReport::Failed(format!("its process ended with code {} ({why})", end.exit_code))
+        let advice = if why == "OOMKilled" { ". Raise helperPods.resources.limits.memory" } else { "" };
+        SnapshotReport::Failed(format!("its process ended with code {} ({why}){advice}", end.exit_code))
     })
 }
 

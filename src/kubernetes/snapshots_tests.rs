@@ -54,6 +54,6 @@ async fn a_snapshot_on_a_node_that_is_gone_fails_although_no_event_comes() {
     let After::Rest(rest) = after else { panic!("{after:?}: nothing would ever wake it") };
     assert!((200..=240).contains(&rest.as_secs()), "{rest:?}");
     let (after, status) = settled(301).await;
-    assert_eq!((after, &status["phase"]), (After::Wait, &json!("Failed")));
+    assert_eq!((after, &status["phase"]), (After::Pause, &json!("Failed")), "its Pod is deleted by force");
     assert_eq!(status["conditions"][0]["reason"], "SnapshotFailed");
 }

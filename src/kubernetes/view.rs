@@ -22,7 +22,7 @@ use kube::ResourceExt;
 
 use crate::{
     decoded::{LARGEST_SPEC, weight},
-    in_place, meaning,
+    helper_pods, in_place, meaning,
     objects::{self, is_controlled_by},
     owned::metadata::missing,
     recovery,
@@ -193,8 +193,8 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let phase = status.phase.as_deref();
     let policy = object.spec.as_ref().and_then(|s| s.restart_policy.as_deref());
     let restore = match phase {
-        _ if policy != Some("OnFailure") => None,
-        Some("Succeeded") => Some(Restore::Done),
+        _ if !objects::is_restore(object) => None,
+        _ if helper_pods::succeeded(object) => Some(Restore::Done),
         Some("Failed") => None,
         _ if container.is_some_and(is_running) => Some(Restore::Running),
         _ => Some(Restore::Waiting),
@@ -205,7 +205,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         ours: is_controlled_by(&object.metadata, &owner_uid),
         created: object.metadata.creation_timestamp.as_ref().map(time).unwrap_or_default(),
         deleting: object.metadata.deletion_timestamp.is_some(),
-        ended: matches!(phase, Some("Failed" | "Succeeded")),
+        ended: matches!(phase, Some("Failed" | "Succeeded")) || restore == Some(Restore::Done),
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
         zone: object.labels().get(labels::ZONE).cloned(),

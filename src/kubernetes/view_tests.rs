@@ -498,5 +498,10 @@ fn a_snapshot_is_being_restored_only_while_something_runs() {
     assert_eq!((starts.restore, starts.trouble), (Some(Restore::Waiting), None));
     let runs = restoring("Running", ended.clone(), json!({"running": {}}));
     assert_eq!((runs.restore, runs.trouble), (Some(Restore::Running), None));
+    // An injected sidecar keeps the Pod running.
+    let done = restoring("Running", ended.clone(), ended.clone());
+    assert_eq!((done.restore, done.ended), (Some(Restore::Done), true));
+    let failed = restoring("Running", ended.clone(), json!({"terminated": {"exitCode": 1}}));
+    assert_eq!((failed.restore, failed.ended), (Some(Restore::Waiting), false));
     assert_eq!(restoring("Succeeded", ended.clone(), ended).restore, Some(Restore::Done));
 }

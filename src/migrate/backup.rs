@@ -153,7 +153,11 @@ async fn wait(api: &Api, namespace: &str, name: &str) -> Result<String, Failure>
     loop {
         let pod: Option<Pod> = api.get(namespace, name).await?;
         let status = pod.and_then(|pod| pod.status).unwrap_or_default();
-        let container = status.container_statuses.as_ref().and_then(|all| all.first());
+        let container = status
+            .container_statuses
+            .iter()
+            .flatten()
+            .find(|c| c.name == etcd_operator_api::names::SNAPSHOT_CONTAINER);
         let states = container.into_iter().flat_map(|c| [c.state.as_ref(), c.last_state.as_ref()]);
         let end = states.flatten().find_map(|state| state.terminated.as_ref()?.message.clone());
         let refused = |why: String| Err(Failure::Refused(format!("no backup: {why}. Nothing was changed")));

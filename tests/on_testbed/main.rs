@@ -30,6 +30,7 @@ mod found;
 mod growth;
 mod handover;
 mod healing;
+mod helper_pods;
 mod life;
 mod loss;
 mod memory;

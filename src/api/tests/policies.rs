@@ -110,6 +110,7 @@ fn a_tenant_may_use_what_is_listed_and_nothing_else() {
             "additionalMetadata": {"labels": {"team": "a"}, "annotations": {"example.com/contact": "b"}},
             "priorityClassName": "tenant", "nodeSelector": {"topology.kubernetes.io/zone": "a"},
             "tolerations": [{"key": "dedicated", "operator": "Exists"}], "affinity": {"podAntiAffinity": {}},
+            "podSecurityContext": {"runAsUser": 1000, "fsGroup": 1000},
         }),
         json!({}),
     );
@@ -126,6 +127,9 @@ fn a_tenant_may_use_what_is_listed_and_nothing_else() {
         (json!({"tolerations": [{"operator": "Exists"}]}), "tolerations"),
         (json!({"nodeSelector": {"node-role.kubernetes.io/control-plane": ""}}), "nodeSelector"),
         (json!({"affinity": {"nodeAffinity": {}}}), "affinity.nodeAffinity"),
+        (json!({"podSecurityContext": {"runAsUser": 0}}), "podSecurityContext"),
+        (json!({"podSecurityContext": {"runAsNonRoot": false}}), "podSecurityContext"),
+        (json!({"podSecurityContext": {"seccompProfile": {"type": "Unconfined"}}}), "podSecurityContext"),
     ] {
         let mut cluster = cluster(spec, json!({}));
         let refused = refusals("tenants", &cluster, None);

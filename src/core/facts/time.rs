@@ -37,6 +37,10 @@ pub mod timeouts {
     pub const GUARD_TURN: Duration = Duration::from_secs(20);
     /// How long an asker waits for the guard's answer before it asks again.
     pub const QUESTION: Duration = Duration::from_secs(45);
+    /// How long a helper Pod may take to start before the status warns. The kubelet waits as long for a volume.
+    pub const HELPER_SLOW: Duration = Duration::from_secs(120);
+    /// How long a helper Pod may take to start before it is created again: enough for a new node and two images.
+    pub const HELPER_START: Duration = Duration::from_secs(600);
     /// One call to the API server.
     pub const API_CALL: Duration = Duration::from_secs(10);
     /// One defragmentation, which no shorter limit may end: etcd goes on with it whether anybody waits or not. 8 GB, the most that

@@ -9,6 +9,7 @@ use crate::{
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     space,
+    topics::restore,
     view::Presence,
     volume::is_foreign,
     volume::is_memory_lost,
@@ -31,6 +32,9 @@ pub(super) fn trouble(s: &ClusterSituation) -> Option<Told> {
         }
         if let Some(words) = &m.refused {
             return Some((Reason::ObjectRefused, format!("member {name}: {words}")));
+        }
+        if let Some(words) = restore::stalled(m, s.now) {
+            return Some((Reason::PodCannotStart, words));
         }
         // A Pod that says itself what keeps it from running says more.
         let silent = m.pod.present().is_none_or(|pod| pod.trouble.is_none());

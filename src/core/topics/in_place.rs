@@ -246,11 +246,19 @@ fn trouble(s: &ClusterSituation, r: &InPlace) -> Option<String> {
         RestoreStage::Preparing | RestoreStage::Starting => {
             let m = s.staged.as_ref()?;
             match m.pod.present().and_then(|pod| pod.trouble.as_ref()) {
+                // The old members are not in the way of a volume.
+                Some(PodTrouble::Unschedulable(why)) if names_a_volume(why) => Some(format!(
+                    "Pod {name}: {why}. The Pod needs a node that suits a member and has the volumes of both the snapshot and the member"
+                )),
                 Some(PodTrouble::Unschedulable(why)) if r.stage == RestoreStage::Preparing => Some(format!(
                     "Pod {name}: {why}. If no node has room beside the old members, set restoreInPlace.stopFirst"
                 )),
                 Some(trouble) => Some(format!("Pod {name}: {}", trouble.words())),
-                None => m.refused.as_ref().map(|why| format!("member {name}: {why}")),
+                None => m
+                    .refused
+                    .as_ref()
+                    .map(|why| format!("member {name}: {why}"))
+                    .or_else(|| restore::stalled(m, s.now)),
             }
         }
         RestoreStage::Saving => match s.cluster.in_place.as_ref()?.snapshot.as_ref()? {
@@ -262,6 +270,13 @@ fn trouble(s: &ClusterSituation, r: &InPlace) -> Option<String> {
         },
         _ => None,
     }
+}
+
+/// Whether the scheduler names a volume or a claim among its reasons. A node's limit of volumes is no fault of a volume.
+fn names_a_volume(why: &str) -> bool {
+    why.to_lowercase().split(", ").any(|part| {
+        (part.contains("volume") || part.contains("pvc(s)")) && !part.contains("max volume count")
+    })
 }
 
 fn stage_words(s: &ClusterSituation, r: &InPlace) -> Told {

@@ -12,7 +12,9 @@ const ADVICE: &str = "The operator repairs that within seconds. If it lasts, see
 
 pub(super) fn findings(seen: &Seen, around: &Around) -> Vec<Finding> {
     let cluster = seen.cluster.name_any();
-    let bare = seen.pods.iter().filter(|pod| pod.labels().get(labels::CLUSTER) != Some(&cluster));
+    // The Pod of a restore has a member's name, and is behind no Service on purpose.
+    let members = seen.pods.iter().filter(|pod| !pod.labels().contains_key(labels::HELPER_OF));
+    let bare = members.filter(|pod| pod.labels().get(labels::CLUSTER) != Some(&cluster));
     let mut findings: Vec<Finding> = bare
         .map(|pod| {
             let why = format!("Its Pod has lost the label {}", labels::CLUSTER);

@@ -45,6 +45,7 @@ pub(super) fn pod_change(
     let (mut labels, mut annotations) = metadata(live, member);
     let instruction = objects::instruction_annotations(instruction);
     annotations.extend(instruction.into_iter().map(|(key, value)| (key, json!(value))));
+    annotations.extend(objects::safe_to_evict(member, live).map(|(key, value)| (key, json!(value))));
     // A merge patch removes what it sets to null.
     labels.insert(labels::ROLE.to_owned(), if voter { json!(labels::ROLE_VOTER) } else { Value::Null });
     json!({ "metadata": { "labels": labels, "annotations": annotations } })
@@ -71,7 +72,9 @@ impl Kubernetes {
                 if self.would_split(key, &member).await? {
                     return Ok(Outcome::Outdated);
                 }
-                let mut pod = objects::pod(&member, &self.0.settings, &instruction).map_err(built)?;
+                let pod = objects::pod(&member, &self.0.settings, &instruction).map_err(built)?;
+                let mut pod =
+                    objects::with_helper_settings(pod, self.stored_cluster(&key.cluster).as_deref());
                 let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
                 pod.metadata = with_versions(pod.metadata, &member, get);
                 self.create_pod(key, &pod).await

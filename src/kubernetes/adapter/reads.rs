@@ -260,9 +260,12 @@ fn view_of_member(shown: &ShownMember, secrets: &BTreeMap<String, Named>) -> See
     };
     let (wanted, uid) = (objects::metadata_of(object), member.uid.as_str());
     let get = |name: &str| secrets.get(name).cloned().unwrap_or_default();
-    let of_pod = certificates::with_versions(wanted.clone(), object, get);
+    let of_pod = live_pod.as_ref().and_then(|pod| {
+        let wanted = certificates::with_versions(objects::pod_metadata_of(object, pod)?, object, get);
+        Some(untidy(Owned::Pod, Some(&pod.metadata), &wanted, uid))
+    });
     let untidy = [
-        untidy(Owned::Pod, live_pod.as_ref().map(|p| &p.metadata), &of_pod, uid),
+        of_pod.unwrap_or_default(),
         untidy(Owned::Pvc, live_pvc.as_ref().map(|p| &p.metadata), &wanted, uid),
     ];
     SeenMember { pvc, pod, untidy: untidy.concat(), member }

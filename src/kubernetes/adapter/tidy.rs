@@ -45,16 +45,17 @@ impl Kubernetes {
         object: Owned,
     ) -> Result<Outcome, ApiFailure> {
         let (namespace, name) = (&key.cluster.namespace, key.name.as_str());
-        let wanted = objects::metadata_of(member);
         match object {
             Owned::Pod => {
                 let pod = self.find::<Pod>(namespace, name);
+                let wanted = pod.as_deref().and_then(|pod| objects::pod_metadata_of(member, pod));
+                let Some(wanted) = wanted else { return Ok(Outcome::Outdated) };
                 let wanted = with_versions(wanted, member, |secret| self.0.secrets.get(namespace, secret));
                 self.tidy_one(Effect::PatchPod, &key.uid, pod.as_deref(), &wanted).await
             }
             Owned::Pvc => {
                 let pvc = self.find::<PersistentVolumeClaim>(namespace, &names::pvc(name));
-                self.tidy_one(Effect::PatchPvc, &key.uid, pvc.as_deref(), &wanted).await
+                self.tidy_one(Effect::PatchPvc, &key.uid, pvc.as_deref(), &objects::metadata_of(member)).await
             }
             _ => Ok(Outcome::Outdated),
         }

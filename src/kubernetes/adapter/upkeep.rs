@@ -15,8 +15,8 @@ use super::{Kubernetes, cluster::change};
 use crate::{
     defrags,
     gate::Target,
+    helper_pods::agent,
     ports::{ClusterKey, Effect, Outcome},
-    snapshots::agent,
     status::timestamp,
 };
 
@@ -30,7 +30,10 @@ impl Kubernetes {
         let runs = |snapshot: &EtcdSnapshot| {
             let pods = self.0.stores.owned_by::<Pod>(&snapshot.uid().unwrap_or_default().into());
             snapshot.status.as_ref().and_then(|status| status.phase) == Some(SnapshotPhase::Started)
-                && pods.iter().map(|pod| agent(pod)).any(|agent| agent.running && agent.deleting.is_none())
+                && pods
+                    .iter()
+                    .map(|pod| agent(pod, None))
+                    .any(|agent| agent.running && agent.deleting.is_none())
         };
         let snapshots = self.0.stores.of_cluster::<EtcdSnapshot>(namespace, cluster);
         UpkeepView {

@@ -1,27 +1,27 @@
-//! Builds the Pods that the agent runs in, which stores, deletes and restores snapshots. Pure.
-//!
-//! None has a label that a member's Pod has: no Service leads clients to it, and no budget or spreading counts it.
+//! Builds the helper Pods, in which the agent stores, deletes and restores snapshots. Pure.
 
+mod inherited;
 pub(super) mod sample;
+pub(super) mod sizing;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotSchedule,
-    ExistingKeys, PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation, SnapshotLocation, bytes, labels,
-    names,
+    ExistingKeys, ObservedClusterSpec, PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation,
+    SnapshotLocation, bytes, labels, names,
 };
-use k8s_openapi::{
-    api::core::v1::{
-        Capabilities, Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, KeyToPath,
-        PersistentVolumeClaimVolumeSource, Pod, PodSecurityContext, PodSpec, ResourceRequirements,
-        SeccompProfile, SecretKeySelector, SecretVolumeSource, SecurityContext, Volume, VolumeMount,
-    },
-    apimachinery::pkg::api::resource::Quantity,
+use k8s_openapi::api::core::v1::{
+    Capabilities, Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, KeyToPath,
+    PersistentVolumeClaimVolumeSource, Pod, PodSpec, SecretKeySelector, SecretVolumeSource, SecurityContext,
+    Volume, VolumeMount,
 };
 use kube::ResourceExt;
 
-use super::{BuildError, Owner, address, flags::DATA_DIR, pod::USER, scheduling::some};
+use self::sizing::Wins;
+use super::{BuildError, Owner, address, flags::DATA_DIR, scheduling::some};
 use crate::credentials;
 
 /// The agent in the operator's image.
@@ -108,7 +108,11 @@ impl Given {
     fn pvc(&mut self, pvc: &PvcSnapshotLocation, path: &str, read_only: bool) {
         self.set("PVC_MOUNT_PATH", path);
         self.set("PVC_SUBPATH", pvc.sub_path.clone().unwrap_or_default());
-        let claim = PersistentVolumeClaimVolumeSource { claim_name: pvc.claim_name.clone(), read_only: None };
+        // On a claim that is not read-only, the kubelet gives every file to fsGroup, whatever the mount says.
+        let claim = PersistentVolumeClaimVolumeSource {
+            claim_name: pvc.claim_name.clone(),
+            read_only: read_only.then_some(true),
+        };
         let volume = Volume {
             name: "snapshots".to_owned(),
             persistent_volume_claim: Some(claim),
@@ -202,21 +206,12 @@ impl Given {
 
     fn container(self, name: &str, image: &str, command: &[&str]) -> (Container, Vec<Volume>) {
         let (volumes, mounts) = self.volumes.into_iter().unzip();
-        let quantities = |all: &[(&str, &str)]| {
-            let all = all.iter().map(|(kind, much)| ((*kind).to_owned(), Quantity((*much).to_owned())));
-            Some(all.collect::<BTreeMap<_, _>>())
-        };
         let container = Container {
             name: name.to_owned(),
             image: Some(image.to_owned()),
             command: Some(command.iter().map(|word| (*word).to_owned()).collect()),
             env: Some(self.env),
             volume_mounts: Some(mounts),
-            resources: Some(ResourceRequirements {
-                requests: quantities(&[("cpu", "50m"), ("memory", "64Mi")]),
-                limits: quantities(&[("memory", "128Mi")]),
-                claims: None,
-            }),
             security_context: Some(SecurityContext {
                 allow_privilege_escalation: Some(false),
                 read_only_root_filesystem: Some(true),
@@ -249,7 +244,7 @@ pub fn snapshot_pod(
     }
     // A command of its own: an older agent would ignore the variable and save all tenants.
     let command = if snapshot.spec.prefix.is_some() { "save-prefix" } else { names::SNAPSHOT_CONTAINER };
-    Ok(agent_pod(&owner, name, given, command, cluster, image))
+    Ok(configured(agent_pod(&owner, name, given, command, cluster, image), cluster, Wins::Spec))
 }
 
 /// The Pod that puts the keys of a prefix back.
@@ -277,7 +272,7 @@ pub fn prefix_restore_pod(
         given.set("EXISTING_KEYS", "Replace");
     }
     let name = names::snapshot_pod(owner.name, owner.uid);
-    Ok(agent_pod(&owner, name, given, "restore-prefix", cluster, image))
+    Ok(configured(agent_pod(&owner, name, given, "restore-prefix", cluster, image), cluster, Wins::Spec))
 }
 
 /// The Pod that deletes what is stored of `snapshot`, which its schedule no longer keeps. It does so only if `newest` is
@@ -299,7 +294,7 @@ pub fn deletion_pod(
         given.set("SNAPSHOT_NEWEST", newest.name_any());
     }
     let name = names::snapshot_pod(expired.name, expired.uid);
-    Ok(agent_pod(&owner, name, given, "delete-snapshot", cluster, image))
+    Ok(configured(agent_pod(&owner, name, given, "delete-snapshot", cluster, image), cluster, Wins::Spec))
 }
 
 /// What says where something is stored, whatever it is reached with.
@@ -325,29 +320,61 @@ fn agent_pod(
 ) -> Pod {
     let service_account_name = given.account.clone();
     let (container, volumes) = given.container(names::SNAPSHOT_CONTAINER, image, &[AGENT, command]);
-    let own = [(labels::NAME, "etcd-snapshot"), (labels::MANAGED_BY, labels::MANAGED_BY_VALUE)];
-    let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let mut metadata = owner.meta(name, own.into(), BTreeMap::new(), None);
+    let generation = cluster.metadata.generation.unwrap_or_default().to_string();
+    let annotations = BTreeMap::from([(labels::CLUSTER_GENERATION.to_owned(), generation)]);
+    let mut metadata =
+        owner.meta(name, BTreeMap::new(), annotations, cluster.spec.additional_metadata.as_ref());
     // Nothing waits for this Pod when its owner goes, so no right on its owner's finalizers is needed.
     for reference in metadata.owner_references.iter_mut().flatten() {
         reference.block_owner_deletion = None;
     }
-    Pod {
-        metadata,
-        spec: Some(PodSpec {
-            restart_policy: Some("OnFailure".to_owned()),
-            termination_grace_period_seconds: Some(10),
-            service_account_name,
-            automount_service_account_token: Some(false),
-            enable_service_links: Some(false),
-            security_context: Some(security()),
-            image_pull_secrets: some(cluster.spec.image_pull_secrets.clone()),
-            tolerations: some(cluster.spec.tolerations.clone()),
-            containers: vec![container],
-            volumes: some(volumes),
-            ..Default::default()
-        }),
-        status: None,
+    let spec = PodSpec {
+        service_account_name,
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        containers: vec![container],
+        volumes: some(volumes),
+        ..Default::default()
+    };
+    let mut pod = Pod { metadata, spec: Some(spec), status: None };
+    inherited::inherit(&mut pod, &cluster.name_any(), &ObservedClusterSpec::from(&cluster.spec));
+    sizing::resize(&mut pod, &sizing::small(cluster));
+    pod
+}
+
+/// The Pod with what `spec.helperPods` says.
+fn configured(mut pod: Pod, cluster: &EtcdCluster, wins: Wins) -> Pod {
+    let settings = cluster.spec.helper_pods.clone().unwrap_or_default();
+    let resources = sizing::overlaid(sizing::current(&pod), &settings.resources.unwrap_or_default(), wins);
+    sizing::resize(&mut pod, &resources);
+    let (spec, proxy) = (pod.spec.get_or_insert_default(), settings.proxy.unwrap_or_default());
+    // EKS Pod Identity sends the token of the ServiceAccount over plain HTTP. The author of a spec must not get to see it.
+    let plain = proxy.http_proxy.filter(|_| spec.service_account_name.is_none());
+    let mut given = Given::default();
+    for (name, value) in
+        [("HTTPS_PROXY", proxy.https_proxy), ("HTTP_PROXY", plain), ("NO_PROXY", proxy.no_proxy)]
+    {
+        if let Some(value) = value {
+            given.set(name, value.trim());
+        }
+    }
+    if let Some(agent) = spec.containers.first_mut() {
+        agent.env.get_or_insert_default().extend(given.env);
+    }
+    pod
+}
+
+/// Whether this Pod of a member fills its volume with a snapshot. No other Pod of a member has this restart policy.
+pub(crate) fn is_restore(pod: &Pod) -> bool {
+    pod.spec.as_ref().is_some_and(|spec| spec.restart_policy.as_deref() == Some("OnFailure"))
+}
+
+/// A member's Pod with what `spec.helperPods` says, if it restores a snapshot. The EtcdMember has no copy of that field, so
+/// that a change restarts no member.
+pub(crate) fn with_helper_settings(pod: Pod, cluster: Option<&EtcdCluster>) -> Pod {
+    match cluster {
+        Some(cluster) if is_restore(&pod) => configured(pod, cluster, Wins::Larger),
+        _ => pod,
     }
 }
 
@@ -418,24 +445,15 @@ pub(super) fn restoring(
         spec.volumes = spec.volumes.take().map(|had| {
             had.into_iter().filter(|volume| Some(volume.name.as_str()) == data).chain(volumes).collect()
         });
-        spec.restart_policy = Some("OnFailure".to_owned());
         spec.service_account_name = account;
         spec.init_containers = Some(vec![install]);
         spec.containers = vec![container];
+        if let Some(affinity) = &mut spec.affinity {
+            inherited::relax(affinity, &member.spec.cluster_name, &super::labels_of(member));
+        }
     }
+    inherited::inherit(&mut pod, &member.spec.cluster_name, &ObservedClusterSpec::from(&member.spec));
+    let resources = sizing::current(&pod);
+    sizing::resize(&mut pod, &resources);
     Ok(pod)
-}
-
-/// What the restricted Pod Security Standard asks of a Pod, and the owner of files on its volumes.
-pub(super) fn security() -> PodSecurityContext {
-    PodSecurityContext {
-        run_as_non_root: Some(true),
-        run_as_user: Some(USER),
-        run_as_group: Some(USER),
-        fs_group: Some(USER),
-        // A large volume is not walked through at each start.
-        fs_group_change_policy: Some("OnRootMismatch".to_owned()),
-        seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
-        ..Default::default()
-    }
 }

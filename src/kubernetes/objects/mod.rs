@@ -14,23 +14,29 @@ mod pod;
 mod pvc;
 mod schedule;
 mod scheduling;
+mod security;
 #[cfg(test)]
 mod stage_tests;
 
 use std::collections::BTreeMap;
 
 use etcd_operator_api::{AdditionalMetadata, EtcdMember, labels};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::{
+    api::core::v1::Pod,
+    apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
+};
 use kube::Resource;
 
 pub(crate) use address::{DATA_DIR_FLAG, data_dir, dials_tls};
 pub use address::{client_url, dns_name, founds, peer_url};
 pub use agent::{deletion_pod, prefix_restore_pod, sample::verification_pod, snapshot_pod};
+pub(crate) use agent::{is_restore, sizing::sized_as_member, with_helper_settings};
 pub use member::{NewMember, member, updated};
-pub(crate) use pod::resources;
 pub use pod::{PodSettings, instruction_annotations, pod, read_instruction, recovery_pod};
+pub(crate) use pod::{resources, safe_to_evict};
 pub use pvc::pvc;
 pub use schedule::{scheduled_defrag, scheduled_snapshot, upgrade_snapshot};
+pub(crate) use security::security_context;
 
 /// Why an object cannot be built. All of these are about the object it would be built from.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,6 +140,13 @@ pub fn annotations_of(member: &EtcdMember) -> BTreeMap<String, String> {
 pub fn metadata_of(member: &EtcdMember) -> ObjectMeta {
     let (labels, annotations) = (Some(labels_of(member)), Some(annotations_of(member)));
     ObjectMeta { labels, annotations, ..Default::default() }
+}
+
+/// The same for the Pod that the member has. None if that is the helper Pod of a restore, which must not get a member's labels.
+pub(crate) fn pod_metadata_of(member: &EtcdMember, pod: &Pod) -> Option<ObjectMeta> {
+    let mut wanted = metadata_of(member);
+    wanted.annotations.get_or_insert_default().extend(safe_to_evict(member, &pod.metadata));
+    (!is_restore(pod)).then_some(wanted)
 }
 
 /// Whether the object's controller is the one with this UID. Names prove nothing.

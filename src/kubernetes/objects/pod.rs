@@ -14,19 +14,19 @@ use k8s_openapi::{
         ObjectFieldSelector, PersistentVolumeClaimVolumeSource, Pod, PodSpec, Probe, ResourceRequirements,
         SecretVolumeSource, SecurityContext, Volume, VolumeMount,
     },
-    apimachinery::pkg::{api::resource::Quantity, util::intstr::IntOrString},
+    apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta, util::intstr::IntOrString},
 };
 
 use super::{
     BuildError, Owner, address, agent,
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     scheduling::{scheduling, some},
+    security_context,
 };
 
-/// The user and group that etcd and the agent run as.
-pub(super) const USER: i64 = 65532;
-const CLIENT_TLS_VOLUME: &str = "client-tls";
-const PEER_TLS_VOLUME: &str = "peer-tls";
+// The Go operator's names. Injectors and admission policies look for them.
+const CLIENT_TLS_VOLUME: &str = "tls-client";
+const PEER_TLS_VOLUME: &str = "tls-peer";
 const AUTO_TLS_VOLUME: &str = "auto-tls";
 
 /// What the operator's own configuration says about Pods and their certificates.
@@ -68,7 +68,7 @@ pub fn pod(
         (Some(restore), JoinInstruction::New { initial_cluster }) => {
             agent::restoring(pod, member, restore, initial_cluster, settings.operator_image.as_deref())
         }
-        _ => Ok(pod),
+        _ => Ok(evictable(pod, member)),
     }
 }
 
@@ -87,7 +87,22 @@ pub fn recovery_pod(
     if let Some(spec) = &mut pod.spec {
         spec.restart_policy = Some("Never".to_owned());
     }
-    Ok(pod)
+    Ok(evictable(pod, member))
+}
+
+fn evictable(mut pod: Pod, member: &EtcdMember) -> Pod {
+    let annotation = safe_to_evict(member, &pod.metadata);
+    pod.metadata.annotations.get_or_insert_default().extend(annotation);
+    pod
+}
+
+/// The annotation that lets the cluster autoscaler evict a member, within its PDB. None if the data would go with the Pod, or
+/// if the spec or the Pod has a value already.
+pub(crate) fn safe_to_evict(member: &EtcdMember, pod: &ObjectMeta) -> Option<(String, String)> {
+    let of_spec = member.spec.additional_metadata.as_ref().map(|extra| &extra.annotations);
+    let set = of_spec.into_iter().chain(&pod.annotations).any(|all| all.contains_key(labels::SAFE_TO_EVICT));
+    let on_volume = member.spec.storage.medium == StorageMedium::Volume;
+    (on_volume && !set).then(|| (labels::SAFE_TO_EVICT.to_owned(), "true".to_owned()))
 }
 
 fn build(
@@ -98,8 +113,8 @@ fn build(
 ) -> Result<Pod, BuildError> {
     let owner = Owner::of(member)?;
     let spec = &member.spec;
-    let mut security = agent::security();
-    if address::data_dir_subpath(member).is_some() {
+    let mut security = security_context(spec.pod_security_context.as_ref());
+    if spec.pod_security_context.is_none() && address::data_dir_subpath(member).is_some() {
         // Root has written to the volume of an adopted member, and perhaps below a directory that looks right.
         security.fs_group_change_policy = Some("Always".to_owned());
     }

@@ -10,7 +10,7 @@ use k8s_openapi::{
 };
 
 /// The heaviest preference that Kubernetes knows.
-const WEIGHT: i32 = 100;
+pub(super) const WEIGHT: i32 = 100;
 
 /// The part of a Pod's spec that the scheduler reads.
 ///

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use etcd_operator_api::{EtcdSnapshot, EtcdSnapshotSchedule, Reason, SampleRestore, conditions, labels};
+use etcd_operator_api::{
+    EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, Reason, SampleRestore, conditions, labels,
+};
 use etcd_operator_core::{
     snapshot::LastWords,
     time::Time,
@@ -18,10 +20,9 @@ use crate::{
     calendar::{from, timestamp},
     failure::ApiFailure,
     gate::{Created, Target},
+    helper_pods::{agent, succeeded},
     objects,
     per_object::After,
-    snapshots::agent,
-    view,
 };
 
 /// Bytes of a result that are recorded. A webhook's refusal can have any length.
@@ -32,7 +33,11 @@ pub(super) fn snapshot_of(pod: &Pod) -> Option<&String> {
     pod.annotations().get(labels::VERIFIES)
 }
 
-pub(super) fn look(schedule: &EtcdSnapshotSchedule, pods: &[Arc<Pod>]) -> VerificationView {
+pub(super) fn look(
+    schedule: &EtcdSnapshotSchedule,
+    cluster: Option<&EtcdCluster>,
+    pods: &[Arc<Pod>],
+) -> VerificationView {
     let ended = |record: &SampleRestore| Ended {
         snapshot: record.name.clone(),
         begun: from(record.started_at.0),
@@ -45,14 +50,12 @@ pub(super) fn look(schedule: &EtcdSnapshotSchedule, pods: &[Arc<Pod>]) -> Verifi
         interval: hours.map(|hours| Duration::from_secs(u64::try_from(hours).unwrap_or_default() * 3_600)),
         passed: status.and_then(|status| status.last_verified.as_ref()).map(ended),
         failed: status.and_then(|status| status.failed_verification.as_ref()).map(ended),
-        pods: pods.iter().filter_map(|pod| sample(pod)).collect(),
+        pods: pods.iter().filter_map(|pod| sample(pod, cluster)).collect(),
     }
 }
 
-fn sample(pod: &Pod) -> Option<Sample> {
-    let (status, mut agent) = (pod.status.as_ref(), agent(pod));
-    let install = status.and_then(|status| status.init_container_statuses.as_ref()?.first());
-    agent.trouble = agent.trouble.or_else(|| view::trouble(pod, install));
+fn sample(pod: &Pod, cluster: Option<&EtcdCluster>) -> Option<Sample> {
+    let (status, mut agent) = (pod.status.as_ref(), agent(pod, cluster));
     // The kubelet's reason for an eviction says more than the end of the container.
     if agent.ended
         && let Some(why) = status.and_then(|status| status.message.clone())
@@ -64,7 +67,7 @@ fn sample(pod: &Pod) -> Option<Sample> {
         snapshot: snapshot_of(pod)?.clone(),
         begun: pod.creation_timestamp().map(|time| from(time.0)).unwrap_or_default(),
         on_volume: volumes.iter().any(|volume| volume.persistent_volume_claim.is_some()),
-        passed: status.and_then(|status| status.phase.as_deref()) == Some("Succeeded"),
+        passed: succeeded(pod),
         agent,
     })
 }
@@ -108,11 +111,9 @@ impl Schedule {
                 return Ok(After::Look);
             }
             Step::DeletePod(snapshot) => {
-                let pod = self.pods(schedule).into_iter().find(|pod| {
-                    snapshot_of(pod) == Some(&snapshot) && pod.metadata.deletion_timestamp.is_none()
-                });
+                let pod = self.pods(schedule).into_iter().find(|pod| snapshot_of(pod) == Some(&snapshot));
                 let Some(pod) = pod else { return Ok(After::Look) };
-                return self.0.delete_pod(&pod).await;
+                return self.0.delete_helper(&pod).await;
             }
         };
         self.write(schedule, json!({"failedVerification": record(failed)})).await?;
@@ -123,7 +124,7 @@ impl Schedule {
         let snapshot = self.0.stores.get::<EtcdSnapshot>(&schedule.namespace().unwrap_or_default(), snapshot);
         let (Some(snapshot), Some(cluster)) = (snapshot, self.cluster(schedule)) else { return Ok(()) };
         let pod = objects::verification_pod(schedule, &snapshot, &cluster, &self.1).map_err(unbuilt)?;
-        match self.0.writer.create(Effect::CreatePod, &pod).await? {
+        match self.0.create_helper(pod, &cluster).await? {
             Created::New(_) => Ok(()),
             Created::Exists => Err(ApiFailure::AlreadyExists),
         }

@@ -83,6 +83,10 @@ spec:
   tolerations:
     - {key: etcd, operator: Equal, value: only, effect: NoExecute, tolerationSeconds: 30}
   nodeSelector: {disk: nvme}
+  podSecurityContext: {runAsUser: 1000600000, fsGroup: 1000600000}
+  helperPods:
+    resources: {limits: {memory: 256Mi}}
+    proxy: {httpsProxy: "http://proxy:3128", httpProxy: "http://proxy:3128", noProxy: .svc}
   updateStrategy:
     type: OnDelete
     snapshotBefore:
@@ -124,6 +128,7 @@ status:
     tolerations:
       - {key: etcd, operator: Equal, value: only, effect: NoExecute, tolerationSeconds: 30}
     nodeSelector: {disk: nvme}
+    podSecurityContext: {runAsUser: 1000600000, fsGroup: 1000600000}
     tls: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensTLS}
   tlsPass:
     from: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensPlain}

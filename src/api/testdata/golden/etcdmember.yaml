@@ -24,6 +24,7 @@ spec:
   tolerations:
     - {key: etcd, operator: Equal, value: only, effect: NoExecute, tolerationSeconds: 30}
   nodeSelector: {disk: nvme}
+  podSecurityContext: {runAsUser: 1000600000, fsGroup: 1000600000}
   bootstrap: true
   initialCluster: golden-x7k2p=http://golden-x7k2p.golden.ns.svc:2380
   clusterToken: ns-golden-1

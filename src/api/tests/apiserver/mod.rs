@@ -71,8 +71,14 @@ pub(crate) fn unset(schema: &Value, value: &Value, path: &str, missing: &mut Vec
         match value.get(name) {
             None => missing.push(path),
             Some(_)
-                if ["affinity", "resources", "topologySpreadConstraints", "tolerations"]
-                    .contains(&name.as_str()) => {}
+                if [
+                    "affinity",
+                    "podSecurityContext",
+                    "resources",
+                    "topologySpreadConstraints",
+                    "tolerations",
+                ]
+                .contains(&name.as_str()) => {}
             Some(inner) => unset(property, inner, &path, missing),
         }
     }

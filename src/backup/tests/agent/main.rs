@@ -8,6 +8,8 @@ mod damage;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
+mod http_proxy;
+#[cfg(test)]
 mod identity;
 #[cfg(test)]
 mod in_place;

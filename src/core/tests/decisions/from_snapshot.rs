@@ -12,7 +12,7 @@ use etcd_operator_core::{
 
 use crate::fixtures::*;
 
-fn next(restores: bool, pod: Option<PodView>) -> MemberDecision {
+fn next(restores: bool, pod: Option<PodView>, now: Time) -> MemberDecision {
     let pod = pod.map_or(Presence::Absent, Presence::Present);
     let mut seed = MemberFacts { pod, pvc: Presence::Present(pvc(0)), ..newcomer(0) };
     (seed.member.seed, seed.member.restores) = (true, restores);
@@ -20,6 +20,7 @@ fn next(restores: bool, pod: Option<PodView>) -> MemberDecision {
     let mut s = situation(seed);
     s.owner = Owner::Present { cluster_id: None, hands_off: None };
     s.list = ListFact::Unknown { since: Time(0) };
+    s.now = now;
     decide(&s)
 }
 
@@ -39,7 +40,7 @@ fn a_restore_is_recorded_only_when_its_pod_has_succeeded_and_before_that_pod_goe
         ("that is recorded", false, Some(at(Some(Restore::Done), true)), "delete"),
         ("it is gone", false, None, "create"),
     ] {
-        let decided = match next(restores, pod) {
+        let decided = match next(restores, pod, NOW) {
             MemberDecision::Act(MemberAction::CreatePod { .. }) => "create",
             MemberDecision::Act(MemberAction::DeletePod { .. }) => "delete",
             MemberDecision::Act(MemberAction::RecordRestore) => "record",
@@ -47,5 +48,22 @@ fn a_restore_is_recorded_only_when_its_pod_has_succeeded_and_before_that_pod_goe
             other => panic!("{step}: {other:?}"),
         };
         assert_eq!(decided, expected, "{step}");
+    }
+}
+
+#[test]
+fn a_restore_pod_that_does_not_run_is_created_again_after_ten_minutes_and_one_that_runs_never() {
+    let failed = Some(PodTrouble::Restore("no route".into()));
+    for (restore, trouble, restarts, seconds, again) in [
+        (Restore::Waiting, None, 0, 599, false),
+        (Restore::Waiting, None, 0, 600, true),
+        (Restore::Waiting, Some(PodTrouble::ImagePull("no secret".into())), 0, 600, true),
+        (Restore::Waiting, failed.clone(), 0, 600, false),
+        (Restore::Waiting, failed.clone(), 1, 600, true),
+        (Restore::Running, failed, 1, 600, false),
+    ] {
+        let pod = PodView { restore: Some(restore), trouble, restarts, created: NOW, ..idle_pod(0) };
+        let decided = next(true, Some(pod.clone()), Time(NOW.0 + seconds * 1_000));
+        assert_eq!(matches!(decided, MemberDecision::Act(MemberAction::DeletePod { .. })), again, "{pod:?}");
     }
 }

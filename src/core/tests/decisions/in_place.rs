@@ -16,7 +16,7 @@ use etcd_operator_core::{
     time::Time,
     upgrade,
     version::EtcdVersion,
-    view::{InPlaceRequest, JoinInstruction, Presence, SnapshotState},
+    view::{InPlaceRequest, JoinInstruction, PodTrouble, PodView, Presence, Restore, SnapshotState},
 };
 
 use crate::fixtures::*;
@@ -266,4 +266,39 @@ fn a_restore_ends_a_recovery_that_is_stuck_and_its_annotation_starts_no_other() 
     s.members.push(*s.staged.take().unwrap());
     assert_eq!((s.cluster.recorded.cluster_id, report(&s).record.recovery), (Some(RESTORED), None));
     assert_eq!(["m0", "m8"].map(|name| recovery::role(&s, &name.into())), [Some(Role::Fenced), None]);
+}
+
+const LATER: Time = Time(NOW.0 + 120_000);
+
+/// What Progressing says while the new member has this Pod.
+fn said_of(pod: PodView, stranded: Option<Time>) -> String {
+    let mut s = at(RestoreStage::Preparing);
+    s.now = LATER;
+    let m = staged(&mut s);
+    (m.member.restores, m.stranded) = (true, stranded);
+    m.pod = Presence::Present(PodView { restore: Some(Restore::Waiting), ..pod });
+    report(&s).progressing.message
+}
+
+#[test]
+fn stop_first_is_advised_only_if_the_scheduler_names_no_volume() {
+    for (why, advised) in [
+        ("0/3 nodes are available: 3 Insufficient memory", true),
+        ("0/3 nodes are available: 3 node(s) exceed max volume count", true),
+        ("0/4 nodes are available: 1 Insufficient cpu, 3 node(s) had volume node affinity conflict", false),
+        ("0/4 nodes are available: 4 node(s) didn't match PersistentVolume's node affinity", false),
+        ("0/3 nodes are available: persistentvolumeclaim \"snapshots\" not found", false),
+    ] {
+        let trouble = Some(PodTrouble::Unschedulable(why.into()));
+        let words = said_of(PodView { trouble, ..idle_pod(8) }, None);
+        assert!(words.contains(why) && words.contains("stopFirst") == advised, "{words}");
+    }
+}
+
+#[test]
+fn a_restore_pod_that_hangs_without_a_word_is_named() {
+    assert!(said_of(PodView { created: LATER, ..idle_pod(8) }, None).contains("is being restored"));
+    assert!(said_of(PodView { created: NOW, ..idle_pod(8) }, None).contains("m8 has not started"));
+    let lost = said_of(PodView { deleting: true, ..idle_pod(8) }, Some(NOW));
+    assert!(lost.contains("its node does not answer"), "{lost}");
 }

@@ -50,7 +50,7 @@ fn daily(days: &[u64]) -> ScheduleView {
 }
 
 fn waiting() -> AgentView {
-    AgentView { ended: false, running: false, tries: 0, last_words: None, trouble: None, deleting: None }
+    AgentView::default()
 }
 
 fn running(day: u64) -> Sample {
@@ -186,6 +186,9 @@ fn a_failure_is_tried_again_after_an_hour_or_with_the_next_snapshot() {
     );
     // Its node has died.
     s.verification.pods[0].agent.deleting = Some(at(1, 70));
+    assert_eq!(reason(&s, at(1, 74)), Reason::VerificationFailed);
+    assert_eq!(decide(&s, at(1, 75)), delete_pod(1), "by force");
+    s.verification.pods[0].agent.forced = true;
     assert_eq!(reason(&s, at(1, 80)), Reason::VerificationFailed);
     s.verification.failed = Some(Ended { at: at(2, 0), ..ended(1) });
     s.snapshots.push(taken(2, SnapshotState::Stored));
@@ -206,4 +209,16 @@ fn a_schedule_that_no_longer_verifies_leaves_no_pod_no_warning_and_no_extra_snap
     assert_eq!(reason(&s, now), Reason::ScheduleActive);
     s.keep_last = Some(2);
     assert_eq!(decide(&s, now), Next::DeleteFile { expired: "s1".into(), newest: "s3".into() });
+}
+
+#[test]
+fn a_sample_restore_that_finds_no_node_begins_again_when_the_cluster_is_edited() {
+    let trouble = Some(PodTrouble::Unschedulable("a taint".into()));
+    let mut s = daily(&[1]);
+    s.verification.pods.push(Sample { agent: AgentView { trouble, ..waiting() }, ..running(1) });
+    assert_eq!(reason(&s, at(1, 1)), Reason::ScheduleActive);
+    s.verification.pods[0].agent.outdated = true;
+    assert_eq!(decide(&s, at(1, 1)), delete_pod(1));
+    s.verification.pods.clear();
+    assert_eq!(decide(&s, at(1, 1)), begin(1));
 }

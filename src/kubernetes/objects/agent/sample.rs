@@ -8,7 +8,7 @@ use k8s_openapi::{
 };
 use kube::ResourceExt;
 
-use super::{Given, TOOLS, agent_pod, installing, tools};
+use super::{Given, TOOLS, Wins, agent_pod, configured, installing, sizing, tools};
 use crate::objects::{BuildError, Owner, PodSettings, flags::DATA_DIR, scheduling::apart};
 
 const COMMAND: &str = "verify-snapshot";
@@ -41,8 +41,11 @@ pub fn verification_pod(
     let mut given = Given::default();
     given.snapshot(snapshot, sample.uid);
     // It never writes to the volume of snapshots.
-    for (_, mount) in &mut given.volumes {
+    for (volume, mount) in &mut given.volumes {
         mount.read_only = Some(true);
+        if let Some(claim) = &mut volume.persistent_volume_claim {
+            claim.read_only = Some(true);
+        }
     }
     given.set(
         "SNAPSHOT_CHECKSUM",
@@ -67,16 +70,17 @@ pub fn verification_pod(
     let spec = pod.spec.get_or_insert_default();
     spec.init_containers = Some(vec![installing(own_image)]);
     // It writes much, and a member suffers from a busy disk.
-    spec.affinity = Some(apart(&cluster.name_any()));
-    let memory =
-        cluster.spec.resources.as_ref().and_then(|resources| resources.limits.as_ref()?.get("memory"));
+    spec.affinity.get_or_insert_default().pod_anti_affinity = apart(&cluster.name_any()).pod_anti_affinity;
     for container in &mut spec.containers {
         container.name = names::RESTORE_CONTAINER.to_owned();
         container.command = Some(vec![format!("{TOOLS}/agent"), COMMAND.to_owned()]);
-        // It may use as much memory as a member. Its request stays small, so a node under pressure evicts it early.
-        let resources = container.resources.get_or_insert_default();
-        resources.limits = memory.map(|limit| [("memory".to_owned(), limit.clone())].into());
-        resources.requests.get_or_insert_default().insert("ephemeral-storage".to_owned(), room.clone());
     }
-    Ok(pod)
+    // It may use as much memory as a member. Its request stays small, so a node under pressure evicts it early.
+    let mut resources = sizing::small(cluster);
+    let limits = resources.limits.get_or_insert_default();
+    limits.remove("memory");
+    limits.extend(sizing::member_limit(cluster, "memory").map(|limit| ("memory".to_owned(), limit.clone())));
+    resources.requests.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), room);
+    sizing::resize(&mut pod, &resources);
+    Ok(configured(pod, cluster, Wins::Spec))
 }

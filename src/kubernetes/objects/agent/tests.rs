@@ -1,0 +1,224 @@
+//! What every kind of helper Pod gets from its cluster, and the settings that it shares with the Pods of members.
+
+use etcd_operator_core::view::JoinInstruction;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::objects::{self, NewMember, PodSettings};
+
+fn object<K: DeserializeOwned>(spec: Value) -> K {
+    let metadata = json!({"namespace": "ns", "name": "db", "uid": "u"});
+    serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
+}
+
+fn cluster(mut spec: Value) -> EtcdCluster {
+    spec["version"] = json!("3.6.16");
+    object(spec)
+}
+
+fn member(cluster: &EtcdCluster) -> EtcdMember {
+    let new = NewMember { name: "db-x7k2p", seed: true };
+    let mut member = objects::member(cluster, &ObservedClusterSpec::from(&cluster.spec), new).unwrap();
+    member.metadata.uid = Some("m".into());
+    member
+}
+
+fn settings() -> PodSettings {
+    PodSettings { operator_image: Some("operator".into()), ..PodSettings::default() }
+}
+
+fn pod_of(cluster: &EtcdCluster, member: &EtcdMember) -> Pod {
+    let new = JoinInstruction::New { initial_cluster: member.spec.initial_cluster.clone() };
+    with_helper_settings(objects::pod(member, &settings(), &new).unwrap(), Some(cluster))
+}
+
+fn member_pod(spec: Value) -> Value {
+    let cluster = cluster(spec);
+    json!(pod_of(&cluster, &member(&cluster)))
+}
+
+/// The Pods of a snapshot, a deletion, a prefix restore, a sample restore and a restore.
+fn helpers_at(spec: Value, place: &Value) -> [Value; 5] {
+    let cluster = cluster(spec);
+    let task = json!({"clusterRef": {"name": "db"}, "schedule": "@daily", "prefix": "/a/", "source": place, "destination": place});
+    let (snapshot, schedule) = (object(task.clone()), object(task.clone()));
+    let mut seed = member(&cluster);
+    seed.spec.restore = serde_json::from_value(json!({"source": place})).unwrap();
+    [
+        snapshot_pod(&snapshot, &cluster, &[], "operator").unwrap(),
+        deletion_pod(&schedule, &snapshot, &snapshot, &cluster, "operator").unwrap(),
+        prefix_restore_pod(&object(task), &cluster, &[], "operator").unwrap(),
+        sample::verification_pod(&schedule, &snapshot, &cluster, &settings()).unwrap(),
+        pod_of(&cluster, &seed),
+    ]
+    .map(|pod| json!(pod))
+}
+
+fn helpers(spec: Value) -> [Value; 5] {
+    helpers_at(spec, &json!({"pvc": {"claimName": "snapshots"}}))
+}
+
+fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    ["initContainers", "containers"]
+        .into_iter()
+        .flat_map(|list| pod["spec"][list].as_array().into_iter().flatten())
+}
+
+const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+
+#[test]
+fn helper_pods_get_metadata_placement_priority_pull_secrets_and_security_context() {
+    let nodes = json!({REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": [{"key": "ssd", "operator": "Exists"}]}]}});
+    let spec = json!({"additionalMetadata": {"labels": {"team": "a"}, "annotations": {"note": "b",
+            "container.apparmor.security.beta.kubernetes.io/etcd": "runtime/default"}},
+        "affinity": {"nodeAffinity": nodes}, "nodeSelector": {"pool": "etcd"}, "tolerations": [{"operator": "Exists"}],
+        "priorityClassName": "high", "imagePullSecrets": [{"name": "registry"}], "podSecurityContext": {"runAsUser": 7}});
+    let member = member_pod(spec.clone());
+    for pod in helpers(spec) {
+        for field in
+            ["nodeSelector", "tolerations", "priorityClassName", "imagePullSecrets", "securityContext"]
+        {
+            assert!(
+                !pod["spec"][field].is_null() && pod["spec"][field] == member["spec"][field],
+                "{field}: {pod}"
+            );
+        }
+        assert_eq!(pod["spec"]["affinity"]["nodeAffinity"], nodes);
+        assert_eq!([&pod["metadata"]["labels"]["team"], &pod["metadata"]["annotations"]["note"]], ["a", "b"]);
+        assert!(
+            !pod["metadata"]["annotations"].to_string().contains("runtime/default"),
+            "it has no container etcd"
+        );
+    }
+}
+
+#[test]
+fn no_helper_pod_has_a_label_of_a_member_or_becomes_ready_whatever_the_metadata_says() {
+    let mut forged = labels::for_member("db", "db-x7k2p");
+    forged.extend(labels::voter_selector("db"));
+    for pod in helpers(json!({"additionalMetadata": {"labels": forged}})) {
+        let has = &pod["metadata"]["labels"];
+        let shared: Vec<_> =
+            forged.iter().filter(|(key, value)| has[*key] == **value).map(|(key, _)| key).collect();
+        assert_eq!(shared, [labels::MANAGED_BY]);
+        assert_eq!(has[labels::HELPER_OF], "db");
+        assert_eq!(pod["spec"]["readinessGates"].as_array().unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn the_members_keep_no_helper_pod_off_their_nodes() {
+    let term =
+        |labels: Value| json!({"topologyKey": labels::HOSTNAME, "labelSelector": {"matchLabels": labels}});
+    let (own, by_app) = (term(json!({labels::CLUSTER: "db"})), term(json!({"app": "etcd", "team": "a"})));
+    let [others @ .., restore] = helpers(
+        json!({"additionalMetadata": {"labels": {"app": "etcd", "team": "a"}},
+        "affinity": {"podAntiAffinity": {REQUIRED: [own, by_app]}, "podAffinity": {REQUIRED: [own]}},
+        "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}]}),
+    );
+    for pod in &others {
+        assert!(
+            !pod["spec"].to_string().contains(REQUIRED) && pod["spec"]["topologySpreadConstraints"].is_null()
+        );
+    }
+    for pod in others.iter().chain([&restore]) {
+        let has = &pod["metadata"]["labels"];
+        assert!(has["app"].is_null() && has["team"] == "a", "{has}");
+    }
+    // That rule may be about the Pods of others, which the restored member will have to avoid.
+    assert_eq!(restore["spec"]["affinity"]["podAntiAffinity"][REQUIRED], json!([by_app]));
+    assert!(restore["spec"]["affinity"]["podAffinity"][REQUIRED].is_null());
+}
+
+#[test]
+fn every_container_states_each_request_and_limit_that_members_state_and_no_more_cpu_than_they() {
+    for (cpu, limits) in [("4", ["500m", "4"]), ("20m", ["20m", "20m"])] {
+        let all = helpers(json!({"resources": {"limits": {"cpu": cpu, "memory": "1Gi"}}}));
+        for (n, pod) in all.iter().enumerate() {
+            for resources in containers(pod).map(|container| &container["resources"]) {
+                let amount = |part: &str, name: &str| {
+                    etcd_operator_api::thousandths(
+                        &serde_json::from_value(resources[part][name].clone()).unwrap(),
+                    )
+                };
+                assert!(
+                    ["cpu", "memory"].iter().all(|name| amount("requests", name) <= amount("limits", name))
+                );
+                assert_eq!(resources["limits"]["cpu"], limits[usize::from(n == 4)]);
+            }
+        }
+    }
+    assert!(
+        helpers(json!({})).iter().flat_map(containers).all(|c| c["resources"]["limits"]["cpu"].is_null())
+    );
+}
+
+#[test]
+fn given_resources_replace_single_defaults_and_a_restore_keeps_at_least_those_of_a_member() {
+    let [snapshot, .., restore] = helpers(json!({"resources": {"limits": {"cpu": "2", "memory": "1Gi"}},
+        "helperPods": {"resources": {"requests": {"memory": "2Gi"}, "limits": {"cpu": "30m"}}}}));
+    for (pod, cpu) in [(snapshot, "30m"), (restore, "2")] {
+        let both = json!({"cpu": cpu, "memory": "2Gi"});
+        assert!(
+            containers(&pod).all(|c| c["resources"] == json!({"requests": both, "limits": both})),
+            "{pod}"
+        );
+    }
+}
+
+#[test]
+fn the_proxy_reaches_every_helper_pod_and_never_sees_the_token_of_a_workload_identity() {
+    let spec =
+        json!({"helperPods": {"proxy": {"httpsProxy": "http://a", "httpProxy": "http://b", "noProxy": "c"}}});
+    for (secret, plain) in [("s3", json!("http://b")), ("", Value::Null)] {
+        let place = json!({"s3": {"endpoint": "https://s3", "bucket": "b", "credentialsSecretRef": {"name": secret}}});
+        for pod in helpers_at(spec.clone(), &place) {
+            let env = pod["spec"]["containers"][0]["env"].as_array().unwrap();
+            let of = |name: &str| {
+                env.iter().find(|v| v["name"] == name).map_or(Value::Null, |v| v["value"].clone())
+            };
+            assert_eq!(
+                ["HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"].map(of),
+                [json!("http://a"), plain.clone(), json!("c")]
+            );
+        }
+    }
+    assert_eq!(member_pod(spec), member_pod(json!({})));
+}
+
+#[test]
+fn a_claim_that_is_only_read_is_read_only_so_that_the_kubelet_changes_no_file_on_it() {
+    let read_only = helpers(json!({})).map(|pod| {
+        let volumes = pod["spec"]["volumes"].as_array().unwrap();
+        volumes.iter().find(|v| v["name"] == "snapshots").unwrap()["persistentVolumeClaim"]["readOnly"]
+            == true
+    });
+    assert_eq!(read_only, [false, false, true, true, true]);
+}
+
+#[test]
+fn an_empty_security_context_has_no_id_and_stays_restricted_and_root_must_be_asked_for() {
+    let of =
+        |context: Value| member_pod(json!({"podSecurityContext": context}))["spec"]["securityContext"].take();
+    assert_eq!(of(json!({})), json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}));
+    assert_eq!(of(json!({"runAsUser": 0}))["runAsNonRoot"], false);
+    assert_eq!(of(Value::Null)["runAsUser"], 65532);
+}
+
+#[test]
+fn members_on_volumes_are_safe_to_evict_unless_the_spec_or_the_pod_says_otherwise() {
+    let said = |pod: &Value| pod["metadata"]["annotations"][labels::SAFE_TO_EVICT].clone();
+    assert_eq!(said(&member_pod(json!({}))), "true");
+    assert_eq!(said(&member_pod(json!({"storage": {"medium": "Memory"}}))), Value::Null);
+    let never = json!({"annotations": {labels::SAFE_TO_EVICT: "false"}});
+    assert_eq!(said(&member_pod(json!({"additionalMetadata": never}))), "false");
+
+    // Pods that run already.
+    let member = member(&cluster(json!({})));
+    let wanted = |live: Value| objects::pod_metadata_of(&member, &serde_json::from_value(live).unwrap());
+    assert_eq!(said(&json!({"metadata": wanted(json!({}))})), "true");
+    assert_eq!(said(&json!({"metadata": wanted(json!({"metadata": never}))})), Value::Null);
+    let [.., restore] = helpers(json!({}));
+    assert_eq!(wanted(restore), None, "a repair would put it behind the Services");
+}
