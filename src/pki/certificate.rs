@@ -12,7 +12,7 @@ use x509_parser::{
 
 use crate::{
     Purpose, Validity,
-    der::sequence,
+    der::{elements, sequence},
     names::{Constraints, Name},
     policies::Policies,
     public_key::{Algorithm, Hash, PublicKey},
@@ -61,7 +61,6 @@ impl Certificate {
             (!has_envelope(der), "its DER encoding is damaged"),
             (tbs.version.0 > X509Version::V3.0, "its X.509 version is unknown"),
             (tbs.raw_serial().first().is_none_or(|first| *first >= 0x80), "its serial number is negative"),
-            (tbs.signature != parsed.signature_algorithm, "it names two different signature algorithms"),
             (!attributes.all(is_text), "its subject or issuer has a string that is not valid for its type"),
         ];
         if let Some((_, why)) = faults.into_iter().find(|(found, _)| *found) {
@@ -197,10 +196,12 @@ impl Extensions {
 fn has_envelope(der: &[u8]) -> bool {
     let fields = sequence(der).unwrap_or_default();
     let [signed, algorithm, signature, ..] = fields.as_slice() else { return false };
+    let inner = elements(signed.data).unwrap_or_default();
+    let inner = inner.iter().find(|field| field.tag() == Tag::Sequence);
     matches!(algorithm.header.raw_tag(), Some([0x30]))
         && matches!(signature.header.raw_tag(), Some([0x03]))
         && signature.data.first() == Some(&0)
-        && signed.data.windows(algorithm.data.len().max(1)).any(|part| part == algorithm.data)
+        && inner.is_some_and(|inner| inner.data == algorithm.data)
 }
 
 /// Whether Go can read this part of a subject or an issuer.

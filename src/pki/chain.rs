@@ -4,6 +4,8 @@ use crate::{Purpose, Validity, certificate::Certificate, policies};
 
 /// Go gives up after so many candidates for an issuer. It bounds the work that a Secret or a server can cause.
 const CANDIDATES: usize = 100;
+/// So many comparisons of a SAN with a name constraint count as one more candidate.
+const COMPARISONS: usize = 2_500;
 
 /// A certificate, its issuer and so on. The last one is trusted, and may be the only one.
 pub(crate) struct Chain<'a>(Vec<&'a Certificate>);
@@ -26,7 +28,7 @@ pub(crate) fn chains<'a>(
         return Ok(search.found);
     }
     Err(match search.fault {
-        _ if search.left == 0 => format!("more than {CANDIDATES} possible issuers would have to be tried"),
+        _ if search.left == 0 => "there are too many possible issuers or name constraints to check".to_owned(),
         Some((_, why)) => why,
         None if leaf.is_self_issued() => "the certificate is self-signed and is not in ca.crt".to_owned(),
         None => "the certificate is signed by an unknown CA. ca.crt must have the CA, and tls.crt the intermediate CAs".to_owned(),
@@ -48,7 +50,10 @@ impl<'a> Search<'a, '_> {
         let (roots, intermediates) = (self.roots, self.intermediates);
         let all = roots.iter().map(|root| (*root, true)).chain(intermediates.iter().map(|one| (one, false)));
         for (issuer, trusted) in all.filter(|(issuer, _)| issuer.subject == child.issuer) {
-            let Some(left) = self.left.checked_sub(1) else { return };
+            let Some(left) = self.left.checked_sub(cost(issuer, below)) else {
+                self.left = 0;
+                return;
+            };
             self.left = left;
             let is_same = |one: &&Certificate| {
                 (&one.subject, &one.key, &one.extensions.names)
@@ -76,6 +81,15 @@ impl<'a> Search<'a, '_> {
             }
         }
     }
+}
+
+/// How many candidates this one counts as. RSA keys that only a root may have are slow.
+fn cost(issuer: &Certificate, below: &[&Certificate]) -> usize {
+    let names: usize = below.iter().map(|one| one.extensions.names.len()).sum();
+    let constraints = issuer.extensions.constraints.as_ref();
+    let constraints = constraints.map_or(0, |all| all.permitted.len() + all.excluded.len());
+    let signature = if issuer.key.fault_if_presented().is_some() { 10 } else { 1 };
+    signature + names.saturating_mul(constraints) / COMPARISONS
 }
 
 const ROOT: &str = "the CA";

@@ -7,7 +7,9 @@ mod rows;
 use std::{path::Path, sync::Arc};
 
 use etcd_operator_pki::{Purpose, Untrusted, authorities, client_config, leaf};
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, GeneralSubtree, IsCa, KeyPair, NameConstraints,
+};
 use rustls::{
     ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion,
     crypto::ring::{default_provider, sign::any_supported_type},
@@ -64,6 +66,25 @@ fn no_damaged_byte_causes_a_panic_or_a_forged_certificate() {
         damaged(key).filter(|key| read(certificate, key).is_err()).count() >= 64,
         "the scalar has 32 bytes"
     );
+}
+
+#[test]
+fn the_work_for_name_constraints_is_bounded() {
+    let verdict = |count: usize| {
+        let names: Vec<String> = (0..count).map(|n| format!("{n}.test")).collect();
+        let permitted_subtrees = names.iter().cloned().map(GeneralSubtree::DnsName).collect();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
+        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &ca).unwrap().pem();
+        let found =
+            leaf(Some(certificate.as_bytes()), Some(key.serialize_pem().as_bytes()), Purpose::default(), &[]);
+        found.ok().unwrap().verify(&authorities(Some(ca.pem().as_bytes())).unwrap()).map(drop)
+    };
+    assert_eq!(verdict(100), Ok(()));
+    assert!(verdict(1_000).unwrap_err().contains("too many"));
 }
 
 /// A handshake with a server that has the trusted certificate for `a.test`, and may lack its key.
