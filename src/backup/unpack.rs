@@ -4,6 +4,7 @@
 
 mod decoders;
 mod source;
+mod zip_index;
 
 use std::{
     io::{self, BufRead, BufReader, ErrorKind, Read},
@@ -13,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use flate2::read::DeflateDecoder;
 use futures::{StreamExt, stream};
-use rawzip::{CompressionMethod, RangeReader, ZipLocator};
+use rawzip::{CompressionMethod, RangeReader};
 use tokio::sync::mpsc;
 
 use self::{
@@ -209,8 +210,7 @@ impl Search {
     fn zip(&mut self, source: &Source) -> io::Result<()> {
         let invalid = |error: rawzip::Error| io::Error::new(ErrorKind::InvalidData, error);
         let mut buffer = vec![0; rawzip::MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
-        let archive = ZipLocator::new().locate_in_reader(source, &mut buffer, source.size);
-        let archive = archive.map_err(|_| ErrorKind::UnexpectedEof)?;
+        let archive = zip_index::locate(source, &mut buffer)?;
         let mut index = archive.entries(&mut buffer);
         while let Some(entry) = index.next_entry().map_err(invalid)? {
             if entry.is_dir() {

@@ -51,6 +51,8 @@ async fn a_packed_snapshot_is_restored_from_a_volume_and_from_a_bucket() {
         // To a pipe, sizes come after the data. k3s and RKE2 write such entries too.
         "zip -fz- - one.db | cat >out",
         "zip -0 - one.db | cat >out",
+        "zip -fz - one.db | cat >out",
+        "zip -0 -fd -fz out.zip one.db",
         "cat one.db | zip | cat >out",
         "mkdir d/__MACOSX; echo fork >d/__MACOSX/._one.db; head -c 3M /dev/urandom >d/noise; \
          zip -r out.zip d one.db one.db.uid; echo nightly | zip -z out.zip",
