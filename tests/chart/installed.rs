@@ -18,7 +18,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 
-use super::{CHART, Objects, built, documents, manifest::contains, queries::read, run, server::Server, tool};
+use super::{CHART, Objects, built, documents, queries::read, run, server::Server, tool};
 
 const HOME: &str = "etcd-operator-system";
 
@@ -140,6 +140,25 @@ impl Oldest {
     }
 }
 
+/// Notes each field that was sent and not stored: one behind a feature gate is dropped in silence.
+fn dropped(path: &str, sent: &Value, stored: &Value, found: &mut Vec<String>) {
+    match sent {
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                dropped(&format!("{path}.{name}"), field, &stored[name], found);
+            }
+        }
+        Value::Array(items) => {
+            for (n, item) in items.iter().enumerate() {
+                dropped(&format!("{path}[{n}]"), item, &stored[n], found);
+            }
+        }
+        // The API server leaves out empty values.
+        _ if sent.is_null() || *sent == "" || *sent == false || !stored.is_null() => {}
+        _ => found.push(format!("{path} was dropped")),
+    }
+}
+
 fn shipped(directory: &str) -> Objects {
     let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)).unwrap();
     files.flat_map(|file| documents(&read(file.unwrap().path()))).collect()
@@ -163,11 +182,7 @@ async fn the_oldest_kubernetes_takes_the_chart_and_all_that_we_send_and_judges_e
     {
         let what = format!("{} {}", object["kind"], object["metadata"]["name"]);
         match oldest.apply(&object, true).await {
-            // A field behind a feature gate is dropped in silence.
-            Ok(stored) if !contains(&stored["spec"], &object["spec"]) => {
-                wrong.push(format!("{what} lost a field:\n{}\n{}", object["spec"], stored["spec"]));
-            }
-            Ok(_) => {}
+            Ok(stored) => dropped(&format!("{what} spec"), &object["spec"], &stored["spec"], &mut wrong),
             Err(refusal) => wrong.push(format!("{what}: {refusal}")),
         }
     }

@@ -80,6 +80,7 @@ fn every_planted_narrowing_is_found_and_no_widening() {
             .replace("SPEC", "schema/openAPIV3Schema/properties/spec");
         let now = current(|sources| {
             let (parent, key) = pointer.rsplit_once('/').unwrap();
+            let key = &key.replace("~1", "/");
             let parent = sources.pointer_mut(parent).unwrap_or_else(|| panic!("no {parent}"));
             let parent = parent.as_object_mut().unwrap();
             match (&value, parent.get(key).and_then(Value::as_str)) {

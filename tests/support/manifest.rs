@@ -14,8 +14,7 @@ pub(crate) fn typed<T: DeserializeOwned + Serialize>(what: &str, raw: &Value) ->
     typed
 }
 
-/// Whether `all` has every field of `some`, with the same value.
-pub(crate) fn contains(all: &Value, some: &Value) -> bool {
+fn contains(all: &Value, some: &Value) -> bool {
     match (all, some) {
         (Value::Object(all), Value::Object(some)) => {
             // Null is the same as nothing.
