@@ -7,6 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use etcd_operator_pki::Untrusted;
 use http::{Request, StatusCode, Uri, header};
 use hyper_util::{
     client::legacy::connect::{Connected, Connection, HttpConnector, proxy::SocksV5},
@@ -65,7 +66,13 @@ impl Dialer {
     async fn secure(&self, stream: Box<dyn Stream>, url: &Uri) -> Result<Box<dyn Stream>, BoxError> {
         let name = ServerName::try_from(self.server_name.as_deref().unwrap_or(proxy::host(url)).to_owned())?;
         let tls = TlsConnector::from(self.tls.clone().ok_or("TLS is not configured")?);
-        Ok(Box::new(tls.connect(name, stream).await?))
+        match tls.connect(name, stream).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => match error.get_ref().and_then(|cause| Untrusted::of(cause.downcast_ref()?)) {
+                Some(refusal) => Err(refusal.clone().into()),
+                None => Err(error.into()),
+            },
+        }
     }
 }
 

@@ -208,9 +208,7 @@ pub(crate) fn content(data: Option<&str>, file: Option<&str>) -> Result<Option<V
 /// The certificates of a CA bundle. None stands for the system's. Go skips what it cannot read.
 pub(crate) fn roots(data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<Vec<u8>>>, Error> {
     let Some(pem) = content(data, file)?.filter(|pem| !pem.is_empty()) else { return Ok(None) };
-    let usable = |der: &CertificateDer<'_>| rustls::RootCertStore::empty().add(der.clone()).is_ok();
-    let all = CertificateDer::pem_slice_iter(&pem).flatten().filter(usable);
-    let all: Vec<_> = all.map(|der| der.to_vec()).collect();
+    let all: Vec<_> = CertificateDer::pem_slice_iter(&pem).flatten().map(|der| der.to_vec()).collect();
     if all.is_empty() { Err(Error("it has no PEM certificate".into())) } else { Ok(Some(all)) }
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use etcd_operator_pki as pki;
 use http::{Request, Response, Uri, header};
 use hyper::body::Incoming;
 use hyper_timeout::TimeoutConnector;
@@ -13,12 +15,7 @@ use kube::{
     Config,
     client::{Body, ConfigExt as _},
 };
-use rustls::{
-    ClientConfig, InconsistentKeys,
-    client::Resumption,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
-    sign::{CertifiedKey, SingleCertAndKey},
-};
+use rustls::{ClientConfig, client::Resumption};
 use tower::{BoxError, util::BoxCloneSyncService};
 
 use crate::{
@@ -46,7 +43,7 @@ impl Transport {
         let proxy = if proxy.is_some() { proxy } else { Proxy::of_environment(&config.cluster_url)? };
         let protocol = proxy.as_ref().map(|proxy| proxy.protocol);
         let secure = config.cluster_url.scheme_str() == Some("https");
-        let tls = (secure || protocol == Some(Protocol::Https)).then(|| config.rustls_client_config());
+        let tls = (secure || protocol == Some(Protocol::Https)).then(|| trusting(&config));
         let dialer = Dialer {
             forwards: !secure && matches!(protocol, Some(Protocol::Http | Protocol::Https)),
             proxy,
@@ -105,19 +102,29 @@ impl Transport {
     }
 }
 
-/// Not `with_client_auth_cert`, which refuses X.509 v1. `openssl x509 -req` makes those, and the API server takes them.
-fn present(tls: &mut ClientConfig, identity: &Identity) -> Result<(), BoxError> {
-    let chain = CertificateDer::pem_slice_iter(&identity.certificate).collect::<Result<Vec<_>, _>>()?;
-    if chain.is_empty() {
-        return Err("it has no PEM certificate".into());
+/// Verifies a kubeconfig's CA by Go's rules, which take a self-signed server certificate and P-521. kube is left with the
+/// system's CAs, and with a Pod's CA, which it reloads.
+fn trusting(config: &Config) -> Result<ClientConfig, BoxError> {
+    if config.accept_invalid_certs {
+        // Otherwise kube loads the system's CAs, and fails in an image that has none.
+        let mut config = config.clone();
+        config.root_cert = Some(Vec::new());
+        return Ok(config.rustls_client_config()?);
     }
-    let key =
-        PrivateKeyDer::from_pem_slice(&identity.key).map_err(|_| "its key is not an unencrypted PEM key")?;
-    let certified = CertifiedKey::new(chain, tls.crypto_provider().key_provider.load_private_key(key)?);
-    if certified.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
-        return Err("the key belongs to another certificate".into());
-    }
-    tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+    let Some(roots) = config.root_cert.as_ref().filter(|_| config.root_cert_file.is_none()) else {
+        return Ok(config.rustls_client_config()?);
+    };
+    let pem = |der| {
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der))
+    };
+    Ok(pki::client_config(roots.iter().map(pem).collect::<String>().as_bytes(), None)?)
+}
+
+/// rustls alone refuses X.509 v1, P-521 and RSA above 4096 bits. The API server takes them.
+fn present(tls: &mut ClientConfig, Identity { certificate, key }: &Identity) -> Result<(), String> {
+    // Only its signer is kept, so any certificate does for the CA.
+    let signing = pki::client_config(certificate, Some((certificate, key)))?;
+    tls.client_auth_cert_resolver = signing.client_auth_cert_resolver;
     // A resumed session would keep the previous certificate.
     tls.resumption = Resumption::default();
     Ok(())

@@ -29,7 +29,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use crate::certificates::Ca;
+use crate::certificates::{Ca, Pair};
 
 const GROUP: &str = "etcd-operator.cozystack.io";
 
@@ -74,14 +74,23 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn new() -> Arc<Self> {
-        Self::before(None).await
+        Self::start(None, None).await
     }
 
     /// With a proxy that leads to this port of loopback, whatever it is asked for.
-    pub(crate) async fn before(upstream: Option<u16>) -> Arc<Self> {
+    pub(crate) async fn before(upstream: u16) -> Arc<Self> {
+        Self::start(Some(upstream), None).await
+    }
+
+    /// With a server certificate that is not from [`World::ca`].
+    pub(crate) async fn serving(pair: Pair) -> Arc<Self> {
+        Self::start(None, Some(pair)).await
+    }
+
+    async fn start(upstream: Option<u16>, pair: Option<Pair>) -> Arc<Self> {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let ca = Ca::new("ca");
-        let pair = ca.sign(&["localhost", "127.0.0.1", "0.0.0.0", "api.test"]);
+        let pair = pair.unwrap_or_else(|| ca.sign(&["localhost", "127.0.0.1", "0.0.0.0", "api.test"]));
         let chain = vec![CertificateDer::from_pem_slice(pair.certificate.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).unwrap();
         let tls = ServerConfig::builder().with_client_cert_verifier(Arc::new(AnyClient));
@@ -364,6 +373,10 @@ impl ClientCertVerifier for AnyClient {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
+        vec![
+            SignatureScheme::ECDSA_NISTP256_SHA256,
+            SignatureScheme::ECDSA_NISTP521_SHA512,
+            SignatureScheme::RSA_PSS_SHA256,
+        ]
     }
 }

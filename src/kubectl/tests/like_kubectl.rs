@@ -22,7 +22,10 @@ mod tests {
     use rustls::pki_types::{CertificateDer, pem::PemObject as _};
     use serde_json::json;
 
-    use crate::access::{World, base64, id_token, kubeconfig};
+    use crate::{
+        access::{World, base64, id_token, kubeconfig},
+        certificates::Pair,
+    };
 
     const PLUGIN: &str = env!("CARGO_BIN_EXE_kubectl-etcd");
     const CONFIG: &str = ".kube/config";
@@ -241,7 +244,25 @@ mod tests {
             "nothing",
         )
         .await;
-        assert!(said.contains("its key"), "{said}");
+        assert!(said.contains("the client certificate") && said.contains("key"), "{said}");
+    }
+
+    #[tokio::test]
+    async fn a_self_signed_server_and_a_client_key_on_p521_work_the_same() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut server = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        // As `openssl req -x509` makes it.
+        server.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let certificate = server.self_signed(&key).unwrap().pem();
+        let world = World::serving(Pair { certificate: certificate.clone(), key: key.serialize_pem() }).await;
+        world.write(".kube/server.crt", certificate);
+        world.write(".kube/p521.pem", include_str!("p521.pem"));
+        named(&world, "P-521", include_str!("p521.pem"));
+        let user = "client-certificate: p521.pem, client-key: p521.pem";
+        let config = kubeconfig("server: 'https://localhost:$PORT', certificate-authority: server.crt", user);
+        both(&world, config, "", "ns P-521").await;
+        let said = both(&world, kubeconfig(LOCAL, user), "", "nothing").await;
+        assert!(said.contains("cannot verify the server"), "{said}");
     }
 
     #[tokio::test]
