@@ -13,7 +13,7 @@ use serde_json::Value;
 const ARROWS: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("failpoints", &[]),
-    ("access", &[]),
+    ("access", &["pki"]),
     ("api", &["core"]),
     ("pki", &[]),
     ("etcd", &["core", "pki", "failpoints"]),
