@@ -246,6 +246,8 @@ impl World {
 
     fn answer(&self, head: &Head, body: &str, client: Option<&str>) -> (u16, Value) {
         let path = head.word(1).split('?').next().unwrap();
+        // The proxy rewrites only the first request of a connection.
+        let path = path.strip_prefix("http://").map_or(path, |url| &url[url.find('/').unwrap()..]);
         let version = json!({"groupVersion": format!("{GROUP}/v1alpha2"), "version": "v1alpha2"});
         let status = |code: u16| {
             (code, json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code}))
