@@ -25,7 +25,7 @@ use etcd_operator_core::{
     reason::Reason,
     seen::SeenCluster,
     situation::ClusterSituation,
-    status::Report,
+    status::{Report, stuck_in},
     time::Time,
     view::Presence,
 };
@@ -33,6 +33,7 @@ use etcd_operator_etcd::RootAccess;
 use etcd_operator_kubernetes::{
     failure::{ApiFailure, Call},
     ports::{ClusterKey, Effect, Outcome},
+    refusal::Refusal,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tracing::Instrument;
@@ -42,7 +43,7 @@ use crate::{
     children::{Children, Ended},
     context::Context,
     messages::{GuardMsg, SupervisorMsg},
-    pace::{LastDone, Pace},
+    pace::{LastDone, Pace, WHILE_FAILING},
     tasks::{Tasks, bounded},
     wake::{Waker, WakerSlot},
 };
@@ -98,6 +99,10 @@ pub(crate) struct SupervisorState {
     done: LastDone<ClusterAction>,
     pace: Pace,
     asides: Asides,
+    /// Failed repairs of `additionalMetadata`.
+    metadata_refusal: Refusal,
+    /// See [`etcd_operator_core::upkeep::UpkeepView::refused`].
+    task_refusal: Option<String>,
     writing_status: bool,
     /// The status that was written last.
     told: LastDone<Report>,
@@ -147,6 +152,8 @@ impl Actor for ClusterSupervisor {
             done: LastDone::default(),
             pace: Pace::new(),
             asides: Asides::default(),
+            metadata_refusal: Refusal::default(),
+            task_refusal: None,
             writing_status: false,
             told: LastDone::default(),
             status_pace: Pace::new(),
@@ -238,6 +245,9 @@ impl SupervisorState {
         }
         match result {
             Ok(Outcome::Done) => {
+                if matches!(action, ClusterAction::Tidy(_)) {
+                    self.metadata_refusal.clear();
+                }
                 self.done.note(Some(action), now);
                 self.pace.succeeded();
             }
@@ -246,7 +256,9 @@ impl SupervisorState {
             Err(failure) => {
                 tracing::debug!(?action, %failure, "an effect failed");
                 // What nothing relies on has pauses of its own, and keeps nothing else waiting.
-                if !matches!(action, ClusterAction::Tidy(_)) && !action.is_aside() {
+                if matches!(action, ClusterAction::Tidy(_)) {
+                    self.metadata_refusal.failed(&failure);
+                } else if !action.is_aside() {
                     self.pace.failed(now, &failure);
                 }
             }
@@ -258,7 +270,8 @@ impl SupervisorState {
         let (pace, asides) = (&self.pace, &self.asides);
         let fault = pace.fault().or(asides.fault()).map(ToOwned::to_owned);
         let fault = fault.or_else(|| self.children.fault());
-        let refused = pace.refused().or(asides.refused()).map(ToOwned::to_owned);
+        let refused = pace.message().or(asides.refused()).or(self.task_refusal.as_deref());
+        let refused = refused.or(self.metadata_refusal.message()).map(ToOwned::to_owned);
         self.board.with(|memory| memory.troubled(fault, refused));
     }
 
@@ -313,6 +326,12 @@ impl SupervisorState {
         let seen = self.context.reads.cluster(&self.key);
         let login = self.root.login();
         let asked = self.context.reads.upkeep(&self.key);
+        self.task_refusal.clone_from(&asked.refused);
+        if seen.untidy.is_empty() {
+            self.metadata_refusal.clear();
+        }
+        self.note_trouble();
+        self.publish_refused_statuses();
         let situation = self.board.with(|memory| {
             memory.logged_in(login);
             memory.saves(asked.snapshot.clone());
@@ -335,7 +354,10 @@ impl SupervisorState {
                 };
                 let next = next.min(self.look_after(myself, &asked, &situation, &seen, now));
                 self.children.wake_members();
-                let next = next.min(self.asides.pause(now).unwrap_or(next));
+                let failing = [self.asides.pause(now), self.status_pace.pause(now)];
+                let failing = failing.into_iter().flatten().map(|pause| pause.min(WHILE_FAILING));
+                let stuck = stuck_in(&situation).map(|time| time.max(Duration::from_secs(1)));
+                let next = failing.chain(stuck).fold(next, Duration::min);
                 let listed = situation.list.list().is_some()
                     || situation.cluster.recorded.cluster_id.is_none()
                     || is_paused(&situation);
@@ -380,12 +402,16 @@ impl SupervisorState {
             return STEADY_LOOK;
         }
         if let Some(pause) = self.pace.pause(now) {
-            return pause;
+            return pause.min(WHILE_FAILING);
         }
         let decision = decide(s);
         tracing::trace!(?decision, "decided");
         let aside = matches!(&decision, ClusterDecision::Act(action) if action.is_aside());
         if !aside && self.asides.none_due(now) {
+            self.note_trouble();
+        }
+        if !matches!(decision, ClusterDecision::Act(_) | ClusterDecision::ReadMembers) {
+            self.pace.idle();
             self.note_trouble();
         }
         match decision {

@@ -12,6 +12,7 @@ use etcd_operator_core::{
     guard::Change,
     ids::Uid,
     member::{Intent, decide},
+    memory::ClusterMemory,
     reason::Reason,
     record::MemberRecord,
     seen::SeenCluster,
@@ -24,6 +25,7 @@ use etcd_operator_etcd::MemberReader;
 use etcd_operator_kubernetes::{
     failure::{ApiFailure, Call},
     ports::{Effect, KubeReads, KubeWrites, MemberKey, Outcome},
+    refusal::Refusal,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -32,7 +34,7 @@ use crate::{
     clock::Clock,
     messages::{Answer, GuardMsg, MemberMsg, Question, SupervisorMsg},
     metrics::Metrics,
-    pace::{LastDone, Pace},
+    pace::{LastDone, Pace, WHILE_FAILING},
     tasks::{Tasks, bounded},
     wake::{Waker, WakerSlot},
 };
@@ -80,6 +82,8 @@ enum Doing {
     Reading(Intent),
     /// This effect, or writing the status.
     Acting(Option<MemberAction>),
+    /// Writing a refusal into the status. Success does not mean that the refusal is over.
+    Reporting,
 }
 
 /// A member actor's state. Dropping it aborts what is in flight.
@@ -95,6 +99,10 @@ pub(crate) struct MemberState {
     /// The Pod as it was at the last look, and when that began.
     looked_at: Option<(PodView, Time)>,
     pace: Pace,
+    /// Failed repairs of `additionalMetadata`.
+    metadata_refusal: Refusal,
+    /// Whether the status has been offered the refusal since the last failure.
+    reported: bool,
     /// See [`etcd_operator_core::memory::ClusterMemory::news`].
     news: u64,
     question: Option<(Change, Time)>,
@@ -132,6 +140,8 @@ impl Actor for MemberActor {
             looking: false,
             looked_at: None,
             pace: Pace::new(),
+            metadata_refusal: Refusal::default(),
+            reported: false,
             news: 0,
             question: None,
             ask_not_before: Time(0),
@@ -197,20 +207,35 @@ impl MemberState {
                 {
                     board.with(|memory| memory.pod_made(&self.args.key.uid, now));
                 }
+                if matches!(action, Some(MemberAction::Tidy(_))) {
+                    self.metadata_refusal.clear();
+                }
                 self.done.note(action, now);
                 self.pace.succeeded();
             }
             Ok(Outcome::Outdated) => self.pace.outdated(now),
             Err(failure) => {
                 // What nothing relies on has pauses of its own, and keeps nothing else waiting.
-                if !matches!(action, Some(MemberAction::Tidy(_))) {
+                if matches!(action, Some(MemberAction::Tidy(_))) {
+                    self.metadata_refusal.failed(&failure);
+                } else {
                     self.pace.failed(now, &failure);
+                    self.reported = false;
                 }
                 tracing::debug!(%failure, "an effect failed");
             }
         }
+    }
+
+    /// Tells the supervisor what the API server keeps refusing.
+    fn note_refusals(&self) {
+        let (uid, name) = (self.uid(), &self.args.key.name);
         let refused = self.pace.refused();
-        if board.with(|memory| memory.member_refused(&self.args.key.uid, refused)) {
+        let other = self.pace.message().filter(|_| refused.is_none()).or(self.metadata_refusal.message());
+        let other = other.map(|words| format!("member {name}: {words}"));
+        let news =
+            |memory: &mut ClusterMemory| memory.member_refused(uid, refused) | memory.write_fails(uid, other);
+        if self.args.board.with(news) {
             self.args.supervisor.wake();
         }
     }
@@ -266,6 +291,10 @@ impl MemberState {
     fn turn(&mut self, myself: &ActorRef<MemberMsg>) {
         let now = self.now();
         let seen = self.args.reads.cluster(&self.args.key.cluster);
+        if seen.members.iter().any(|m| m.member.uid == *self.uid() && m.untidy.is_empty()) {
+            self.metadata_refusal.clear();
+        }
+        self.note_refusals();
         let (s, news) = self.args.board.with(|memory| (memory.member(&seen, self.uid(), now), memory.news()));
         let Some(s) = s else {
             // The supervisor stops an actor whose EtcdMember is gone; until then there is nothing to do.
@@ -284,7 +313,8 @@ impl MemberState {
     /// Takes one decision and starts its effect. Returns when to look again.
     fn step(&mut self, myself: &ActorRef<MemberMsg>, s: &MemberSituation) -> Duration {
         if let Some(pause) = self.pace.pause(s.now) {
-            return pause;
+            self.report_refusal(myself, s);
+            return pause.min(WHILE_FAILING);
         }
         let decision = decide(s);
         tracing::trace!(?decision, "decided");
@@ -323,9 +353,8 @@ impl MemberState {
         let key = self.args.key.clone();
         self.args.metrics.acted(action.name(), action.why());
         if let MemberAction::Tidy(object) = action {
-            let repaired = |memory: &mut etcd_operator_core::memory::ClusterMemory| {
-                memory.repaired(Some(&key.uid), object, &s.facts.untidy, s.now)
-            };
+            let repaired =
+                |memory: &mut ClusterMemory| memory.repaired(Some(&key.uid), object, &s.facts.untidy, s.now);
             if let Some(untidy) = self.args.board.with(repaired) {
                 let words = untidy.contested(key.name.as_str());
                 tracing::warn!(words, "something else keeps changing metadata");
@@ -387,8 +416,23 @@ impl MemberState {
     /// Keeps the member's own status true about what a person should know.
     fn say(&mut self, myself: &ActorRef<MemberMsg>, s: &MemberSituation, reason: Option<Reason>) {
         let trouble = member_trouble(&s.facts, reason);
+        match self.args.writes.write_member_status(&self.args.key, &s.facts, trouble, s.now) {
+            Some(effect) => self.start(myself, effect, None),
+            None => {
+                self.pace.idle();
+                self.note_refusals();
+            }
+        }
+    }
+
+    /// Writes a refusal into the member's own status, once for each failure.
+    fn report_refusal(&mut self, myself: &ActorRef<MemberMsg>, s: &MemberSituation) {
+        let Some(words) = self.pace.message().filter(|_| !self.reported).map(str::to_owned) else { return };
+        self.reported = true;
+        let trouble = Some((Reason::ObjectRefused, words));
         if let Some(effect) = self.args.writes.write_member_status(&self.args.key, &s.facts, trouble, s.now) {
             self.start(myself, effect, None);
+            self.doing = Some(Doing::Reporting);
         }
     }
 

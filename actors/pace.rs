@@ -4,11 +4,14 @@
 use std::time::Duration;
 
 use etcd_operator_core::{backoff::RestartBudget, time::Time};
-use etcd_operator_kubernetes::failure::ApiFailure;
+use etcd_operator_kubernetes::{failure::ApiFailure, refusal::Refusal};
 use ractor::{ActorRef, Message};
 
 /// Nothing is looked at less often than this while it is not settled.
 const LONGEST: Duration = Duration::from_secs(10);
+
+/// During a pause after a failure an actor still looks this often, so that a lasting refusal is reported in time.
+pub(crate) const WHILE_FAILING: Duration = Duration::from_secs(5);
 
 /// No effect is repeated this soon after it succeeded.
 const JUST_DONE: Duration = Duration::from_secs(1);
@@ -61,6 +64,7 @@ pub(crate) struct Pace {
     conflicts: RestartBudget,
     not_before: Time,
     last_words: Option<Words>,
+    refusal: Refusal,
     timer: Option<tokio::task::AbortHandle>,
 }
 
@@ -88,6 +92,7 @@ impl Pace {
             conflicts: AFTER_CONFLICT,
             not_before: Time(0),
             last_words: None,
+            refusal: Refusal::default(),
             timer: None,
         }
     }
@@ -112,6 +117,7 @@ impl Pace {
 
     /// An effect failed.
     pub(crate) fn failed(&mut self, now: Time, failure: &ApiFailure) {
+        self.refusal.failed(failure);
         let pause = if matches!(failure, ApiFailure::Conflict(_)) {
             self.conflicts.failed(now)
         } else {
@@ -141,9 +147,20 @@ impl Pace {
 
     /// An effect succeeded.
     pub(crate) fn succeeded(&mut self) {
-        self.last_words = None;
+        self.idle();
         self.failures = AFTER_FAILURE;
         self.conflicts = AFTER_CONFLICT;
+    }
+
+    /// No effect is wanted, so none is refused.
+    pub(crate) fn idle(&mut self) {
+        self.last_words = None;
+        self.refusal.clear();
+    }
+
+    /// The message of a refusal that has lasted, once.
+    pub(crate) fn refusal_news(&mut self) -> Option<String> {
+        self.refusal.news()
     }
 
     /// How long effects must pause still.
@@ -154,7 +171,9 @@ impl Pace {
     /// What keeps failing, once it has failed three times in a row.
     pub(crate) fn fault(&self) -> Option<&str> {
         match &self.last_words {
-            Some(Words::Failing(words)) if self.failures.failures() >= 3 => Some(words),
+            Some(Words::Failing(words)) if self.failures.failures() >= 3 && self.message().is_none() => {
+                Some(words)
+            }
             _ => None,
         }
     }
@@ -165,6 +184,12 @@ impl Pace {
             Some(Words::Refused(words)) if self.failures.failures() >= 3 => Some(words),
             _ => None,
         }
+    }
+
+    /// What the API server says as an effect keeps failing, with whatever code. An answer that may pass by itself, such as 409, 429
+    /// or 5xx, must have lasted.
+    pub(crate) fn message(&self) -> Option<&str> {
+        self.refused().or(self.refusal.message())
     }
 
     /// Replaces the one timer.
@@ -215,7 +240,7 @@ mod tests {
         assert!(pace.refused().is_some_and(|words| words.contains("forbidden")));
         assert_eq!(pace.fault(), None, "what is refused is no fault of the operator's");
         assert!(pace.pause(Time(30)) > Some(Duration::from_millis(900)));
-        pace.failed(Time(60), &ApiFailure::Throttled { retry_after: None });
+        pace.failed(Time(60), &ApiFailure::Throttled { retry_after: None, message: "busy".into() });
         assert!(pace.fault().is_some_and(|words| words.contains("throttled")));
         pace.succeeded();
         assert_eq!((pace.refused(), pace.fault()), (None, None));

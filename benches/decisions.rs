@@ -121,6 +121,7 @@ fn facts(n: u64) -> MemberFacts {
         data_dir: Some(".".to_owned()),
         restarts: 0,
         rewrites: false,
+        last_exit: None,
         made_from: 1,
         restore: None,
     };
@@ -141,6 +142,7 @@ fn facts(n: u64) -> MemberFacts {
         cannot_grow: None,
         thrown_out: ThrownOut::default(),
         stranded: None,
+        no_progress_since: None,
         last_up: None,
         defragmenting: false,
         untidy: vec![],

@@ -108,8 +108,14 @@ fn every_crd_fits_client_side_apply() {
 #[test]
 fn a_status_has_no_rules_and_no_defaults_that_could_keep_it_from_being_written() {
     for (kind, crd) in committed() {
-        let status = crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/status").unwrap();
-        walk(status, &kind, &mut |path, node| {
+        let mut status =
+            crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/status").unwrap().clone();
+        // It applies only while there is no status.
+        assert_eq!(
+            status.as_object_mut().unwrap().remove("default"),
+            Some(json!({"observedGeneration": -1}))
+        );
+        walk(&status, &kind, &mut |path, node| {
             for key in ["default", "x-kubernetes-validations"] {
                 assert!(node.get(key).is_none(), "{path} has {key}");
             }

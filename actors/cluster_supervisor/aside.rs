@@ -64,7 +64,7 @@ impl Asides {
 
     /// What the API server says as it keeps refusing one, or who undoes one.
     pub(super) fn refused(&self) -> Option<&str> {
-        self.paces().find_map(Pace::refused)
+        self.paces().find_map(Pace::message)
     }
 
     fn paces(&self) -> impl Iterator<Item = &Pace> {

@@ -62,11 +62,27 @@ impl SupervisorState {
         }
         let effect = self.context.writes.write_status(&self.key, &said, now);
         self.warn(&said, effect.is_some());
-        let Some(effect) = effect else { return STEADY_LOOK };
+        let Some(effect) = effect else {
+            self.status_pace.idle();
+            return STEADY_LOOK;
+        };
         self.writing_status = true;
         self.told.note(Some(said), now);
         self.spawn(myself, effect, SupervisorMsg::StatusWritten);
         STEADY_LOOK
+    }
+
+    /// A status that the API server refuses cannot say so itself. An Event and the log do.
+    pub(super) fn publish_refused_statuses(&mut self) {
+        let news = [
+            ("the EtcdCluster", self.status_pace.refusal_news()),
+            ("an EtcdDefrag", self.upkeep.pace.refusal_news()),
+        ];
+        for (object, why) in news.into_iter().filter_map(|(object, why)| Some((object, why?))) {
+            let words = format!("cannot write the status of {object}: {why}");
+            tracing::warn!(words, "a status is outdated");
+            self.context.writes.tell(&self.key, Reason::ObjectRefused, None, words);
+        }
     }
 
     /// Notes a repair of an object's metadata, and tells a person once if it does not last.

@@ -42,7 +42,7 @@ pub(super) struct Upkeep {
     /// The members are not compared before.
     compares: Time,
     writing: bool,
-    pace: Pace,
+    pub(super) pace: Pace,
 }
 
 impl Default for Upkeep {

@@ -87,7 +87,11 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress_deadline: Option<Time>,
 
-    /// Available, Progressing and Degraded; SpecWarnings, DisruptionsAllowed and UsersReady where they apply.
+    /// The generation of the spec that this status describes. -1 until the operator has seen the object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+
+    /// Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, DisruptionsAllowed and UsersReady where they apply.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

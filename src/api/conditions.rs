@@ -23,8 +23,12 @@ pub const USERS_READY: &str = "UsersReady";
 /// EtcdMember: etcd has accepted the member.
 pub const JOINED: &str = "Joined";
 /// EtcdMember: a started voter that answers a linearizable read. EtcdSnapshot, EtcdDefrag: done. EtcdSnapshotSchedule and
-/// EtcdDefragPolicy: what is due is done.
+/// EtcdDefragPolicy: what is due is done. EtcdCluster: it matches its spec and is healthy, or paused.
 pub const READY: &str = "Ready";
+/// Every kind: the operator is working towards Ready. See [`crate::readiness`].
+pub const RECONCILING: &str = "Reconciling";
+/// Every kind: it has failed, or does not become Ready until a person acts.
+pub const STALLED: &str = "Stalled";
 /// EtcdMember: etcd reports another version than the spec asks for.
 pub const VERSION_DRIFTED: &str = "VersionDrifted";
 

@@ -38,6 +38,7 @@ mod options;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod prefix_restore;
 mod quantity;
+pub mod readiness;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod schedule;
 mod schema;

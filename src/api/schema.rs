@@ -151,6 +151,9 @@ pub(crate) fn finish(root: &mut Value) {
             node.remove("default");
             node.remove("x-kubernetes-validations");
         });
+        // kstatus takes an object without a status for ready. The field itself has no default, so a status that the Go operator
+        // or an earlier build wrote is judged as before.
+        status["default"] = json!({ "observedGeneration": -1 });
     }
 }
 

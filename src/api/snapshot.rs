@@ -132,7 +132,11 @@ pub struct EtcdSnapshotStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
 
-    /// Ready.
+    /// The generation of the spec that this status describes. -1 until the operator has seen the object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+
+    /// Ready, Reconciling and Stalled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

@@ -35,6 +35,8 @@ pub struct UpkeepView {
     pub defrags: Vec<DefragView>,
     /// The EtcdSnapshot that is being taken. A member that is defragmented would stand still until it has been read.
     pub snapshot: Option<String>,
+    /// What the API server says as it keeps refusing a write of a task that works for the cluster.
+    pub refused: Option<String>,
 }
 
 /// An EtcdDefrag.

@@ -118,6 +118,10 @@ pub fn status(picture: &Picture, style: Style) -> String {
 
 /// Whether a condition says something else than that all is well and done.
 fn is_news(kind: &str, status: &str, reason: &str) -> bool {
+    // They only repeat the others.
+    if [conditions::READY, conditions::RECONCILING, conditions::STALLED].contains(&kind) {
+        return false;
+    }
     let normal = if [conditions::AVAILABLE, conditions::DISRUPTIONS_ALLOWED, conditions::USERS_READY]
         .contains(&kind)
     {

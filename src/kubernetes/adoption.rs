@@ -12,7 +12,6 @@ use crate::{
     gate::Target,
     objects::{Owner, controller_uid},
     per_object::{After, PerObject, Steps, Tools},
-    stores::Stores,
 };
 
 /// Whether the member is this cluster's and lacks only the reference. A new EtcdCluster of the same name has another token.
@@ -36,8 +35,8 @@ pub struct Adoption(pub Tools);
 impl Steps for Adoption {
     type Object = EtcdMember;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, member: &EtcdMember) -> Result<After, ApiFailure> {
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
     use crate::{
         calls::Calls, events::Events, fake_api::FakeApi, gate::Writer, ownership::Ownership, patch,
-        reads::Reader,
+        reads::Reader, stores::Stores,
     };
 
     /// The metadata of a member without an owner after one step, if its cluster has changed so and no store shows that yet.

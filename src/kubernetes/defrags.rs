@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_operator_api::{
     DefragOutcome, DefragPhase, DefragRule, EtcdCluster, EtcdDefrag, EtcdDefragStatus, MemberDefragStatus,
-    MemberRole, bytes, conditions,
+    MemberRole, bytes, conditions, readiness::Readiness,
 };
 use etcd_operator_core::{
     reason::Reason,
@@ -24,7 +24,6 @@ use crate::{
     gate::Target,
     patch::diff_of,
     per_object::{After, PerObject, Steps, Tools, was_refused},
-    stores::Stores,
 };
 
 const MIB: u64 = 1 << 20;
@@ -134,6 +133,9 @@ pub(crate) fn status(defrag: &EtcdDefrag, progress: &Progress, now: &Time) -> Et
         let generation = defrag.metadata.generation;
         let words = progress.words.as_str();
         conditions::upsert(&mut status.conditions, conditions::READY, ready, reason, words, generation, now);
+        let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
+        Readiness { conditions, observed_generation, generation, now }
+            .follow_ready(progress.phase == Phase::Failed);
     }
     status
 }
@@ -175,8 +177,8 @@ pub struct Defrag(pub Tools);
 impl Steps for Defrag {
     type Object = EtcdDefrag;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, defrag: &EtcdDefrag) -> Result<After, ApiFailure> {

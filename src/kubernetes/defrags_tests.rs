@@ -92,7 +92,7 @@ fn steps(object: &EtcdDefrag) -> (FakeApi, Defrag) {
     api.put(PATH, serde_json::to_value(object).unwrap());
     let calls = Calls::new(1, || {});
     let tools = Tools {
-        stores: Stores::start(api.client(), &["elsewhere".to_owned()]),
+        stores: crate::stores::Stores::start(api.client(), &["elsewhere".to_owned()]),
         reader: Reader::new(api.client(), calls.clone()),
         writer: Writer::new(api.client(), Ownership::without_lease(), calls),
         events: Events::start(api.client(), "test".into()),

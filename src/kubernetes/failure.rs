@@ -31,15 +31,17 @@ pub enum ApiFailure {
     /// The API server will never accept this request as it is.
     #[error("the API server refuses the request as invalid: {0}")]
     Invalid(String),
-    /// The operator lacks a right, or its credentials were refused.
-    #[error("the API server forbids the request: {0}. Check the operator's role and service account")]
+    /// A quota, a policy or a webhook denies it, the operator lacks a right, or its credentials were refused.
+    #[error("the API server forbids the request: {0}{advice}", advice = advice(.0))]
     Forbidden(String),
     /// The version or page that was asked for is gone: read from the beginning.
     #[error("the resourceVersion has expired. Listing again")]
     Expired,
     /// The API server asks for patience. The request was not carried out.
-    #[error("the API server is busy and asks for a later retry")]
+    #[error("the API server asks for a later retry: {message}")]
     Throttled {
+        /// Its message.
+        message: String,
         /// How long it asked to wait, if it said so.
         retry_after: Option<Duration>,
     },
@@ -79,6 +81,10 @@ impl ApiFailure {
     fn from_status(status: &Status, call: Call) -> Self {
         let message = || status.message.clone();
         match (status.code, status.reason.as_str()) {
+            // A webhook chooses its code and reason freely. They say nothing about the object.
+            (code, _) if is_denial(&status.message) && !matches!(code, 400 | 422 | 429) => {
+                Self::Forbidden(message())
+            }
             (_, "AlreadyExists") => Self::AlreadyExists,
             (_, "Expired" | "Gone") | (410, _) => Self::Expired,
             (404, _) | (_, "NotFound") => Self::NotFound,
@@ -93,6 +99,7 @@ impl ApiFailure {
                     .filter(|d| d.causes.iter().all(|c| c.reason != "DisruptionBudget"));
                 let seconds = details.map_or(0, |d| d.retry_after_seconds.min(LONGEST_RETRY_AFTER));
                 Self::Throttled {
+                    message: message(),
                     retry_after: (seconds > 0).then(|| Duration::from_secs(u64::from(seconds))),
                 }
             }
@@ -111,10 +118,17 @@ impl ApiFailure {
         }
     }
 
+    /// The failure of a create whose name is taken by an object that no store shows as ours.
+    pub fn name_taken(kind: &str, name: &str) -> Self {
+        Self::Other(format!(
+            "{kind} {name} cannot be created, because another object has that name. Delete it"
+        ))
+    }
+
     /// How long the API server has asked to wait before the next try. Zero if it has not.
     pub fn retry_after(&self) -> Duration {
         match self {
-            Self::Throttled { retry_after: Some(time) } => *time,
+            Self::Throttled { retry_after: Some(time), .. } => *time,
             _ => Duration::ZERO,
         }
     }
@@ -136,6 +150,21 @@ impl ApiFailure {
             Self::Crowded => "not sent: too many calls to the API server at once (--max-api-calls)",
             Self::Other(_) => "other",
         }
+    }
+}
+
+/// Whether an admission webhook has denied the request. The API server puts these words before the webhook's own.
+fn is_denial(message: &str) -> bool {
+    message.starts_with("admission webhook \"") && message.contains("\" denied the request")
+}
+
+/// What to do about a 401 or 403, where the message does not say it. Quotas and policies use the same code as RBAC.
+fn advice(message: &str) -> &'static str {
+    let by_rbac = message.contains("forbidden: User \"") || message.contains("you can't set finalizers on");
+    match message {
+        "Unauthorized" => ". Check the token of the operator's service account",
+        _ if by_rbac => ". The operator's role lacks this right. Apply the roles of this release",
+        _ => "",
     }
 }
 
@@ -203,7 +232,36 @@ mod tests {
         assert_eq!(write(403, "Forbidden"), ApiFailure::Forbidden("why".into()));
         assert_eq!(write(401, "Unauthorized"), ApiFailure::Forbidden("why".into()));
         assert_eq!(write(410, "Expired"), ApiFailure::Expired);
-        assert_eq!(write(429, "TooManyRequests"), ApiFailure::Throttled { retry_after: None });
+        assert_eq!(
+            write(429, "TooManyRequests"),
+            ApiFailure::Throttled { retry_after: None, message: "why".into() }
+        );
+    }
+
+    fn failure(code: u16, reason: &str, message: &str) -> ApiFailure {
+        let status = Status::failure(message, reason).with_code(code).boxed();
+        ApiFailure::classify(&kube::Error::Api(status), Call::Write)
+    }
+
+    // Taken for the API server's own, these would mean "deleted already" or "created already".
+    #[test]
+    fn the_code_of_a_webhook_says_nothing_about_the_object() {
+        let message = "admission webhook \"a.example.com\" denied the request: not on Fridays";
+        for (code, reason) in
+            [(404, "NotFound"), (409, "AlreadyExists"), (409, "Conflict"), (410, ""), (503, "")]
+        {
+            assert_eq!(failure(code, reason, message), ApiFailure::Forbidden(message.into()), "{code}");
+        }
+    }
+
+    #[test]
+    fn only_rbac_leads_to_advice_about_the_role() {
+        let advises = |message| failure(403, "Forbidden", message).to_string().contains("role");
+        assert!(advises(
+            r#"secrets is forbidden: User "o" cannot create resource "secrets" in API group """#
+        ));
+        assert!(!advises(r#"pods "p" is forbidden: failed quota: q: must specify limits.cpu for: restore"#));
+        assert!(!advises(r#"pods "p" is forbidden: violates PodSecurity "restricted:latest""#));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The Kubernetes adapter: the only layer that talks to an API server.
 //!
 //! - [`client`], [`failure`]: how a call is made, and what its failure says about the world.
+//!   [`refusal`]: when a failure is reported. [`rights`]: what the operator's role lacks.
 //! - [`calls`]: how many calls are under way at once. [`requests`]: how each went, for metrics. `overload`: Retry-After.
 //! - [`lease`], [`other_operators`], [`shards`], [`scope`]: which process owns which clusters.
 //! - [`gate`]: the one way by which anything is written.
@@ -45,7 +46,9 @@ pub mod ports;
 pub mod prefix_restores;
 pub mod reads;
 mod recovery;
+pub mod refusal;
 pub mod requests;
+pub mod rights;
 pub mod schedules;
 pub mod scope;
 pub mod secrets;

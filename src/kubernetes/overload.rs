@@ -56,7 +56,9 @@ mod tests {
     async fn the_time_that_an_overloaded_api_server_asks_for_is_kept_up_to_a_minute() {
         for (header, seconds) in [("8", Some(8)), ("86400", Some(60)), ("soon", None)] {
             let failure = refused(header, "text/plain", "Too many requests").await;
-            assert_eq!(failure, ApiFailure::Throttled { retry_after: seconds.map(Duration::from_secs) });
+            assert!(
+                matches!(failure, ApiFailure::Throttled { retry_after, .. } if retry_after == seconds.map(Duration::from_secs))
+            );
         }
     }
 
@@ -65,7 +67,7 @@ mod tests {
         let body = r#"{"code": 429, "details": {"retryAfterSeconds": 10, "causes": [{"reason": "DisruptionBudget"}]}}"#;
         assert_eq!(
             refused("10", "application/json", body).await,
-            ApiFailure::Throttled { retry_after: None }
+            ApiFailure::Throttled { retry_after: None, message: String::new() }
         );
     }
 }

@@ -1,6 +1,8 @@
 //! Owns the tasks of a kind that has no actor: one for each object, from its first sight until nothing is left to do for it.
 //! Does no I/O itself: the kind brings its [`Steps`].
 
+mod report;
+
 use std::{collections::HashMap, fmt::Debug, future::Future, sync::Arc, time::Duration};
 
 use etcd_operator_api::conditions;
@@ -21,9 +23,11 @@ use crate::{
     gate::{Target, Writer},
     patch::diff_of,
     reads::Reader,
+    refusal::PATIENCE,
     scope::Scope,
     stores::{Kind, Stored, Stores, Touched, Watched as _},
 };
+use report::Reporter;
 
 /// The pause before what failed is done again. It doubles, up to five minutes.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -85,8 +89,13 @@ pub trait Steps: Debug + Send + Sync + 'static {
     /// The kind.
     type Object: Stored;
 
+    /// What its steps work with.
+    fn tools(&self) -> &Tools;
+
     /// Where it is seen.
-    fn stores(&self) -> &Stores;
+    fn stores(&self) -> &Stores {
+        &self.tools().stores
+    }
 
     /// Looks at the object as it is now, decides, and takes one step.
     fn step(&self, object: &Self::Object) -> impl Future<Output = Result<After, ApiFailure>> + Send;
@@ -193,16 +202,33 @@ async fn care<S: Steps>(
     uid: Uid,
     news: Arc<Notify>,
 ) {
-    let mut pause = PAUSE;
-    loop {
+    let (mut pause, mut reporter) = (PAUSE, Reporter::new(steps.tools(), &uid));
+    let find = || {
         let found = steps.stores().get::<S::Object>(&namespace, &name);
-        let Some(object) = found.filter(|s| s.uid().is_some_and(|now| now == uid.as_str())) else { return };
+        found.filter(|s| s.uid().is_some_and(|now| now == uid.as_str()))
+    };
+    loop {
+        let Some(object) = find() else { return };
         // What it owns goes with it.
         if object.meta().deletion_timestamp.is_some() {
             return;
         }
         // A new label on its cluster is news.
-        let done = if scope.has(&*object) { steps.step(&object).await } else { Ok(After::Wait) };
+        let done = if scope.has(&*object) {
+            match steps.step(&object).await {
+                Ok(after @ (After::End | After::Rest(_))) => reporter.refresh(&*object).await.map(|()| after),
+                other => other,
+            }
+        } else {
+            Ok(After::Wait)
+        };
+        match &done {
+            Ok(_) => reporter.succeeded(),
+            Err(failure) => {
+                reporter.failed(failure);
+                reporter.report(&*object).await;
+            }
+        }
         match done {
             Ok(After::End) => return,
             Ok(After::Look) => {}
@@ -211,16 +237,30 @@ async fn care<S: Steps>(
                 // Either is a reason to look.
                 let _ = timeout(time, news.notified()).await;
             }
-            Ok(After::Wait) | Err(ApiFailure::Conflict(_) | ApiFailure::NotFound) => news.notified().await,
+            Ok(After::Wait) => news.notified().await,
+            // The store is about to show why. If it does not, the write is refused for another reason.
+            Err(ApiFailure::Conflict(_) | ApiFailure::NotFound) => {
+                let _ = timeout(PATIENCE, news.notified()).await;
+            }
             Ok(After::Pause) | Err(_) => {
                 if let Err(failure) = done {
                     let kind = S::Object::KIND;
                     tracing::warn!(namespace, name, ?kind, %failure, "a step failed and is repeated");
                     pause = pause.max(failure.retry_after());
                 }
-                sleep(pause).await;
+                sleep(pause.min(PATIENCE)).await;
+                // The report does not wait for the end of a long pause.
+                if pause > PATIENCE {
+                    if let Some(object) = find() {
+                        reporter.report(&*object).await;
+                    }
+                    sleep(pause - PATIENCE).await;
+                }
                 pause = (pause * 2).min(LONGEST_PAUSE);
             }
         }
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use etcd_operator_api::{
     DefragPhase, DefragRun, EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdDefragPolicyStatus, Reason,
-    conditions, labels,
+    conditions, labels, readiness::Readiness,
 };
 use etcd_operator_core::{
     ids::Uid,
@@ -27,7 +27,6 @@ use crate::{
     objects,
     per_object::{After, PerObject, Steps, Tools},
     snapshots::state,
-    stores::Stores,
 };
 
 /// The tasks of all EtcdDefragPolicies.
@@ -40,8 +39,8 @@ pub struct Policy(pub Tools);
 impl Steps for Policy {
     type Object = EtcdDefragPolicy;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, policy: &EtcdDefragPolicy) -> Result<After, ApiFailure> {
@@ -118,10 +117,7 @@ impl Policy {
                 Ok(After::Look)
             }
             // Ours, and the store shows it soon, or one that something else has made.
-            Created::Exists => {
-                tracing::warn!(namespace, policy = policy.name_any(), defrag = name, "it exists already");
-                Ok(After::Pause)
-            }
+            Created::Exists => Err(ApiFailure::name_taken("EtcdDefrag", &name)),
         }
     }
 
@@ -192,6 +188,8 @@ fn status(policy: &EtcdDefragPolicy, said: &Said, now: &Time) -> EtcdDefragPolic
     let (ready, generation) = ((said.reason == Reason::ScheduleActive).into(), policy.metadata.generation);
     let words = said.words.as_str();
     conditions::upsert(&mut status.conditions, conditions::READY, ready, said.reason, words, generation, now);
+    let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
+    Readiness { conditions, observed_generation, generation, now }.follow_ready(false);
     status
 }
 

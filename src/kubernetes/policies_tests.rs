@@ -27,7 +27,7 @@ impl Scene {
             api.put(&format!("{GROUP}/etcdclusters/{name}"), cluster);
         }
         api.put(&format!("{GROUP}/etcddefragpolicies/p"), object("EtcdDefragPolicy", "p", spec, json!({})));
-        let stores = Stores::start(api.client(), &[]);
+        let stores = crate::stores::Stores::start(api.client(), &[]);
         stores.ready().await;
         while stores.is_served::<EtcdDefrag>().is_none() || stores.is_served::<EtcdDefragPolicy>().is_none() {
             tokio::time::sleep(Duration::from_millis(1)).await;

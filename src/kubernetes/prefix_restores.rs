@@ -11,7 +11,6 @@ use crate::{
     objects::{self, BuildError},
     per_object::{After, PerObject, Steps, Tools},
     snapshots::AgentTask,
-    stores::Stores,
 };
 
 /// The tasks of all EtcdPrefixRestores.
@@ -24,8 +23,8 @@ pub struct PrefixRestore(pub Tools);
 impl Steps for PrefixRestore {
     type Object = EtcdPrefixRestore;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, restore: &EtcdPrefixRestore) -> Result<After, ApiFailure> {

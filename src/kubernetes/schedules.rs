@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use etcd_operator_api::{
     EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, Reason, SnapshotPhase,
-    StoredSnapshot, conditions, labels, names,
+    StoredSnapshot, conditions, labels, names, readiness::Readiness,
 };
 use etcd_operator_core::{
     ids::Uid,
@@ -27,7 +27,6 @@ use crate::{
     in_place, objects,
     per_object::{After, PerObject, Steps, Tools},
     snapshots::{progress, state},
-    stores::Stores,
 };
 
 pub use figures::{ScheduleFigures, ScheduleReads};
@@ -42,8 +41,8 @@ pub struct Schedule(pub Tools, pub objects::PodSettings);
 impl Steps for Schedule {
     type Object = EtcdSnapshotSchedule;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, schedule: &EtcdSnapshotSchedule) -> Result<After, ApiFailure> {
@@ -170,15 +169,7 @@ impl Schedule {
                 Ok(After::Look)
             }
             // Ours, and the store shows it soon, or one that has lost its label.
-            Created::Exists => {
-                tracing::warn!(
-                    namespace,
-                    schedule = schedule.name_any(),
-                    snapshot = name,
-                    "it exists already"
-                );
-                Ok(After::Pause)
-            }
+            Created::Exists => Err(ApiFailure::name_taken("EtcdSnapshot", &name)),
         }
     }
 
@@ -330,6 +321,8 @@ fn status(
     let (ready, generation) = ((said.reason == Reason::ScheduleActive).into(), schedule.metadata.generation);
     let words = said.words.as_str();
     conditions::upsert(&mut status.conditions, conditions::READY, ready, said.reason, words, generation, now);
+    let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
+    Readiness { conditions, observed_generation, generation, now }.follow_ready(false);
     status
 }
 

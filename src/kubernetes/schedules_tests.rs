@@ -51,7 +51,7 @@ impl Scene {
             &format!("{GROUP}/etcdsnapshotschedules/nightly"),
             object("EtcdSnapshotSchedule", "nightly", spec, status),
         );
-        let stores = Stores::start(api.client(), &[]);
+        let stores = crate::stores::Stores::start(api.client(), &[]);
         stores.ready().await;
         while stores.is_served::<EtcdSnapshot>().is_none()
             || stores.is_served::<EtcdSnapshotSchedule>().is_none()
@@ -350,7 +350,7 @@ async fn a_secret_that_is_missing_is_named_by_the_schedule_too() {
     let (reason, words) = scene.said();
     assert!(words.contains("nightly-1: secret \"s3\" not found"), "{reason}: {words}");
     // An operator that was just started has not seen all snapshots.
-    scene.steps.0.stores = Stores::start(FakeApi::default().client(), &[]);
+    scene.steps.0.stores = crate::stores::Stores::start(FakeApi::default().client(), &[]);
     let schedule: EtcdSnapshotSchedule =
         serde_json::from_value(scene.api.get(&format!("{GROUP}/etcdsnapshotschedules/nightly")).unwrap())
             .unwrap();

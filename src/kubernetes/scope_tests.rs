@@ -14,7 +14,7 @@ use super::*;
 use crate::{
     failure::ApiFailure,
     fake_api::{FakeApi, Fault},
-    per_object::{After, PerObject, Steps},
+    per_object::{After, PerObject, Steps, Tools, tests::tools},
 };
 
 fn put(api: &FakeApi, kind: &str, name: &str, labels: Value, spec: Value) {
@@ -36,12 +36,12 @@ fn defrag(api: &FakeApi, cluster: &str) {
 
 /// Takes a step each second, and notes for which cluster.
 #[derive(Debug, Clone)]
-struct Noting(Stores, Arc<Mutex<Vec<String>>>);
+struct Noting(Tools, Arc<Mutex<Vec<String>>>);
 
 impl Steps for Noting {
     type Object = EtcdDefrag;
 
-    fn stores(&self) -> &Stores {
+    fn tools(&self) -> &Tools {
         &self.0
     }
 
@@ -83,7 +83,7 @@ async fn an_object_has_its_task_in_the_shard_of_its_cluster_until_that_is_given_
     stores.read_again().await;
     let mut all = 0;
     for shard in 0..2 {
-        let steps = Noting(stores.clone(), Arc::default());
+        let steps = Noting(tools(&api, &stores), Arc::default());
         let scope =
             Scope { stores: stores.clone(), selector: Selector::default(), shards: shards.clone(), shard };
         let mut tasks = PerObject::new(steps.clone(), scope);
@@ -109,7 +109,7 @@ async fn the_tasks_of_a_cluster_begin_and_stop_with_its_label() {
         shard: 0,
     };
     assert!(scope.has_cluster("ns", "deleted"));
-    let steps = Noting(stores.clone(), Arc::default());
+    let steps = Noting(tools(&api, &stores), Arc::default());
     let mut tasks = PerObject::new(steps.clone(), scope);
     for team in ["b", "a", "b", "a"] {
         cluster(&api, "db", team);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotStatus, SnapshotArtifact, SnapshotLocation,
-    SnapshotPhase, SnapshotReport, conditions,
+    SnapshotPhase, SnapshotReport, conditions, readiness::Readiness,
 };
 use etcd_operator_core::{
     ids::Uid,
@@ -30,7 +30,7 @@ use crate::{
     objects::{self, BuildError},
     patch::diff_of,
     per_object::{After, PerObject, Steps, Tools, was_refused},
-    stores::{Stored, Stores},
+    stores::Stored,
 };
 
 /// The tasks of all EtcdSnapshots.
@@ -43,8 +43,8 @@ pub struct Snapshot(pub Tools);
 impl Steps for Snapshot {
     type Object = EtcdSnapshot;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, snapshot: &EtcdSnapshot) -> Result<After, ApiFailure> {
@@ -147,11 +147,12 @@ impl Tools {
         let members = self.stores.owned_by::<EtcdMember>(&cluster.uid().unwrap_or_default().into());
         let pod = snapshot.pod(&cluster, &members, image);
         let pod = pod.map_err(|error| ApiFailure::Other(error.to_string()))?;
-        Ok(match self.create_helper(pod, &cluster).await? {
-            Created::New(_) => After::Look,
+        let name = pod.name_any();
+        match self.create_helper(pod, &cluster).await? {
+            Created::New(_) => Ok(After::Look),
             // Ours, and the store shows it soon, or a foreign one.
-            Created::Exists => After::Pause,
-        })
+            Created::Exists => Err(ApiFailure::name_taken("Pod", &name)),
+        }
     }
 
     async fn say<K: AgentTask>(
@@ -253,6 +254,8 @@ fn status(
     let ready = (phase == Phase::Complete).into();
     let generation = snapshot.meta().generation;
     conditions::upsert(&mut status.conditions, conditions::READY, ready, reason, words, generation, now);
+    let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
+    Readiness { conditions, observed_generation, generation, now }.follow_ready(phase == Phase::Failed);
     status
 }
 

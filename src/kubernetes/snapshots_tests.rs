@@ -29,7 +29,7 @@ async fn settled(overdue: i64) -> (After, Value) {
             "status": {"phase": "Running", "containerStatuses": [{"name": "snapshot-agent", "image": "",
                 "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}}]}}),
     );
-    let (stores, calls) = (Stores::start(api.client(), &[]), Calls::new(1, || {}));
+    let (stores, calls) = (crate::stores::Stores::start(api.client(), &[]), Calls::new(1, || {}));
     stores.ready().await;
     let steps = Snapshot(Tools {
         stores,

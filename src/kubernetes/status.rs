@@ -6,6 +6,7 @@ use etcd_operator_api::{
     ObservedClusterSpec, TlsPass,
     conditions::{self, Status},
     labels, names,
+    readiness::{self, Readiness},
 };
 use etcd_operator_core::{
     certificates::Port,
@@ -55,6 +56,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         status.cluster_token.is_some() && specs.iter().all(|spec| status.observed.as_ref() == Some(spec));
     let is_target =
         |spec: &ObservedClusterSpec| report.record.target.as_ref() == Some(&meaning::target(spec));
+    let is_accepted = is_recorded || specs.first().is_some_and(is_target);
     if !is_recorded && let Some(spec) = specs.into_iter().find(is_target) {
         status.observed = Some(spec);
         if status.cluster_token.is_none() {
@@ -116,6 +118,15 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
             conditions::remove(&mut status.conditions, conditions::SPEC_WARNINGS);
         }
     }
+    // Users of this generation that have not been compared with etcd's yet.
+    let compared = conditions::find(&status.conditions, conditions::USERS_READY);
+    let users_unknown =
+        object.spec.auth.as_ref().is_some_and(|auth| auth.users.is_some() || auth.roles.is_some())
+            && report.users.is_some()
+            && report.progressing.reason == Reason::Reconciled
+            && compared.is_none_or(|users| users.observed_generation != generation);
+    let accepted = is_accepted && !users_unknown;
+    readiness::of_cluster(&mut status, accepted, generation, &timestamp(now));
     status.db_size_bytes = db_size(object, &status, report.db_size);
     status
 }
@@ -154,14 +165,15 @@ fn set(
 }
 
 /// The same status with each condition's observedGeneration as it was, if that is all that differs:
-/// the operator's own writes to a member's spec are no news about it.
+/// the operator's own writes to the spec of a member that is not Ready are no news about it.
 fn unless_only_the_generation(
     before: Option<&EtcdMemberStatus>,
     mut after: EtcdMemberStatus,
 ) -> EtcdMemberStatus {
-    let Some(before) = before.filter(|before| **before != after) else { return after };
+    let is_ready = conditions::is_true(&after.conditions, conditions::READY);
+    let Some(before) = before.filter(|before| !is_ready && **before != after) else { return after };
     let blank = |status: &EtcdMemberStatus| {
-        let mut status = status.clone();
+        let mut status = EtcdMemberStatus { observed_generation: None, ..status.clone() };
         for condition in &mut status.conditions {
             condition.observed_generation = None;
         }
@@ -256,6 +268,8 @@ pub fn member(
             &at,
         );
     }
+    let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
+    Readiness { conditions, observed_generation, generation, now: &at }.follow_ready(false);
     unless_only_the_generation(object.status.as_ref(), status)
 }
 

@@ -119,7 +119,7 @@ fn a_first_report_records_what_later_decisions_rely_on() {
     assert_eq!(status.cluster_token.as_deref(), Some("ns-db-u"));
     assert_eq!((status.ready_members, status.broken_members), (2, 1));
     assert!(status.conditions.iter().all(|c| c.observed_generation == Some(4)));
-    assert_eq!(status.conditions.len(), 4);
+    assert_eq!(status.conditions.len(), 7);
     let back = view::cluster(&object).recorded;
     assert_eq!(back.cluster_id, report.record.cluster_id);
     assert_eq!(back.target, report.record.target);
@@ -184,6 +184,49 @@ fn conditions_and_fields_of_others_stay() {
     assert!(after.auth_enabled && conditions::is_true(&after.conditions, "example.com/Blessed"));
 }
 
+#[test]
+fn a_report_that_was_made_before_an_edit_does_not_make_the_new_generation_ready() {
+    let mut object = object();
+    let mut settled = Report {
+        progressing: said(Verdict::False, Reason::Reconciled, ""),
+        degraded: said(Verdict::False, Reason::Reconciled, ""),
+        ..report(&object)
+    };
+    let is_ready = |object: &EtcdCluster, report: &Report| {
+        conditions::is_true(&cluster(object, report, Time(0)).conditions, conditions::READY)
+    };
+    assert!(is_ready(&object, &settled));
+    object.spec.replicas = 5;
+    assert!(!is_ready(&object, &settled));
+
+    settled.record.target = Some(target_of(&object));
+    object.spec.auth = serde_json::from_value(json!({"enabled": true, "users": []})).unwrap();
+    settled.users = Some(said(Verdict::Unknown, Reason::NotKnownYet, ""));
+    assert!(!is_ready(&object, &settled), "etcd's users have not been compared");
+    settled.users = Some(said(Verdict::True, Reason::UsersApplied, ""));
+    assert!(is_ready(&object, &settled));
+}
+
+#[test]
+fn a_crd_that_prunes_the_observed_generation_causes_no_further_write() {
+    let mut object = member_object();
+    let written = member(&object, &facts(&object, full_record()), None, Time(0));
+    assert_eq!(written.observed_generation, Some(2));
+    object.status = Some(EtcdMemberStatus { observed_generation: None, ..written });
+    assert_eq!(Some(member(&object, &facts(&object, full_record()), None, Time(9_000))), object.status);
+}
+
+#[test]
+fn a_new_generation_is_worth_a_write_only_for_a_member_that_is_ready() {
+    for (ready, observed) in [(true, 3), (false, 2)] {
+        let mut object = member_object();
+        let facts = facts(&object, MemberRecord { ready, ..full_record() });
+        object.status = Some(member(&object, &facts, None, Time(0)));
+        object.metadata.generation = Some(3);
+        assert_eq!(member(&object, &facts, None, Time(0)).observed_generation, Some(observed));
+    }
+}
+
 fn member_object() -> EtcdMember {
     serde_json::from_value(json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdMember",
         "metadata": {"namespace": "ns", "name": "db-x7k2p", "uid": "member-uid", "generation": 2},
@@ -204,6 +247,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         cannot_grow: None,
         thrown_out: ThrownOut::default(),
         stranded: None,
+        no_progress_since: None,
         last_up: None,
         defragmenting: false,
         untidy: vec![],

@@ -18,7 +18,6 @@ use crate::{
     in_place, meaning, objects,
     per_object::{After, PerObject, Steps, Tools},
     snapshots,
-    stores::Stores,
 };
 
 /// What the spec asks for, with the version that is worked towards already.
@@ -62,8 +61,8 @@ pub struct Upgrade(pub Tools);
 impl Steps for Upgrade {
     type Object = EtcdCluster;
 
-    fn stores(&self) -> &Stores {
-        &self.0.stores
+    fn tools(&self) -> &Tools {
+        &self.0
     }
 
     async fn step(&self, cluster: &EtcdCluster) -> Result<After, ApiFailure> {
@@ -104,8 +103,7 @@ impl Steps for Upgrade {
                     );
                     self.0.events.tell(cluster, held_back, words);
                 }
-                // A kind that is installed later is no news of this cluster.
-                if matches!(failure, ApiFailure::NotFound) { Ok(After::Pause) } else { Err(failure) }
+                Err(failure)
             }
         }
     }

@@ -48,7 +48,7 @@ async fn one_snapshot_is_created_that_goes_with_the_cluster_and_an_operator_that
     let api = FakeApi::default();
     let calls = Calls::new(1, || {});
     let tools = Tools {
-        stores: Stores::start(api.client(), &["elsewhere".to_owned()]),
+        stores: crate::stores::Stores::start(api.client(), &["elsewhere".to_owned()]),
         reader: Reader::new(api.client(), calls.clone()),
         writer: Writer::new(api.client(), Ownership::without_lease(), calls),
         events: Events::start(api.client(), "test".into()),

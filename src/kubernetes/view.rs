@@ -11,6 +11,7 @@ use etcd_operator_core::{
     record::{ClusterRecord, MemberRecord, Pass},
     recovery::LONGEST_REQUEST,
     spec::{Drift, Permit, RefusedField, SpecWarning, Target},
+    status::NO_SPACE,
     time::Time,
     view::{ClusterView, JoinInstruction, MemberView, PodTrouble, PodView, PvcView, Restore},
 };
@@ -219,11 +220,21 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         runs_again: ended.is_some() && container.is_some_and(is_running),
         // A container that waits for another to end has no trouble of its own to tell.
         trouble: ended.or_else(|| trouble(object, status.init_container_statuses.as_ref()?.first())),
+        last_exit: container.and_then(last_exit),
         data_dir: objects::data_dir(object),
         // Every other Pod of ours is started again by the kubelet, and no Pod ever changes this.
         rewrites: policy == Some("Never"),
         restore,
     }
+}
+
+/// etcd's last message when this container last failed. A full volume counts wherever it is mentioned: the fatal line may only name
+/// what followed from it.
+fn last_exit(container: &ContainerStatus) -> Option<String> {
+    let end = container.last_state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code != 0)?;
+    let words = last_words(end.message.as_deref());
+    let is_full = end.message.as_ref().is_some_and(|text| text.contains(NO_SPACE));
+    Some(if is_full && !words.contains(NO_SPACE) { NO_SPACE.to_owned() } else { words })
 }
 
 /// Whether its kubelet calls the Pod Ready.

@@ -137,6 +137,8 @@ pub(crate) async fn run(args: Args) -> Result<End, RunError> {
         watches: namespaces.clone(),
         shards: shards.clone(),
     });
+    let lease_namespace = settings.as_ref().map(|settings| settings.namespace.clone());
+    tokio::spawn(super::rights::check(api.clone(), namespaces.clone(), lease_namespace));
     let tell = {
         let (events, metrics) = (events.clone(), metrics.clone());
         move |others: &Others| tell_of_others(others, &metrics, &events)

@@ -66,7 +66,7 @@ async fn two_of_three_replicas_die_in_the_middle_of_changes_and_the_third_finish
     }
     writer.finish(&scene).await;
     assert_eq!(scene.count().await, [4; 4], "members, Pods, PVCs, Services");
-    assert!(scene.get("unlabelled").await.status.is_none());
+    assert!(scene.get("unlabelled").await.status_or_default().conditions.is_empty());
     scene.stop().await;
     scene.finish().await;
 }

@@ -14,6 +14,7 @@ pub mod data;
 pub mod etcd;
 pub mod follow;
 pub mod frozen;
+pub mod health;
 pub mod history;
 pub mod identity;
 pub mod learners;

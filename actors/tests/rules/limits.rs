@@ -80,7 +80,11 @@ async fn a_replacement_that_waits_for_others_shows_in_a_metric() {
 #[tokio::test(start_paused = true)]
 async fn nothing_is_tried_again_sooner_than_the_api_server_asks() {
     let world = World::with_cluster(1).await;
-    world.fault(&[], u32::MAX, Fault::Api(ApiFailure::Throttled { retry_after: Some(secs(30)) }));
+    world.fault(
+        &[],
+        u32::MAX,
+        Fault::Api(ApiFailure::Throttled { retry_after: Some(secs(30)), message: "busy".into() }),
+    );
     world.run_for(secs(5)).await;
     let tries = world.at(|s| s.journal.begun.len());
     world.clear_faults();

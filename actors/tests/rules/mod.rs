@@ -17,6 +17,7 @@ mod limits;
 mod lost_node;
 mod metadata;
 mod metrics;
+mod refusals;
 mod silence;
 mod status;
 mod thrown_out;

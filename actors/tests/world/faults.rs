@@ -78,7 +78,7 @@ impl Faults {
         let wait = Duration::from_millis(rng.random_range(1..10_000));
         Some(match rng.random_range(0..6) {
             0 => Fault::Api(ApiFailure::Conflict("somebody else wrote".into())),
-            1 => Fault::Api(ApiFailure::Throttled { retry_after: None }),
+            1 => Fault::Api(ApiFailure::Throttled { retry_after: None, message: "busy".into() }),
             2 => Fault::Api(ApiFailure::Unreachable("connection refused".into())),
             3 => Fault::LostRequest(wait),
             4 => Fault::LostAnswer(wait),

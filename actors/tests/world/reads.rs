@@ -126,7 +126,7 @@ impl KubeReads for FakeApi {
         let state = self.0.lock();
         let mut defrags = state.defrags.clone();
         defrags.retain(|defrag| matches!(defrag.told.phase, Phase::Pending | Phase::Running));
-        UpkeepView { defrags, snapshot: state.snapshot.clone() }
+        UpkeepView { defrags, snapshot: state.snapshot.clone(), refused: None }
     }
 
     fn live(

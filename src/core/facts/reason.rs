@@ -348,6 +348,8 @@ reasons! {
     /// A volume cannot grow: its StorageClass or its driver does not allow it. Set allowVolumeExpansion on the class, or
     /// delete the EtcdMembers one at a time: each replacement gets a volume of the new size.
     Warning VolumeCannotGrow,
+    /// etcd exited because its volume is full, and has not served since. Raise storage.size.
+    Warning VolumeFull,
     /// etcd cannot go from the running version to the one in the spec. The cluster continues unchanged. The message names
     /// the version to set first.
     Warning VersionStepRefused,
@@ -383,7 +385,7 @@ reasons! {
     /// The Pod is being deleted. If that lasts, its node may be gone.
     Normal PodTerminating,
     /// The API server refused an object that the operator tried to write. The message is from the API server. The usual
-    /// cause is a policy, a quota or a webhook.
+    /// cause is a policy, a quota, a webhook or a missing right.
     Warning ObjectRefused,
 
     // Where a member is on its way.
@@ -394,6 +396,9 @@ reasons! {
     Normal LearnerPresent,
     /// A member was added to etcd, but its process has not answered yet. If that lasts, look at its Pod.
     Warning MemberNotStarted,
+    /// etcd runs in the Pod of a learner or of the first member, but has made no progress for a minute. The message has the
+    /// likely cause. Look at the Pod's log.
+    Warning MemberStuck,
     /// The replacement becomes a voter before the old member is removed. Nothing to do.
     Normal ReplacementFirst,
     /// The learner is copying data from the leader. Nothing to do. Large databases take minutes.

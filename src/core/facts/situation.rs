@@ -40,6 +40,8 @@ pub struct MemberFacts {
     pub stranded: Option<Time>,
     /// When its process was last seen up, by the kubelet's count.
     pub last_up: Option<LastUp>,
+    /// Since when it has come no closer to serving, as far as this process has seen. None if it serves or has no Pod.
+    pub no_progress_since: Option<Time>,
     /// Whether it is being defragmented. It answers nothing meanwhile, and that silence says nothing.
     pub defragmenting: bool,
     /// What is not as `additionalMetadata` says on its Pod and its PVC, and may be repaired now.

@@ -246,6 +246,8 @@ pub struct PodView {
     pub trouble: Option<PodTrouble>,
     /// Whether its container runs again after the end that `trouble` tells of.
     pub runs_again: bool,
+    /// etcd's last message when its container last failed. Kept for the life of the Pod, so it is only ever reported.
+    pub last_exit: Option<String>,
     /// The directory of the volume that its process has its data in, `.` for the root. None if the Pod does not tell.
     pub data_dir: Option<String>,
     /// The generation of the EtcdMember that it was made from; 0 if that is not recorded.

@@ -124,7 +124,10 @@ impl ClusterMemory {
             former: seen.former.clone(),
             list: self.list.clone(),
             members_confirmed: self.members_confirmed,
-            refused: self.refused.clone(),
+            refused: self
+                .refused
+                .clone()
+                .or_else(|| self.members.values().find_map(|m| m.failing_write.clone())),
             held: self.held.keys().cloned().collect(),
             replacement_held: self.replacement_held,
             login: self.login,
@@ -247,6 +250,15 @@ impl ClusterMemory {
         let news = before != words;
         if news {
             self.change(member).refused = words.map(str::to_owned);
+        }
+        news
+    }
+
+    /// The same for a failure that is only reported: one that may pass by itself, or one of `additionalMetadata`.
+    pub fn write_fails(&mut self, member: &Uid, words: Option<String>) -> bool {
+        let news = self.members.get(member).and_then(|m| m.failing_write.as_ref()) != words.as_ref();
+        if news {
+            self.change(member).failing_write = words;
         }
         news
     }

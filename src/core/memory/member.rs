@@ -17,6 +17,9 @@ use crate::{
 /// How soon a volume whose growth was refused is asked for again: a person may have edited its StorageClass.
 const GROW_AGAIN: Duration = Duration::from_secs(60);
 
+/// How far a member has come in one Pod: whether etcd has started, and the last entry that it has applied.
+type Stage = (bool, u64);
+
 #[derive(Debug, Clone)]
 pub(super) struct MemberMemory {
     /// The last look at its process, and the Pod that it ran in.
@@ -24,10 +27,14 @@ pub(super) struct MemberMemory {
     /// Since when its node has seemed to be gone without a break.
     stranded: Option<Time>,
     last_up: Option<LastUp>,
+    /// The furthest that it has come in its Pod without serving, and when it got there.
+    progress: Option<(Uid, Stage, Time)>,
     /// The Pods that were made for it since its process last answered.
     pods: RestartBudget,
     thrown_out: ThrownOut,
     pub(super) refused: Option<String>,
+    /// The message of a write that keeps failing in a way that no decision may rest on.
+    pub(super) failing_write: Option<String>,
     /// What the API server said as it refused to let its volume grow, and when.
     pub(super) cannot_grow: Option<(String, Time)>,
     /// Whether the guard has answered that etcd does not list it, and that nothing in flight could list it again.
@@ -43,9 +50,11 @@ impl Default for MemberMemory {
             looked: None,
             stranded: None,
             last_up: None,
+            progress: None,
             pods: RestartBudget::for_pods(),
             thrown_out: ThrownOut::default(),
             refused: None,
+            failing_write: None,
             cannot_grow: None,
             removed: false,
             granted: None,
@@ -65,6 +74,13 @@ impl MemberMemory {
         let current = |(uid, _): &&(Uid, Look)| pod.is_some_and(|pod| pod.uid == *uid && !pod.ended);
         let look = self.looked.as_ref().filter(current).map(|(_, look)| look.clone());
         let look = look.filter(|look| !(defragmenting && look.is_silent()));
+        let applied = look.as_ref().and_then(Look::status).map_or(0, |status| status.applied_index);
+        self.progress = pod.filter(|_| !look.as_ref().is_some_and(Look::serves)).map(|pod| {
+            let stage = (pod.started || applied > 0, applied);
+            let same =
+                self.progress.take().filter(|(uid, furthest, _)| *uid == pod.uid && stage <= *furthest);
+            same.unwrap_or_else(|| (pod.uid.clone(), stage, now))
+        });
         let mut facts = MemberFacts {
             member: seen.member.clone(),
             pod: seen.pod.clone(),
@@ -75,6 +91,7 @@ impl MemberMemory {
             thrown_out: self.thrown_out,
             stranded: None,
             last_up: self.last_up.clone(),
+            no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since),
             defragmenting,
             untidy: seen.untidy.clone(),
         };

@@ -3,6 +3,7 @@
 use super::{
     Case, Fact, Told, all_members_lost, certificates_missing, cut_off, locked_out_before_it_formed,
     lost_by_kubelets, paused, recovering, stopped_for_restore, strength,
+    stuck::stuck,
     trouble::{alarm, trouble},
     unknown,
 };
@@ -30,6 +31,7 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::False, paused),
     (Verdict::True, alarm),
     (Verdict::True, locked_out_before_it_formed),
+    (Verdict::True, seed_stuck),
     (Verdict::False, not_formed),
     (Verdict::True, all_members_lost),
     (Verdict::True, defragmenting),
@@ -38,6 +40,7 @@ pub(super) const FACTS: &[(Verdict, Fact)] = &[
     (Verdict::True, lost_by_kubelets),
     (Verdict::Unknown, cut_off),
     (Verdict::Unknown, unknown),
+    (Verdict::True, member_stuck),
     (Verdict::True, too_few_voters),
     (Verdict::False, sound),
 ];
@@ -115,6 +118,14 @@ fn nobody_stays(case: &Case<'_>) -> Option<Told> {
 
 fn member_in_trouble(case: &Case<'_>) -> Option<Told> {
     trouble(case.s)
+}
+
+fn member_stuck(case: &Case<'_>) -> Option<Told> {
+    stuck(case.s).filter(|(reason, _)| reason.is_warning())
+}
+
+fn seed_stuck(case: &Case<'_>) -> Option<Told> {
+    member_stuck(case).filter(|_| case.record.cluster_id.is_none())
 }
 
 fn not_formed(case: &Case<'_>) -> Option<Told> {

@@ -11,6 +11,7 @@ mod figures;
 mod member;
 mod progressing;
 mod record;
+mod stuck;
 mod trouble;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -40,6 +41,7 @@ use crate::{
 
 pub use figures::{Figures, Health, Move, Role};
 pub use member::member_trouble;
+pub use stuck::{NO_SPACE, stuck_in};
 
 /// What the status says.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -216,7 +218,7 @@ fn lost_by_kubelets(case: &Case<'_>) -> Option<Told> {
 }
 
 fn bootstrap_failed(case: &Case<'_>) -> Option<Told> {
-    let words = || match trouble::trouble(case.s) {
+    let words = || match trouble::trouble(case.s).or_else(|| stuck::stuck(case.s)) {
         Some((_, words)) => format!("the first member did not form the cluster in time: {words}"),
         None => "the first member did not form the cluster in time. See its Pod's events and log".to_owned(),
     };

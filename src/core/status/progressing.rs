@@ -4,7 +4,7 @@
 
 use super::{
     Case, Fact, Told, all_members_lost, bootstrap_failed, certificates_missing, cut_off,
-    locked_out_before_it_formed, not_looked_at, paused, recovering, strength, trouble::trouble,
+    locked_out_before_it_formed, not_looked_at, paused, recovering, strength, stuck::stuck, trouble::trouble,
 };
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait},
@@ -54,7 +54,10 @@ fn forming(case: &Case<'_>) -> Option<Told> {
     if case.record.cluster_id.is_none() && case.s.members.iter().any(restore::is_under_way) {
         return Some((Reason::Restoring, "the snapshot is being restored into the first member".into()));
     }
-    let words = || trouble(case.s).map_or_else(|| "the first member is starting".into(), |(_, words)| words);
+    let words = || {
+        let cause = trouble(case.s).or_else(|| stuck(case.s));
+        cause.map_or_else(|| "the first member is starting".into(), |(_, words)| words)
+    };
     case.record.cluster_id.is_none().then(|| (Reason::WaitingForSeed, words()))
 }
 
@@ -187,7 +190,9 @@ fn working(case: &Case<'_>) -> Option<Told> {
 /// of ready members, so that one write says both.
 fn doing(case: &Case<'_>) -> String {
     let locked_out = || auth::locked_out(case.s);
-    if let Some((_, words)) = trouble(case.s).or_else(locked_out).or_else(|| cut_off(case)) {
+    if let Some((_, words)) =
+        trouble(case.s).or_else(locked_out).or_else(|| cut_off(case)).or_else(|| stuck(case.s))
+    {
         return words;
     }
     match case.s.restarting() {

@@ -1,6 +1,6 @@
 //! Decides what is reported about members in trouble: whose Pod, volume or data it is, and what comes of it. Does no I/O.
 
-use super::{Case, Told};
+use super::{Case, Told, stuck::volume_full};
 use crate::{
     corruption,
     etcd::quorum,
@@ -35,6 +35,9 @@ pub(super) fn trouble(s: &ClusterSituation) -> Option<Told> {
         }
         if let Some(words) = restore::stalled(m, s.now) {
             return Some((Reason::PodCannotStart, words));
+        }
+        if let Some(told) = volume_full(s, m) {
+            return Some(told);
         }
         // A Pod that says itself what keeps it from running says more.
         let silent = m.pod.present().is_none_or(|pod| pod.trouble.is_none());

@@ -48,9 +48,9 @@ fn two_seeds(s: &ClusterSituation) -> Option<Told> {
 /// Decisions would miss these members, and so would the record of which ones differ from the spec.
 fn members_without_owner(s: &ClusterSituation) -> Option<Told> {
     let name = &s.former.iter().find(|m| !m.owned)?.name;
-    let words = format!(
-        "EtcdMember {name} has no owner reference. The operator adds it, then continues. If that lasts, see the operator's log"
-    );
+    let refused = s.refused.as_ref().map(|why| format!(". So far {why}")).unwrap_or_default();
+    let words =
+        format!("EtcdMember {name} has no owner reference. The operator adds it, then continues{refused}");
     Some((Reason::MemberWithoutOwner, words))
 }
 

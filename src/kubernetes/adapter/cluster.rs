@@ -103,7 +103,8 @@ impl KubeWrites for Kubernetes {
     ) -> Option<Effect> {
         let object = self.stored_member(key)?;
         // A member that has nothing to say yet is not worth a write.
-        if object.status.is_none() && facts.member.recorded == MemberRecord::default() && trouble.is_none() {
+        let is_new = object.status.as_ref().is_none_or(|status| status.conditions.is_empty());
+        if is_new && facts.member.recorded == MemberRecord::default() && trouble.is_none() {
             return None;
         }
         let wanted = status::member(&object, facts, trouble, now);

@@ -39,6 +39,7 @@ impl Kubernetes {
         UpkeepView {
             defrags: all.iter().map(|defrag| defrags::view(defrag)).collect(),
             snapshot: snapshots.iter().find(|snapshot| runs(snapshot)).map(|snapshot| snapshot.name_any()),
+            refused: self.0.stores.refusal(namespace, cluster),
         }
     }
 

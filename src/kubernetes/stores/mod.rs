@@ -8,6 +8,7 @@ mod cache;
 mod feed;
 mod kept;
 mod kinds;
+mod refusals;
 mod watch;
 
 use std::{
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     feed: Feed,
     events: Option<Events>,
     progress: Mutex<Progress>,
+    refusals: refusals::Refusals,
     ready: Sender<bool>,
     /// How often fresh lists were asked for.
     round: Sender<u64>,
@@ -71,6 +73,7 @@ impl Shared {
             feed: Feed::default(),
             events,
             progress: Mutex::new(Progress { unfilled: (0..watches).collect(), ..Progress::default() }),
+            refusals: refusals::Refusals::default(),
             ready: Sender::new(false),
             round: Sender::default(),
             listed: Sender::default(),

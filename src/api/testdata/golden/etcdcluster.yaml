@@ -99,6 +99,7 @@ spec:
           region: eu-1
           forcePathStyle: true
 status:
+  observedGeneration: 1
   readyMembers: 5
   selector: etcd-operator.cozystack.io/cluster=golden
   brokenMembers: 1

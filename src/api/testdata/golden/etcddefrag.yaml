@@ -10,6 +10,7 @@ spec:
     minReclaim: 32Mi
   ttlSecondsAfterFinished: 3600
 status:
+  observedGeneration: 1
   phase: Complete
   startedAt: "2026-01-01T00:00:00Z"
   completedAt: "2026-01-01T00:01:00Z"

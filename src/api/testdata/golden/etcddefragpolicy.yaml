@@ -16,6 +16,7 @@ spec:
     minReclaim: 32Mi
   suspend: true
 status:
+  observedGeneration: 1
   nextScheduleTime: "2026-01-11T01:00:00Z"
   lastRun:
     scheduledAt: "2026-01-04T01:00:00Z"

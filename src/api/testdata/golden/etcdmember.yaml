@@ -47,6 +47,7 @@ spec:
         region: eu-1
         forcePathStyle: true
 status:
+  observedGeneration: 1
   memberID: fffffffffffffffe
   podName: golden-x7k2p
   podUID: 6a8f0f3e-0000-4000-8000-000000000001

@@ -15,6 +15,7 @@ spec:
       region: eu-1
       forcePathStyle: true
 status:
+  observedGeneration: 1
   phase: Complete
   artifact:
     uri: s3://backups/db/golden.db

@@ -21,6 +21,7 @@ spec:
   verify:
     intervalHours: 24
 status:
+  observedGeneration: 1
   lastScheduleTime: "2026-01-01T02:00:00Z"
   nextScheduleTime: "2026-01-02T02:00:00Z"
   lastSuccess:

@@ -134,6 +134,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         restarts: 0,
         made_from: 1,
         rewrites: false,
+        last_exit: None,
         restore: None,
     }
 }
@@ -192,6 +193,7 @@ pub(crate) fn voter(n: u64) -> MemberFacts {
         cannot_grow: None,
         thrown_out: ThrownOut::default(),
         stranded: None,
+        no_progress_since: None,
         last_up: Some(last_up(&format!("pod{n}"), 0)),
         defragmenting: false,
         untidy: vec![],

@@ -33,6 +33,7 @@ mod roll;
 mod running;
 mod shrink;
 mod signing;
+mod stuck;
 mod switch;
 mod tls;
 mod unknown;

@@ -21,7 +21,7 @@ fn defrag(name: &str) -> DefragView {
 }
 
 fn view(defrags: Vec<DefragView>) -> UpkeepView {
-    UpkeepView { defrags, snapshot: None }
+    UpkeepView { defrags, ..UpkeepView::default() }
 }
 
 fn three() -> ClusterSituation {

@@ -469,6 +469,7 @@ impl Server {
                     data_dir: Some(".".to_owned()),
                     restarts: 0,
                     rewrites: false,
+                    last_exit: None,
                     restore: None,
                     made_from: *generation,
                 };

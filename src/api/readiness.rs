@@ -1,0 +1,160 @@
+//! What GitOps tools read, in the form that kstatus defines: `status.observedGeneration` and the conditions Ready, Reconciling and
+//! Stalled. They are derived from the rest of a status, so they change only with it and cost no write of their own. No I/O.
+//!
+//! Helm fails a release as soon as it sees Stalled. So nothing is Stalled that may pass by itself during an installation, such as a
+//! Secret that is not issued yet or a Pod that waits for its node.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+
+use crate::{
+    EtcdClusterStatus, Reason,
+    conditions::{
+        AVAILABLE, DEGRADED, PROGRESSING, READY, RECONCILING, STALLED, USERS_READY, find, is_true, upsert,
+    },
+};
+
+/// Reasons for which an EtcdCluster does not reach its spec until a person acts.
+const STALL_A_CLUSTER: [Reason; 7] = [
+    Reason::InvalidSpec,
+    Reason::VersionStepRefused,
+    Reason::AllMembersLost,
+    Reason::ForeignClusterID,
+    Reason::UnexplainedMember,
+    Reason::MemberIdMismatch,
+    Reason::AuthRequiredNotConfigured,
+];
+
+/// Reasons of Progressing=False with nothing left to do. Clients that are to move to TLS may themselves wait for Ready.
+const SETTLED: [Reason; 4] =
+    [Reason::Reconciled, Reason::Paused, Reason::ReconcilePaused, Reason::AwaitingClients];
+
+/// Reasons of Ready=False that are failures, on all other kinds.
+const FAILURES: [Reason; 11] = [
+    Reason::InvalidSpec,
+    Reason::OperatorImageUnknown,
+    Reason::SnapshotFailed,
+    Reason::SnapshotRefused,
+    Reason::StaleBackup,
+    Reason::VerificationFailed,
+    Reason::DefragFailed,
+    Reason::VolumeMissing,
+    Reason::VolumeReplaced,
+    Reason::MemoryLost,
+    Reason::RemovedFromEtcd,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The operator has nothing to do.
+    Idle,
+    Reconciling,
+    Stalled,
+}
+
+/// The fields that the status of every kind has.
+#[derive(Debug)]
+pub struct Readiness<'a> {
+    /// `status.conditions`.
+    pub conditions: &'a mut Vec<Condition>,
+    /// `status.observedGeneration`.
+    pub observed_generation: &'a mut Option<i64>,
+    /// `metadata.generation` of the object that the status was made for.
+    pub generation: Option<i64>,
+    /// The time of a transition.
+    pub now: &'a Time,
+}
+
+impl Readiness<'_> {
+    /// Derives the rest from the condition Ready. `failed` is whether the object has the phase Failed.
+    pub fn follow_ready(self, failed: bool) {
+        let (reason, message) = said(find(self.conditions, READY));
+        let state = match reason {
+            _ if is_true(self.conditions, READY) => State::Idle,
+            _ if failed || FAILURES.contains(&reason) => State::Stalled,
+            Reason::Paused | Reason::ScheduleSuspended => State::Idle,
+            _ => State::Reconciling,
+        };
+        self.set(state, reason, &message);
+    }
+
+    /// Reports a refused write for an object whose result is final. Ready keeps that result.
+    pub fn still_trying(self, message: &str) {
+        upsert(
+            self.conditions,
+            RECONCILING,
+            true.into(),
+            Reason::ObjectRefused,
+            message,
+            self.generation,
+            self.now,
+        );
+    }
+
+    fn set(self, state: State, reason: Reason, message: &str) {
+        let mut changed = false;
+        for (kind, holds) in [(RECONCILING, state == State::Reconciling), (STALLED, state == State::Stalled)]
+        {
+            let message = if holds { message } else { "" };
+            changed |=
+                upsert(self.conditions, kind, holds.into(), reason, message, self.generation, self.now);
+        }
+        // An older CRD prunes the field. Its absence alone must not lead to one write after the other.
+        if changed || self.observed_generation.is_some() {
+            *self.observed_generation = self.generation;
+        }
+    }
+}
+
+/// Derives all of it for an EtcdCluster. `accepted` is whether the other conditions describe the spec of this generation.
+pub fn of_cluster(status: &mut EtcdClusterStatus, accepted: bool, generation: Option<i64>, now: &Time) {
+    let (state, (reason, message)) = judge(status, accepted, generation);
+    let ready = (state == State::Idle).into();
+    upsert(&mut status.conditions, READY, ready, reason, message.as_str(), generation, now);
+    let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
+    Readiness { conditions, observed_generation, generation, now }.set(state, reason, &message);
+}
+
+fn judge(status: &EtcdClusterStatus, accepted: bool, generation: Option<i64>) -> (State, (Reason, String)) {
+    // A condition stays as it was while the operator does not know better, also after an edit of the spec.
+    let current = |kind| find(&status.conditions, kind).filter(|c| c.observed_generation == generation);
+    let [available, progressing, degraded] = [AVAILABLE, PROGRESSING, DEGRADED].map(current);
+    let is = |condition: Option<&Condition>, value: &str| condition.is_some_and(|c| c.status == value);
+    let progress = reason(progressing);
+
+    let stalls = |condition: &Option<&Condition>| STALL_A_CLUSTER.contains(&reason(*condition));
+    // The deadline of an earlier spec says nothing about the spec that corrects it.
+    let overdue = accepted && matches!(progress, Reason::BootstrapFailed | Reason::DeadlineExceeded);
+    let unfinished = !accepted || status.progress_deadline.is_some();
+    let held = progress == Reason::ReconcilePaused && unfinished;
+    if let Some(cause) = [progressing, degraded].into_iter().find(stalls) {
+        return (State::Stalled, said(cause));
+    }
+    if overdue || held {
+        return (State::Stalled, said(progressing));
+    }
+
+    let paused = reason(available) == Reason::Paused;
+    let users = find(&status.conditions, USERS_READY)
+        .filter(|c| c.status == "False" && !paused && reason(Some(c)) != Reason::UsersLeftBehind);
+    let unmet = [
+        (is(degraded, "True") || reason(degraded) == Reason::OperatorCutOff, degraded),
+        (!is(progressing, "False") || !SETTLED.contains(&progress), progressing),
+        (!is(available, "True") && !paused, available),
+        (!is(degraded, "False"), degraded),
+        (users.is_some(), users),
+        (!accepted, None),
+    ];
+    match unmet.into_iter().find(|(unmet, _)| *unmet) {
+        Some((_, cause)) => (State::Reconciling, said(cause)),
+        None => (State::Idle, said(available)),
+    }
+}
+
+fn reason(condition: Option<&Condition>) -> Reason {
+    condition.and_then(|c| c.reason.parse().ok()).unwrap_or(Reason::NotKnownYet)
+}
+
+fn said(condition: Option<&Condition>) -> (Reason, String) {
+    let unknown = "the operator has not checked this generation yet";
+    (reason(condition), condition.map_or(unknown, |c| &c.message).to_owned())
+}

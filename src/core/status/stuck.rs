@@ -1,0 +1,107 @@
+//! Names a member that does not come to serve although its Pod shows no trouble, and the likely cause. Does no I/O.
+
+use std::time::Duration;
+
+use super::{Told, leader};
+use crate::{
+    reason::Reason,
+    situation::{ClusterSituation, MemberFacts},
+    view::PodView,
+};
+
+/// A member joins within seconds. DNS and the kubelet's backoff can add some tens.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Bytes of the leader's database that a learner copies in a second, at least. The startup probe counts on the same.
+const COPY_RATE: u64 = 5_000_000;
+
+/// What the system says of a full volume.
+pub const NO_SPACE: &str = "no space left on device";
+
+/// The first members and the learners that have a Pod, each with the time for which it has made no progress.
+fn waiting(s: &ClusterSituation) -> impl Iterator<Item = (&MemberFacts, &PodView, Duration)> {
+    let joins = |m: &&MemberFacts| {
+        (s.cluster.recorded.cluster_id.is_none() || !s.is_voter(m)) && !s.is_left_behind(&m.member.name)
+    };
+    s.staying().filter(joins).filter_map(|m| {
+        let pod =
+            m.pod.present().filter(|pod| pod.trouble.is_none() && pod.restore.is_none() && !pod.deleting)?;
+        Some((m, pod, s.now.since(m.no_progress_since?)))
+    })
+}
+
+/// Time until a member counts as stuck, unless it makes progress. No event tells of that moment.
+pub fn stuck_in(s: &ClusterSituation) -> Option<Duration> {
+    waiting(s).filter_map(|(_, _, waited)| PATIENCE.checked_sub(waited)).min()
+}
+
+/// A member that has made no progress for [`PATIENCE`]. The reason is a warning unless the cause usually passes.
+pub(super) fn stuck(s: &ClusterSituation) -> Option<Told> {
+    let (m, pod, waited) = waiting(s).find(|(_, _, waited)| *waited >= PATIENCE)?;
+    let formed = s.cluster.recorded.cluster_id.is_some();
+    let (reason, cause) = if !pod.started && m.look.status().is_none() {
+        let cause = "etcd has not started in its Pod. See the Pod's events: a volume may not be attached, or the image not pulled yet";
+        (Reason::InProgress, cause.to_owned())
+    } else if formed {
+        of_learner(s, m, waited)
+    } else {
+        (Reason::MemberStuck, of_seed(m, pod).to_owned())
+    };
+    let exit = pod.last_exit.as_ref().map(|words| format!(". Its last exit: {words}")).unwrap_or_default();
+    let (role, name) = (if formed { "learner" } else { "the first member" }, &m.member.name);
+    Some((reason, format!("{role} {name} has made no progress for over a minute: {cause}{exit}")))
+}
+
+const UNREACHABLE: &str = "etcd runs, but the operator cannot reach it. Check NetworkPolicies for port 2379, and with TLS the server certificate";
+
+/// etcd answers no client before it has had a leader, so silence in a Pod that is not Ready means that there is none.
+fn of_seed(m: &MemberFacts, pod: &PodView) -> &'static str {
+    if pod.ready && m.look.status().is_none() {
+        return UNREACHABLE;
+    }
+    "etcd runs but elects no leader. Its first start was probably interrupted, or its disk hangs. See the Pod's log. The cluster has no data yet: delete this EtcdMember to start again"
+}
+
+fn of_learner(s: &ClusterSituation, m: &MemberFacts, waited: Duration) -> (Reason, String) {
+    let leader = leader(s).and_then(|leader| leader.look.status());
+    // etcd lists the name once the learner has applied a write of its own.
+    let announced = s.list.at(&m.member.peer_url).is_some_and(|listed| listed.started());
+    let copy = Duration::from_secs(leader.map_or(0, |leader| leader.db_size) / COPY_RATE);
+    let cause = match m.look.status() {
+        None if announced => UNREACHABLE.to_owned(),
+        None if waited < copy * 2 => {
+            return (
+                Reason::AwaitingLearnerSync,
+                "it is probably still copying the leader's database".into(),
+            );
+        }
+        Some(own) if own.leader.is_some() && leader.is_some_and(|l| l.raft_index > own.applied_index) => {
+            "it has a leader but applies no entries. Check its disk and its log".to_owned()
+        }
+        Some(own) if own.leader.is_some() => {
+            "it is in sync, but its promotion does not succeed. See the operator's log".to_owned()
+        }
+        _ => format!(
+            "etcd runs but gets no data from the leader. Check that DNS resolves {} and the other members, that port 2380 is open, and with TLS the peer certificate. See the Pod's log",
+            m.member.peer_url.host()
+        ),
+    };
+    (Reason::MemberStuck, cause)
+}
+
+/// etcd has exited on a full volume, runs again, and has not served since.
+pub(super) fn volume_full(s: &ClusterSituation, m: &MemberFacts) -> Option<Told> {
+    let pod = m.pod.present().filter(|pod| pod.trouble.is_none() && !pod.ready && !m.look.serves())?;
+    let words = pod.last_exit.as_ref().filter(|words| words.contains(NO_SPACE))?;
+    // The kubelet keeps an exit for the whole life of the Pod.
+    let served_since = m.last_up.as_ref().is_some_and(|up| up.restarts == pod.restarts);
+    let formed = s.cluster.recorded.cluster_id.is_some();
+    let name = &m.member.name;
+    let advice =
+        if formed { "Raise storage.size" } else { "Create the EtcdCluster with a larger storage.size" };
+    (!(m.member.recorded.is_voter && served_since)).then(|| {
+        let words =
+            format!("etcd in Pod {name} exited on a full volume and has not served since: {words}. {advice}");
+        (Reason::VolumeFull, words)
+    })
+}

@@ -1,0 +1,58 @@
+//! Owns when a write that keeps failing is reported, and in which words. Does no I/O.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::failure::ApiFailure;
+
+/// Longer than a rollout of a webhook or of the API server disturbs, and short enough for the status to say it within 30 s.
+pub const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The failures of one writer since its last success.
+#[derive(Debug, Default)]
+pub struct Refusal {
+    /// Time of the first failure, and the message of the last.
+    streak: Option<(Instant, String)>,
+    /// The message that [`Refusal::news`] returned last.
+    published: Option<String>,
+}
+
+impl Refusal {
+    /// Notes a failure.
+    pub fn failed(&mut self, failure: &ApiFailure) {
+        let message = match failure {
+            // The API server has not seen the call, and would not see the report either.
+            ApiFailure::Crowded | ApiFailure::NotOwner | ApiFailure::Unreachable(_) => return,
+            ApiFailure::NotFound => {
+                "the API server answers 404: the object, its namespace or its CustomResourceDefinition does not exist".to_owned()
+            }
+            ApiFailure::Ambiguous(why) => {
+                format!("a write to the API server fails: {why}. Check the API server and its admission webhooks")
+            }
+            other => other.to_string(),
+        };
+        let since = self.streak.take().map_or_else(Instant::now, |(since, _)| since);
+        self.streak = Some((since, message));
+    }
+
+    /// A write has succeeded, or none is wanted any more.
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// The last message, once the failures have lasted for [`PATIENCE`].
+    pub fn message(&self) -> Option<&str> {
+        self.streak
+            .as_ref()
+            .filter(|(since, _)| since.elapsed() >= PATIENCE)
+            .map(|(_, message)| message.as_str())
+    }
+
+    /// The same, but each message only once. For an Event, where no condition can be written.
+    pub fn news(&mut self) -> Option<String> {
+        let news = self.message().filter(|message| self.published.as_deref() != Some(*message))?.to_owned();
+        self.published = Some(news.clone());
+        Some(news)
+    }
+}
