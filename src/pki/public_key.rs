@@ -7,7 +7,7 @@ use ring::{digest, signature as fast};
 use rsa::{BoxedUint, Pkcs1v15Sign, Pss};
 use sha2::{Sha256, Sha384, Sha512};
 use x509_parser::{
-    asn1_rs::{Any, Oid},
+    asn1_rs::{Any, Oid, Tag},
     public_key::PublicKey as Parsed,
     signature_algorithm::RsaSsaPssParams,
     x509::{AlgorithmIdentifier, SubjectPublicKeyInfo},
@@ -63,7 +63,7 @@ pub(crate) enum PublicKey {
 impl Curve {
     /// The curve that the parameters of a key name.
     pub(crate) fn of(parameters: Option<&Any<'_>>) -> Result<Self, String> {
-        let oid = parameters.and_then(|any| Oid::try_from(any).ok());
+        let oid = parameters.filter(|any| any.tag() == Tag::Oid).and_then(|any| Oid::try_from(any).ok());
         let oid = oid.ok_or("the key has explicit curve parameters, and etcd needs a named curve")?;
         let name = match oid.to_id_string().as_str() {
             "1.3.132.0.33" => return Ok(Self::P224),

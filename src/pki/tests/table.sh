@@ -254,7 +254,7 @@ openssl pkcs12 -export -in plain.crt -inkey plain.key -certfile root.crt -name e
   openssl pkcs12 -nodes -passin pass: | tee "$key" >"$at/tls.crt"
 key pem-encrypted-pkcs8 plain 'tls.key is encrypted'; openssl pkey -in plain.key -aes128 -passout pass:word -out "$key"
 key pem-encrypted-pkcs1 rsa 'tls.key is encrypted'; openssl rsa -in rsa.key -traditional -aes128 -passout pass:word -out "$key"
-key pem-der plain 'looks like DER'; openssl x509 -in plain.crt -outform DER -out "$at/tls.crt"
+key pem-der plain 'looks like DER' 'no certificate in PEM format'; openssl x509 -in plain.crt -outform DER -out "$at/tls.crt"
 key pem-base64-twice plain 'base64-encoded twice'; base64 plain.key >"$key"
 key pem-byte-order-mark plain 'byte order mark'; sed -i '1s/^/\xef\xbb\xbf/' "$at/ca.crt"
 key pem-indented plain 'not indented'; sed -i 's/^/  /' "$at/tls.crt"
