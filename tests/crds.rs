@@ -195,6 +195,8 @@ fn columns_are_those_that_scripts_and_people_know_with_ours_after_them() {
             r#"Reason = .status.conditions[?(@.type=="Ready")].reason"#,
             "Age = .metadata.creationTimestamp",
             "Next = .status.nextScheduleTime (wide)",
+            "Cluster = .spec.clusterRef.name (wide)",
+            "Suspend = .spec.suspend (wide)",
         ]
     );
 }

@@ -3,8 +3,12 @@
 //! The CRD's rules refuse most mistakes before they are stored. These functions see what rules cannot express, and what
 //! was stored under an older CRD.
 
+use etcd_operator_core::version::EtcdVersion;
+
 use crate::names::check_cluster_name;
-use crate::{AutoCompactionMode, EtcdCluster, EtcdClusterSpec, EtcdOptions, StorageMedium, bytes};
+use crate::{
+    AutoCompactionMode, EtcdCluster, EtcdClusterSpec, EtcdOptions, StorageMedium, bytes, go_duration,
+};
 
 /// A field that says something impossible.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,10 +19,8 @@ pub struct Invalid {
     pub why: String,
 }
 
-/// etcd before this has neither /livez nor /readyz, which the probes ask for.
-const OLDEST: (u64, u64, u64) = (3, 5, 11);
 /// Newest minor release whose flags are known.
-const NEWEST_MINOR: u64 = 7;
+const NEWEST_MINOR: u32 = 7;
 
 impl EtcdClusterSpec {
     /// Everything in the spec that cannot work. Empty means that nothing was found.
@@ -45,6 +47,7 @@ impl EtcdClusterSpec {
         }
         if let Some(options) = &self.options {
             add("spec.options.autoCompactionRetention", bad_retention(options));
+            add("spec.options.watchProgressNotifyInterval", bad_interval(options));
             for (field, why) in options.invalid() {
                 add(field, Some(why));
             }
@@ -54,31 +57,33 @@ impl EtcdClusterSpec {
 }
 
 impl EtcdCluster {
-    /// Everything in the object that cannot work: its name, and [`EtcdClusterSpec::invalid`].
+    /// Everything in the object that cannot work: its name, a tmpfs that etcd cannot start on, and [`EtcdClusterSpec::invalid`].
     #[must_use]
     pub fn invalid(&self) -> Vec<Invalid> {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         let name =
             check_cluster_name(name).err().map(|e| Invalid { field: "metadata.name", why: e.to_string() });
-        name.into_iter().chain(self.spec.invalid()).collect()
+        // A volume may be larger than its claim, but a tmpfs is not. A cluster that has formed all the same is still managed.
+        let formed = self.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
+        let tmpfs = self
+            .spec
+            .too_small_for_wal()
+            .filter(|_| self.spec.storage.medium == StorageMedium::Memory && !formed);
+        let tmpfs = tmpfs.map(|why| Invalid { field: "spec.storage.size", why });
+        name.into_iter().chain(self.spec.invalid()).chain(tmpfs).collect()
     }
 }
 
 fn bad_version(version: &str) -> Option<String> {
-    let parts: Option<Vec<u64>> = version
-        .split('.')
-        .map(|part| part.bytes().all(|b| b.is_ascii_digit()).then(|| part.parse().ok()).flatten())
-        .collect();
-    let Some([major, minor, patch]) = parts.as_deref() else {
+    let Ok(parsed) = version.parse::<EtcdVersion>() else {
         return Some(format!("{version:?} is not a version. Write three numbers, such as 3.6.16"));
     };
-    let version_is = (*major, *minor, *patch);
-    if version_is < OLDEST {
+    if parsed < EtcdVersion::OLDEST {
         return Some(format!(
             "etcd {version} is older than 3.5.11 and lacks the health endpoints that the operator needs. Choose 3.5.11 or newer"
         ));
     }
-    if *major != 3 || *minor > NEWEST_MINOR {
+    if parsed.major != 3 || parsed.minor > NEWEST_MINOR {
         return Some(format!(
             "this build does not support etcd {version}. Choose a release of 3.5, 3.6 or 3.7, such as 3.6.16"
         ));
@@ -125,49 +130,29 @@ fn bad_auth(spec: &EtcdClusterSpec) -> Option<String> {
         .then(|| "auth.enabled needs tls.client and auth.rootCredentialsSecretRef. Set both".to_owned())
 }
 
+/// etcd reads a whole number first, and else a duration, in either mode.
 fn bad_retention(options: &EtcdOptions) -> Option<String> {
     let text = options.auto_compaction_retention.as_deref()?;
-    let bare = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    if options.auto_compaction_mode == Some(AutoCompactionMode::Revision) {
-        return (!bare || text.parse::<i64>().is_err()).then(|| {
-            format!("autoCompactionRetention {text:?} must be a number of revisions, because autoCompactionMode is revision")
-        });
-    }
-    let hours = if bare { text.parse::<f64>().ok() } else { hours(text) };
-    match hours {
-        None => Some(format!(
-            "autoCompactionRetention {text:?} is not a duration. Write for example 30m, 1h30m or 8"
-        )),
-        Some(hours) if hours > LONGEST_HOURS => Some(format!(
-            "autoCompactionRetention {text:?} is longer than etcd can count (292 years). Choose a shorter one"
-        )),
-        Some(_) => None,
-    }
+    let revisions = options.auto_compaction_mode == Some(AutoCompactionMode::Revision);
+    let fits = match text.parse::<i64>() {
+        Ok(number) if revisions => number >= 0,
+        Ok(hours) => go_duration(&format!("{hours}h")).is_some(),
+        Err(_) => go_duration(text).is_some(),
+    };
+    (!fits).then(|| {
+        format!(
+            "autoCompactionRetention {text:?} is neither a whole number nor a duration of up to 292 years. Write for example 30m, 1h30m or 8"
+        )
+    })
 }
 
-/// A Go duration holds 2^63 nanoseconds at most.
-const LONGEST_HOURS: f64 = 9_223_372_036.0 / 3600.0;
-
-/// Hours in a Go duration made of ms, s, m and h parts.
-fn hours(text: &str) -> Option<f64> {
-    let mut rest = text;
-    let mut total = 0.0;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(end);
-        let shape =
-            number.split_once('.').is_none_or(|(a, b)| !a.is_empty() && !b.is_empty() && !b.contains('.'));
-        if number.is_empty() || !shape {
-            return None;
-        }
-        let number: f64 = number.parse().ok()?;
-        let (unit, tail) = [("ms", 3_600_000.0), ("s", 3600.0), ("m", 60.0), ("h", 1.0)]
-            .into_iter()
-            .find_map(|(unit, per_hour)| after.strip_prefix(unit).map(|tail| (per_hour, tail)))?;
-        total += number / unit;
-        rest = tail;
-    }
-    (!text.is_empty()).then_some(total)
+fn bad_interval(options: &EtcdOptions) -> Option<String> {
+    let text = options.watch_progress_notify_interval.as_deref()?;
+    go_duration(text).is_none().then(|| {
+        format!(
+            "watchProgressNotifyInterval {text:?} is not a duration of up to 292 years. Write for example 5s"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -229,11 +214,11 @@ mod tests {
 
     #[test]
     fn versions_outside_of_what_the_operator_knows_are_refused_with_advice() {
-        for good in ["3.5.11", "3.5.30", "3.6.0", "3.6.16", "3.7.0"] {
+        for good in ["3.5.11", "3.5.30", "3.6.0", "3.6.16", "v3.6.16", "3.7.0"] {
             assert_eq!(bad_version(good), None, "{good}");
         }
         for bad in [
-            "3.5.10", "3.4.99", "2.3.8", "3.8.0", "4.0.0", "9.9.9", "3.6", "v3.6.1", "", "3.6.x", "3.6.1.2",
+            "3.5.10", "3.4.99", "2.3.8", "3.8.0", "4.0.0", "9.9.9", "3.6", "vv3.6.1", "", "3.6.x", "3.6.1.2",
             "3.+6.1",
         ] {
             let why = bad_version(bad).unwrap_or_else(|| panic!("{bad:?} was accepted"));
@@ -251,6 +236,20 @@ mod tests {
     }
 
     #[test]
+    fn a_tmpfs_that_cannot_hold_the_wal_is_refused_unless_the_cluster_has_formed() {
+        let mut cluster = EtcdCluster::new("db", spec());
+        cluster.spec.storage.size = Quantity("64Mi".to_owned());
+        assert_eq!(cluster.invalid(), [], "a provisioner may round a volume up");
+        cluster.spec.storage.medium = StorageMedium::Memory;
+        let found = cluster.invalid();
+        assert!(found.len() == 1 && found[0].why.contains("64Mi cannot hold etcd's WAL"), "{found:?}");
+        cluster.status.get_or_insert_default().cluster_id = Some("ab".to_owned());
+        assert_eq!(cluster.invalid(), []);
+        (cluster.status, cluster.spec.storage.size) = (None, Quantity("128Mi".to_owned()));
+        assert_eq!(cluster.invalid(), []);
+    }
+
+    #[test]
     fn a_retention_must_fit_its_mode() {
         let check = |mode, text: &str| {
             bad_retention(&EtcdOptions {
@@ -259,15 +258,15 @@ mod tests {
                 ..Default::default()
             })
         };
-        for good in ["0", "8", "30m", "1h30m", "1.5h", "500ms", "72h"] {
+        for good in ["0", "8", "30m", "1h30m", "1.5h", "500ms", "72h", ".5h", "1.h", "1us", "+8"] {
             assert_eq!(check(None, good), None, "{good}");
             assert_eq!(check(Some(AutoCompactionMode::Periodic), good), None, "{good}");
         }
-        for bad in ["", "h", "1d", "1h30", "-1h", "1.h", "1..5h", "1us", "9999999999h"] {
+        for bad in ["", "h", "1d", "1h30", "-1h", "1..5h", "-1", "9999999999", "9999999999h"] {
             assert!(check(None, bad).is_some(), "{bad:?}");
         }
         assert_eq!(check(Some(AutoCompactionMode::Revision), "1000"), None);
-        for bad in ["1h", "99999999999999999999", ""] {
+        for bad in ["-1", "99999999999999999999", ""] {
             assert!(check(Some(AutoCompactionMode::Revision), bad).is_some(), "{bad:?}");
         }
     }

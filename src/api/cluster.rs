@@ -108,15 +108,15 @@ use crate::{
         .message("bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume")
 )]
 pub struct EtcdClusterSpec {
-    /// How many members the cluster should have, 9 at most. Odd numbers make sense. 0 pauses the cluster: its data
-    /// stays, its Pods go.
-    // etcd recommends 7 at most, because each more makes writes slower. The API server leaves a cluster alone that has more already.
+    /// How many members the cluster should have. Odd numbers make sense, and etcd advises 7 at most. 0 pauses the cluster: its
+    /// data stays, its Pods go.
     #[serde(default = "default_replicas")]
-    #[schemars(range(min = 0, max = 9))]
+    #[schemars(range(min = 0))]
     pub replicas: i32,
 
-    /// Version of etcd, such as 3.6.16.
-    #[schemars(regex(pattern = r"^\d+\.\d+\.\d+$"))]
+    /// Version of etcd, such as 3.6.16 or v3.6.16.
+    #[serde(deserialize_with = "crate::values::version")]
+    #[schemars(with = "String", regex(pattern = crate::values::VERSION))]
     pub version: String,
 
     /// The data directory of each member.
@@ -215,7 +215,7 @@ impl EtcdClusterSpec {
     pub fn new(version: impl Into<String>) -> Self {
         Self {
             replicas: default_replicas(),
-            version: version.into(),
+            version: crate::values::bare_version(&version.into()),
             storage: StorageSpec::default(),
             progress_deadline_seconds: default_progress_deadline(),
             tls: None,

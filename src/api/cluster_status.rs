@@ -53,6 +53,10 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed: Option<ObservedClusterSpec>,
 
+    /// The quota that members run with while the spec names none: what the volumes hold. Absent means etcd's default of 2 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub derived_quota_bytes: Option<i64>,
+
     /// What becomes of members that were made from another spec than `observed`. Absent until this operator has seen the
     /// cluster.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -29,6 +29,8 @@ pub const READY: &str = "Ready";
 pub const RECONCILING: &str = "Reconciling";
 /// Every kind: it has failed, or does not become Ready until a person acts.
 pub const STALLED: &str = "Stalled";
+/// EtcdDefragPolicy: it creates runs on its schedule. The Go operator's only condition of this kind.
+pub const ACTIVE: &str = "Active";
 /// EtcdMember: etcd reports another version than the spec asks for.
 pub const VERSION_DRIFTED: &str = "VersionDrifted";
 

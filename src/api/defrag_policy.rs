@@ -1,4 +1,4 @@
-//! EtcdDefragPolicy: defragments clusters regularly, each at a time of its own within a window. No I/O.
+//! EtcdDefragPolicy: defragments clusters regularly, at the scheduled time or within a window. No I/O.
 
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
@@ -22,7 +22,7 @@ use crate::DefragRule;
     derive = "PartialEq",
     shortname = "etcddp",
     category = "etcd",
-    doc = "Creates an EtcdDefrag for each chosen EtcdCluster in the same namespace, in each window of a schedule.",
+    doc = "Creates an EtcdDefrag for each chosen EtcdCluster in the same namespace, at each time of a schedule.",
     printcolumn(name = "Schedule", type_ = "string", json_path = ".spec.schedule"),
     printcolumn(name = "Last Run", type_ = "date", json_path = ".status.lastRun.scheduledAt"),
     printcolumn(name = "Defragmented", type_ = "integer", json_path = ".status.lastRun.defragmented"),
@@ -34,6 +34,8 @@ use crate::DefragRule;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     // A column of type date shows no time that is still to come.
     printcolumn(name = "Next", type_ = "string", priority = 1, json_path = ".status.nextScheduleTime"),
+    printcolumn(name = "Cluster", type_ = "string", priority = 1, json_path = ".spec.clusterRef.name"),
+    printcolumn(name = "Suspend", type_ = "boolean", priority = 1, json_path = ".spec.suspend"),
     validation = (
         "size(self.metadata.name) <= 63",
         "metadata.name may have at most 63 characters, because each EtcdDefrag carries it as a label"
@@ -55,10 +57,10 @@ pub struct EtcdDefragPolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_selector: Option<LabelSelector>,
 
-    /// When a window begins: minute, hour, day of the month, month and day of the week as in cron, or one of @hourly, @daily,
-    /// @weekly, @monthly and @yearly.
-    #[schemars(schema_with = "crate::schema::schedule")]
-    pub schedule: String,
+    /// When a run starts or a window begins: a schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may
+    /// begin with CRON_TZ=. Or an object with the fields cron and timezone.
+    #[schemars(schema_with = "crate::schema::defrag_schedule")]
+    pub schedule: DefragSchedule,
 
     /// Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,10 +68,29 @@ pub struct EtcdDefragPolicySpec {
     pub time_zone: Option<String>,
 
     /// How long a window is. A cluster has a time of its own in the first half, and is left alone if it cannot begin before the
-    /// end.
-    #[serde(default = "default_window")]
+    /// end. Absent means 60 with clusterSelector or timeZone. Else there is no window, and a run starts at the scheduled time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1440))]
-    pub window_minutes: i32,
+    pub window_minutes: Option<i32>,
+
+    /// Whether a run is created while an earlier one has not finished. Absent means Forbid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency_policy: Option<ConcurrencyPolicy>,
+
+    /// A run that is late by more than this many seconds is skipped. Absent means no deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub starting_deadline_seconds: Option<i64>,
+
+    /// How many finished EtcdDefrags are kept. Absent means all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub history_limit: Option<i32>,
+
+    /// Seconds after its end at which an EtcdDefrag is deleted. Absent means a day if there is a window, and else never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub ttl_seconds_after_finished: Option<i32>,
 
     /// Which members are defragmented. Absent means those with more than 200Mi to give back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -80,9 +101,39 @@ pub struct EtcdDefragPolicySpec {
     pub suspend: bool,
 }
 
-/// An hour.
-fn default_window() -> i32 {
-    60
+impl EtcdDefragPolicySpec {
+    /// Minutes of a window. `None` for a policy that has only the Go operator's fields, which knows no windows.
+    #[must_use]
+    pub fn window(&self) -> Option<i32> {
+        self.window_minutes.or((self.cluster_selector.is_some() || self.time_zone.is_some()).then_some(60))
+    }
+}
+
+/// The schedule of a policy. The Go operator has had both forms.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(untagged)]
+pub enum DefragSchedule {
+    /// As in a CronJob.
+    Cron(String),
+    /// With its time zone.
+    Zoned {
+        /// As in a CronJob.
+        cron: String,
+        /// Such as Europe/Berlin.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timezone: Option<String>,
+    },
+    /// Anything else. A schema that takes both forms cannot refuse it, so the status does.
+    Other(serde_json::Value),
+}
+
+/// Whether a run is created while an earlier one has not finished. Absent means Forbid.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConcurrencyPolicy {
+    /// It is created, and waits for the earlier one.
+    Allow,
+    /// It is skipped.
+    Forbid,
 }
 
 /// What became of the last window.
@@ -113,7 +164,20 @@ pub struct DefragRun {
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdDefragPolicyStatus {
-    /// When the next window begins.
+    /// The last scheduled time at which a run was created or skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_schedule_time: Option<Time>,
+
+    /// When a run last completed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_successful_time: Option<Time>,
+
+    /// The EtcdDefrags that have not finished.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "crate::schema::local_object_references")]
+    pub active: Vec<LocalObjectReference>,
+
+    /// The next scheduled time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_schedule_time: Option<Time>,
 

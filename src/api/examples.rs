@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::{
-    AutoCompactionMode, DefragRule, EtcdCluster, EtcdClusterSpec, EtcdDefrag, EtcdDefragPolicy,
-    EtcdDefragPolicySpec, EtcdDefragSpec, EtcdOptions, EtcdSnapshot, EtcdSnapshotSchedule,
+    AutoCompactionMode, DefragRule, DefragSchedule, EtcdCluster, EtcdClusterSpec, EtcdDefrag,
+    EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragSpec, EtcdOptions, EtcdSnapshot, EtcdSnapshotSchedule,
     EtcdSnapshotScheduleSpec, EtcdSnapshotSpec, PvcSnapshotLocation, SnapshotLocation, SnapshotRetention,
     labels,
 };
@@ -66,7 +66,7 @@ pub fn all() -> Result<Vec<Example>, serde_json::Error> {
     ])
 }
 
-/// A three-member cluster with every default, on volumes that hold a database at the default quota.
+/// A three-member cluster with every default, on volumes of 4Gi.
 #[must_use]
 pub fn cluster(name: &str) -> EtcdCluster {
     let mut spec = EtcdClusterSpec::new(VERSION);
@@ -78,7 +78,7 @@ fn tuned_cluster(name: &str) -> EtcdCluster {
     let quantity = |text: &str| Quantity(text.to_owned());
     let mut spec = EtcdClusterSpec::new(VERSION);
     spec.replicas = 5;
-    spec.storage.size = quantity("10Gi");
+    spec.storage.size = quantity("20Gi");
     spec.resources = Some(ResourceRequirements {
         requests: Some([("cpu".to_owned(), quantity("500m")), ("memory".to_owned(), quantity("1Gi"))].into()),
         limits: Some([("memory".to_owned(), quantity("2Gi"))].into()),
@@ -158,9 +158,13 @@ fn defrag_policy(name: &str) -> EtcdDefragPolicy {
         EtcdDefragPolicySpec {
             cluster_ref: None,
             cluster_selector: Some(LabelSelector::default()),
-            schedule: "0 2 * * SUN".to_owned(),
+            schedule: DefragSchedule::Cron("0 2 * * SUN".to_owned()),
             time_zone: None,
-            window_minutes: 120,
+            window_minutes: Some(120),
+            concurrency_policy: None,
+            starting_deadline_seconds: None,
+            history_limit: None,
+            ttl_seconds_after_finished: None,
             rule: Some(DefragRule {
                 free_space_above: Some(Quantity("200Mi".to_owned())),
                 ..Default::default()

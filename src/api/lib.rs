@@ -38,6 +38,7 @@ mod options;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod prefix_restore;
 mod quantity;
+mod quota;
 pub mod readiness;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod schedule;
@@ -51,6 +52,7 @@ mod tls;
 mod update_strategy;
 #[allow(unreachable_pub, reason = "see above")]
 mod users;
+mod values;
 mod warnings;
 
 pub use check::Invalid;
@@ -64,7 +66,10 @@ pub use defrag::{
     DefragOutcome, DefragPhase, DefragRule, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus, MemberDefragStatus,
     MemberRole,
 };
-pub use defrag_policy::{DefragRun, EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragPolicyStatus};
+pub use defrag_policy::{
+    ConcurrencyPolicy, DefragRun, DefragSchedule, EtcdDefragPolicy, EtcdDefragPolicySpec,
+    EtcdDefragPolicyStatus,
+};
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
 pub use helper_pods::{HelperPods, HelperProxy};
 pub use in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
@@ -77,6 +82,7 @@ pub use options::{
 };
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use quantity::{bytes, canonical, thousandths};
+pub use quota::quota_for;
 pub use schedule::{
     EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,
     SnapshotRetention, SnapshotVerification, StoredSnapshot,
@@ -91,6 +97,7 @@ pub use tls::{
 };
 pub use update_strategy::{SnapshotBefore, UpdateStrategy, UpdateStrategyType};
 pub use users::{AuthAccess, AuthPermission, AuthRole, AuthUser};
+pub use values::go_duration;
 
 /// API group of all kinds.
 pub const GROUP: &str = "etcd-operator.cozystack.io";

@@ -56,7 +56,8 @@ pub struct EtcdMemberSpec {
     pub cluster_name: String,
 
     /// Version of etcd that this member runs.
-    #[schemars(regex(pattern = r"^\d+\.\d+\.\d+$"))]
+    #[serde(deserialize_with = "crate::values::version")]
+    #[schemars(with = "String", regex(pattern = crate::values::VERSION))]
     pub version: String,
 
     /// The member's data directory.

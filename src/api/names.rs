@@ -139,7 +139,9 @@ pub fn verification_pod(snapshot: &str, uid: &str) -> String {
 /// ```
 #[must_use]
 pub fn scheduled_snapshot(schedule: &str, due: Timestamp) -> String {
-    format!("{schedule}-{}", due.strftime("%Y%m%d-%H%M"))
+    // Only `@every` has times within a minute.
+    let format = if due.as_second() % 60 == 0 { "%Y%m%d-%H%M" } else { "%Y%m%d-%H%M%S" };
+    format!("{schedule}-{}", due.strftime(format))
 }
 
 /// Name of the EtcdDefrag that a policy makes for a cluster: the policy's, when the window began in UTC, and the cluster's.

@@ -17,8 +17,7 @@ pub enum AutoCompactionMode {
 }
 
 /// `--log-level`. Absent means etcd's info.
-// A closed set without etcd's panic and fatal: its last words would be missing from the Pod's status. This text is
-// what the CRD says of the field.
+// This text is what the CRD says of the field.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
@@ -30,6 +29,10 @@ pub enum LogLevel {
     Warn,
     /// What failed.
     Error,
+    /// What ends etcd.
+    Panic,
+    /// What ends etcd without a panic.
+    Fatal,
 }
 
 /// `--metrics`: extensive adds histograms of each gRPC method. Absent means etcd's basic.
@@ -104,9 +107,8 @@ macro_rules! options {
 }
 
 // Where the bounds come from: etcd refuses a heartbeat of 0, and an election timeout below five heartbeats or above 50 s
-// (`embed.Config.Validate`). It warns above requests of 10 MiB, since one such entry keeps heartbeats waiting; its own
-// entries, such as a member's addresses, need room too. 65536 puts of 24 bytes fill its default request. It reads 0 files as
-// "keep all", which fills the volume, and 100 write-ahead logs are 6.4 GB.
+// (`embed.Config.Validate`). Its own entries, such as a member's addresses, must fit into a request. gRPC counts a request and
+// 512 KiB of overhead in 31 bits.
 options! {
     /// etcd's tuning flags. A closed set on purpose: a free map could take away flags that membership
     /// depends on.
@@ -116,18 +118,19 @@ options! {
     )]
     pub struct EtcdOptions {
         /// `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-        /// Absent or 0 means etcd's own default.
+        /// 0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
+        /// that: see status.derivedQuotaBytes.
         #[schemars(range(min = 0))]
         quota_backend_bytes "quotaBackendBytes": i64, "quota-backend-bytes" 5..=7;
-        "from 0, which means the default", else "2 GiB";
+        "from 0, which means etcd's default; [absent](#quota-and-storage), what the volume holds", else "2 GiB";
 
         /// `--auto-compaction-mode`.
         auto_compaction_mode "autoCompactionMode": AutoCompactionMode, "auto-compaction-mode" 5..=7;
         "periodic or revision", else "periodic";
 
-        /// `--auto-compaction-retention`: a duration made of ms, s, m and h parts, or a bare number (hours in
+        /// `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
         /// mode periodic, revisions in mode revision).
-        #[schemars(regex(pattern = r"^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$|^[0-9]+$"))]
+        #[schemars(regex(pattern = crate::values::RETENTION))]
         auto_compaction_retention "autoCompactionRetention": String, "auto-compaction-retention" 5..=7;
         "a duration, or a number of hours or revisions", else "off";
 
@@ -147,26 +150,26 @@ options! {
         election_timeout_ms "electionTimeoutMs": i32 [5, 50_000], "election-timeout" 5..=7;
         "5 heartbeats to 50000", else "1000";
 
-        /// `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB to 10 MiB.
+        /// `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB. etcd advises 10 MiB at most.
         /// Absent means etcd's 1.5 MiB.
-        max_request_bytes "maxRequestBytes": i64 [16_384, 10_485_760], "max-request-bytes" 5..=7;
-        "16384 to 10485760", else "1572864";
+        max_request_bytes "maxRequestBytes": i64 [16_384, 2_146_959_359], "max-request-bytes" 5..=7;
+        "from 16384; etcd advises 10485760 at most", else "1572864";
 
         /// `--max-txn-ops`: operations in one transaction. Absent means etcd's 128.
-        max_txn_ops "maxTxnOps": i32 [1, 65_536], "max-txn-ops" 5..=7;
-        "1 to 65536", else "128";
+        max_txn_ops "maxTxnOps": i32 [1, 2_147_483_647], "max-txn-ops" 5..=7;
+        "from 1", else "128";
 
-        /// `--max-snapshots`: raft snapshot files that are kept. Absent means etcd's 5.
-        max_snapshots "maxSnapshots": i32 [1, 100], "max-snapshots" 5..=7;
-        "1 to 100 files", else "5";
+        /// `--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd's 5.
+        max_snapshots "maxSnapshots": i32 [0, 2_147_483_647], "max-snapshots" 5..=7;
+        "files; 0 keeps all", else "5";
 
-        /// `--max-wals`: write-ahead log files of 64 MB that are kept. Absent means etcd's 5.
-        max_wals "maxWals": i32 [1, 100], "max-wals" 5..=7;
-        "1 to 100 files of 64 MB", else "5";
+        /// `--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd's 5.
+        max_wals "maxWals": i32 [0, 2_147_483_647], "max-wals" 5..=7;
+        "files of 64 MB; 0 keeps all, until the volume is full", else "5";
 
         /// `--log-level`. Absent means etcd's info.
         log_level "logLevel": LogLevel, "log-level" 5..=7;
-        "debug, info, warn, error", else "info";
+        "debug, info, warn, error, panic, fatal", else "info";
 
         /// `--metrics`: extensive adds histograms of each gRPC method. Absent means etcd's basic.
         metrics "metrics": MetricsDetail, "metrics" 5..=7;
@@ -174,7 +177,7 @@ options! {
 
         /// `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
         /// server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
-        #[schemars(regex(pattern = r"^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$"))]
+        #[schemars(regex(pattern = crate::values::DURATION))]
         watch_progress_notify_interval "watchProgressNotifyInterval": String,
         "watch-progress-notify-interval" 6..=7, "experimental-watch-progress-notify-interval" 5..=6;
         "a duration; 5s for a Kubernetes API server", else "10m";
@@ -201,13 +204,13 @@ impl EtcdOptions {
     }
 
     /// The options that are set, with their values as etcd reads them. 0 is etcd's word for its own default, which is what
-    /// an absent option means too.
+    /// an absent option means too. Only a number of files is unlimited at 0.
     pub fn set(&self) -> impl Iterator<Item = (&'static EtcdOption, String)> {
         let values = serde_json::to_value(self).unwrap_or_default();
         Self::ALL.iter().filter_map(move |option| {
             let value = values.get(option.field)?;
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            (text != "0").then_some((option, text))
+            (text != "0" || matches!(option.field, "maxWals" | "maxSnapshots")).then_some((option, text))
         })
     }
 
@@ -261,15 +264,15 @@ mod tests {
     #[test]
     fn every_number_is_refused_just_beyond_its_bounds_and_taken_at_them() {
         for (field, min, max) in [
-            ("maxRequestBytes", 16_384, 10_485_760),
-            ("maxTxnOps", 1, 65_536),
-            ("maxSnapshots", 1, 100),
-            ("maxWals", 1, 100),
+            ("maxRequestBytes", 16_384, 2_146_959_359),
+            ("maxTxnOps", 1, i32::MAX),
+            ("maxSnapshots", 0, i32::MAX),
+            ("maxWals", 0, i32::MAX),
         ] {
             for good in [min, max] {
                 assert_eq!(fields(json!({ field: good })), [""; 0], "{field} {good}");
             }
-            for bad in [min - 1, max + 1, 0, -1] {
+            for bad in [min - 1, -1].into_iter().chain(max.checked_add(1)) {
                 assert_eq!(fields(json!({ field: bad })), [format!("spec.options.{field}")], "{field} {bad}");
             }
         }
@@ -295,9 +298,16 @@ mod tests {
     }
 
     #[test]
+    fn zero_reaches_etcd_only_where_it_is_not_the_default() {
+        let options: EtcdOptions =
+            serde_json::from_value(json!({"maxWals": 0, "quotaBackendBytes": 0})).unwrap();
+        assert_eq!(options.set().map(|(option, _)| option.field).collect::<Vec<_>>(), ["maxWals"]);
+    }
+
+    #[test]
     fn what_is_wrong_is_said_with_what_to_do() {
         let options: EtcdOptions =
-            serde_json::from_value(json!({"maxWals": 0, "electionTimeoutMs": 7})).unwrap();
+            serde_json::from_value(json!({"maxWals": -1, "electionTimeoutMs": 7})).unwrap();
         for (field, why) in options.invalid() {
             assert!(why.contains(". Choose ") || why.contains(". Set "), "{field}: {why}");
         }

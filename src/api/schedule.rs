@@ -51,8 +51,7 @@ pub struct EtcdSnapshotScheduleSpec {
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub cluster_ref: LocalObjectReference,
 
-    /// When: minute, hour, day of the month, month and day of the week as in cron, or one of @hourly, @daily, @weekly,
-    /// @monthly and @yearly.
+    /// When: a schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may begin with CRON_TZ=.
     #[schemars(schema_with = "crate::schema::schedule")]
     pub schedule: String,
 

@@ -60,11 +60,20 @@ pub(crate) fn priority_class(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Times as in cron, or a word for them.
+/// The shape of a schedule. What is in its fields is checked when it is read.
+const SCHEDULE_PATTERN: &str = r"^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$";
+
+/// Times as in a CronJob.
 pub(crate) fn schedule(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "string", "maxLength": 1024, "pattern": SCHEDULE_PATTERN })
+}
+
+/// The same, or an object with it. Only a schema without a type takes both; each check applies to the form that it is for.
+pub(crate) fn defrag_schedule(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({
-        "type": "string", "maxLength": 100,
-        "pattern": r"^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[^\s@]+(\s+[^\s@]+){4})$"
+        "x-kubernetes-preserve-unknown-fields": true, "maxLength": 1024, "pattern": SCHEDULE_PATTERN,
+        "required": ["cron"],
+        "properties": { "cron": schedule(generator), "timezone": { "type": "string", "maxLength": 64 } }
     })
 }
 

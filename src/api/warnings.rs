@@ -1,6 +1,6 @@
 //! What a spec may say and a person may regret. Nothing is stopped by it. Pure.
 
-use crate::{EtcdClusterSpec, EtcdOptions, StorageMedium, bytes};
+use crate::{AutoCompactionMode, EtcdClusterSpec, StorageMedium, bytes};
 
 impl EtcdClusterSpec {
     /// In words, if members keep their data in memory and their memory limit is smaller than that data may
@@ -46,27 +46,15 @@ impl EtcdClusterSpec {
         (auth && !decided).then(|| words.to_owned())
     }
 
-    /// In words, if a member's storage is full before its database reaches the quota. etcd does not raise the alarm NOSPACE
-    /// then, which would leave reads and a way back, but ends. All members fill up at about the same time.
-    ///
-    /// `None` for a size that is no quantity, which [`EtcdClusterSpec::invalid`] refuses.
+    /// In words, if the retention is a duration although etcd counts revisions. etcd then keeps one for each nanosecond.
     #[must_use]
-    pub fn quota_exceeds_storage(&self) -> Option<String> {
-        let size = u64::try_from(bytes(&self.storage.size)?).ok()?;
-        let options = self.options.as_ref();
-        let (quota, logs) = (EtcdOptions::quota(options), EtcdOptions::logs(options));
-        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        let lower = match size.saturating_sub(logs) {
-            0 => "lower options.maxWals and options.quotaBackendBytes".to_owned(),
-            room => format!("set options.quotaBackendBytes to {room} or less"),
-        };
-        (quota.saturating_add(logs) > size).then(|| {
+    pub fn retention_not_revisions(&self) -> Option<String> {
+        let options = self.options.as_ref()?;
+        let text = options.auto_compaction_retention.as_deref()?;
+        let revisions = options.auto_compaction_mode == Some(AutoCompactionMode::Revision);
+        (revisions && text.parse::<i64>().is_err()).then(|| {
             format!(
-                "storage.size {} does not hold a database at its quota ({} MiB) and etcd's logs (up to {} MiB). The disks of all members may fill up before the quota stops writes, and then etcd ends. Raise storage.size to {}Mi or more, or {lower}",
-                self.storage.size.0,
-                mib(quota),
-                mib(logs),
-                mib(quota.saturating_add(logs)),
+                "options.autoCompactionRetention {text} is a duration, but autoCompactionMode is revision, so etcd will hardly ever compact. Set the mode to periodic, or the retention to a number of revisions"
             )
         })
     }
@@ -79,25 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_that_the_storage_cannot_hold_is_told_with_numbers_that_help() {
-        let told = |size: Value, options: Value| {
-            let spec = json!({"version": "3.6.16", "storage": {"size": size}, "options": options});
-            serde_json::from_value::<EtcdClusterSpec>(spec).unwrap().quota_exceeds_storage()
-        };
-        let words = told(json!("1Gi"), json!({})).unwrap();
-        for part in ["1Gi", "2048 MiB", "384 MiB", "2432Mi", "671088640"] {
-            assert!(words.contains(part), "{part}: {words}");
+    fn a_duration_in_mode_revision_runs_as_in_etcd_and_is_warned_of() {
+        for (mode, retention, warned) in
+            [("revision", "5m", true), ("revision", "500", false), ("periodic", "5m", false)]
+        {
+            let options = json!({"autoCompactionMode": mode, "autoCompactionRetention": retention});
+            let spec: EtcdClusterSpec =
+                serde_json::from_value(json!({"version": "3.6.16", "options": options})).unwrap();
+            assert_eq!((spec.retention_not_revisions().is_some(), spec.invalid()), (warned, vec![]));
         }
-        // Both ways out lead out.
-        assert_eq!(told(json!("2432Mi"), json!({})), None);
-        assert_eq!(told(json!("1Gi"), json!({"quotaBackendBytes": 671_088_640})), None);
-        assert!(told(json!("1Gi"), json!({"quotaBackendBytes": 671_088_641})).is_some());
-        // No quota fits beside the logs.
-        let words = told(json!("256Mi"), json!({"quotaBackendBytes": 1})).unwrap();
-        assert!(words.contains("lower options.maxWals"), "{words}");
-        assert_eq!(told(json!("256Mi"), json!({"quotaBackendBytes": 64 << 20, "maxWals": 2})), None);
-        assert_eq!(told(json!("lots"), json!({})), None, "it is refused elsewhere");
-        assert!(told(json!("1Gi"), json!({"quotaBackendBytes": i64::MAX})).is_some());
     }
 
     fn warned(medium: &str, size: Value, limits: Value) -> bool {

@@ -3,6 +3,9 @@
 //! A window is open for a while after each time of the schedule. Each cluster has a time of its own in the first half, always the
 //! same one, so that a fleet is not defragmented at one moment. The second half is for those that have to wait until all of their
 //! members serve. What has not begun by the end is given up: people chose the window, and nothing is made up for.
+//!
+//! A policy without a window works as a CronJob does, and as the Go operator's: a run is created at the scheduled time, or as
+//! soon as possible after it, and waits for as long as it must.
 
 use std::time::Duration;
 
@@ -13,8 +16,16 @@ use crate::{reason::Reason, schedule::latest, time::Time};
 pub struct PolicyView {
     /// Whether it is to begin nothing.
     pub suspended: bool,
-    /// How long a window is.
-    pub window: Duration,
+    /// How long a window is. None if runs start at the scheduled time.
+    pub window: Option<Duration>,
+    /// The last scheduled time that was acted on, or when the policy was created.
+    pub since: Time,
+    /// How late a run may be created.
+    pub deadline: Option<Duration>,
+    /// Whether a run is created while an earlier one of its cluster is active.
+    pub concurrent: bool,
+    /// How many finished runs are kept.
+    pub history_limit: Option<usize>,
     /// The clusters that it chooses.
     pub clusters: Vec<Chosen>,
     /// The EtcdDefrags that it made.
@@ -60,6 +71,13 @@ pub enum State {
     Failed,
 }
 
+impl State {
+    /// Whether it has not finished.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Waiting | Self::Running)
+    }
+}
+
 /// What became of a window.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
@@ -103,7 +121,57 @@ pub struct Said {
 
 /// Decides. `after` is the policy's calendar: its first time after another one.
 pub fn next(policy: &PolicyView, now: Time, after: &dyn Fn(Time) -> Option<Time>) -> Next {
-    let open = open(policy.window, now, after).filter(|_| !policy.suspended);
+    match policy.window {
+        Some(length) => in_windows(policy, length, now, after),
+        None => on_time(policy, now, after),
+    }
+}
+
+/// The oldest finished run beyond the history limit. A run of an open window stays: it shows that its cluster has had its turn.
+pub fn expired(policy: &PolicyView, now: Time) -> Option<&Made> {
+    let finished = || policy.defrags.iter().filter(|made| !made.state.is_active());
+    let closed = |made: &&Made| policy.window.is_none_or(|length| now >= made.window + length);
+    let too_many = finished().count() > policy.history_limit?;
+    finished().filter(closed).min_by_key(|made| (made.window, &made.name)).filter(|_| too_many)
+}
+
+/// Whether the deadline and the concurrency policy allow the run that was due then.
+fn may_start(policy: &PolicyView, cluster: &Chosen, due: Time, now: Time) -> bool {
+    let active = policy.defrags.iter().any(|made| made.cluster == cluster.name && made.state.is_active());
+    // In whole seconds, or a deadline of 0 would allow nothing.
+    let in_time = policy.deadline.is_none_or(|deadline| now.since(due).as_secs() <= deadline.as_secs());
+    in_time && (policy.concurrent || !active)
+}
+
+fn on_time(policy: &PolicyView, now: Time, after: &dyn Fn(Time) -> Option<Time>) -> Next {
+    let first = after(policy.since).filter(|first| *first <= now && !policy.suspended);
+    let due = first.map(|first| latest(first, now, after));
+    let due = due.filter(|due| policy.defrags.iter().all(|made| made.window < *due));
+    let run = match due.zip(policy.clusters.first()) {
+        Some((due, cluster)) if may_start(policy, cluster, due, now) => {
+            return Next::Defragment(cluster.name.clone(), due);
+        }
+        Some((window, cluster)) => Some(Run {
+            window,
+            over: true,
+            defragmented: 0,
+            failed: Vec::new(),
+            missed: vec![cluster.name.clone()],
+        }),
+        None => run(policy, now),
+    };
+    let upcoming = after(now).filter(|_| !policy.suspended);
+    let (reason, words) = health(policy, upcoming, run.as_ref());
+    Next::Say(Said { due: upcoming, look: upcoming, run, reason, words })
+}
+
+fn in_windows(
+    policy: &PolicyView,
+    length: Duration,
+    now: Time,
+    after: &dyn Fn(Time) -> Option<Time>,
+) -> Next {
+    let open = open(length, now, after).filter(|_| !policy.suspended);
     let run = run(policy, now);
     // What is given up is written down before its object goes.
     let late = policy.defrags.iter().find(|made| is_late(policy, made, now));
@@ -111,18 +179,15 @@ pub fn next(policy: &PolicyView, now: Time, after: &dyn Fn(Time) -> Option<Time>
         return Next::GiveUp(late.name.clone());
     }
     let due = |window: Time, cluster: &Chosen| {
-        let half = policy.window / 2;
+        let half = length / 2;
         window + half.mul_f64(f64::from(cluster.place) / f64::from(u32::MAX))
     };
     if let Some(window) = open {
-        let had = |cluster: &Chosen| {
-            let runs = |made: &Made| matches!(made.state, State::Waiting | State::Running);
-            policy
-                .defrags
-                .iter()
-                .any(|made| made.cluster == cluster.name && (made.window == window || runs(made)))
+        let is_next = |cluster: &&Chosen| {
+            let had = policy.defrags.iter().any(|made| made.cluster == cluster.name && made.window == window);
+            let due = due(window, cluster);
+            cluster.runs && now >= due && !had && may_start(policy, cluster, due, now)
         };
-        let is_next = |cluster: &&Chosen| cluster.runs && now >= due(window, cluster) && !had(cluster);
         if let Some(cluster) = policy.clusters.iter().find(is_next) {
             return Next::Defragment(cluster.name.clone(), window);
         }
@@ -130,7 +195,7 @@ pub fn next(policy: &PolicyView, now: Time, after: &dyn Fn(Time) -> Option<Time>
     let upcoming = after(now).filter(|_| !policy.suspended);
     let times =
         open.into_iter().flat_map(|window| policy.clusters.iter().map(move |cluster| due(window, cluster)));
-    let ends = policy.defrags.iter().map(|made| made.window + policy.window);
+    let ends = policy.defrags.iter().map(|made| made.window + length);
     let look = times.chain(ends).chain(upcoming).filter(|time| *time > now).min();
     let (reason, words) = health(policy, upcoming, run.as_ref());
     Next::Say(Said { due: upcoming, look, run, reason, words })
@@ -144,12 +209,13 @@ fn open(window: Duration, now: Time, after: &dyn Fn(Time) -> Option<Time>) -> Op
 
 /// Whether what was made for the window that began then may begin.
 fn is_open(policy: &PolicyView, window: Time, now: Time) -> bool {
-    !policy.suspended && window <= now && now < window + policy.window
+    !policy.suspended && window <= now && policy.window.is_some_and(|length| now < window + length)
 }
 
 fn is_late(policy: &PolicyView, made: &Made, now: Time) -> bool {
+    let Some(length) = policy.window else { return false };
     // What has begun is finished, but not hours later, when whatever held it up is over.
-    let longest = made.window + policy.window * 2;
+    let longest = made.window + length * 2;
     match made.state {
         State::Waiting => !is_open(policy, made.window, now),
         State::Running => now >= longest,
@@ -179,8 +245,7 @@ fn run(policy: &PolicyView, now: Time) -> Option<Run> {
     let complete = all().filter(|made| made.state == State::Complete).count();
     Some(Run {
         window,
-        over: !is_open(policy, window, now)
-            && !all().any(|made| matches!(made.state, State::Waiting | State::Running)),
+        over: !is_open(policy, window, now) && !all().any(|made| made.state.is_active()),
         defragmented: last.map_or(0, |last| last.defragmented).max(complete),
         failed: with(last.map(|last| &last.failed), &|made| made.state == State::Failed),
         missed: with(last.map(|last| &last.missed), &|made| is_late(policy, made, now)),
@@ -204,10 +269,14 @@ fn health(policy: &PolicyView, upcoming: Option<Time>, run: Option<&Run>) -> (Re
     }
     if let Some(run) = run.filter(|run| !run.failed.is_empty()) {
         let words = format!(
-            "not defragmented in the last window: {}. The EtcdDefrags of these clusters say why",
+            "not defragmented in the last run: {}. The EtcdDefrags of these clusters say why",
             run.failed.join(" ")
         );
         return (Reason::DefragFailed, words);
+    }
+    if policy.window.is_none() && run.is_some_and(|run| !run.missed.is_empty()) {
+        let words = "the last run was skipped: an earlier one had not finished, or startingDeadlineSeconds had passed. The EtcdDefrags in status.active say what they wait for";
+        return (Reason::DefragMissed, words.to_owned());
     }
     if let Some(run) = run.filter(|run| !run.missed.is_empty()) {
         let words = format!(
@@ -217,152 +286,4 @@ fn health(policy: &PolicyView, upcoming: Option<Time>, run: Option<&Run>) -> (Re
         return (Reason::DefragMissed, words);
     }
     (Reason::ScheduleActive, "clusters are defragmented as the schedule says".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const MINUTE: u64 = 60_000;
-    const HOUR: u64 = 60 * MINUTE;
-    const DAY: u64 = 24 * HOUR;
-
-    fn daily(time: Time) -> Option<Time> {
-        Some(Time((time.0 / DAY + 1) * DAY))
-    }
-
-    fn chosen(name: &str, place: u32) -> Chosen {
-        Chosen { name: name.into(), runs: true, place }
-    }
-
-    fn made(cluster: &str, window: u64, state: State) -> Made {
-        Made { name: format!("{cluster}-{window}"), cluster: cluster.into(), window: Time(window), state }
-    }
-
-    /// A window of an hour each day for two clusters, the second of which has its time after half an hour.
-    fn policy(defrags: Vec<Made>) -> PolicyView {
-        PolicyView {
-            suspended: false,
-            window: Duration::from_secs(3_600),
-            clusters: vec![chosen("a", 0), chosen("b", u32::MAX)],
-            defrags,
-            last: None,
-        }
-    }
-
-    fn said(policy: &PolicyView, now: u64) -> Said {
-        match next(policy, Time(now), &daily) {
-            Next::Say(said) => said,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn each_cluster_has_its_own_time_in_the_first_half_of_the_window() {
-        assert_eq!(next(&policy(vec![]), Time(DAY), &daily), Next::Defragment("a".into(), Time(DAY)));
-        let first = policy(vec![made("a", DAY, State::Complete)]);
-        assert_eq!(said(&first, DAY + 1).look, Some(Time(DAY + HOUR / 2)));
-        assert_eq!(next(&first, Time(DAY + HOUR / 2), &daily), Next::Defragment("b".into(), Time(DAY)));
-    }
-
-    #[test]
-    fn a_window_that_was_missed_is_not_made_up_for() {
-        let said = said(&policy(vec![]), DAY + HOUR);
-        assert_eq!((said.due, said.look, said.run), (Some(Time(2 * DAY)), Some(Time(2 * DAY)), None));
-        assert_eq!(said.reason, Reason::ScheduleActive);
-        // An operator that comes back within the window begins at once.
-        let last_minute = Time(DAY + HOUR - MINUTE);
-        assert_eq!(next(&policy(vec![]), last_minute, &daily), Next::Defragment("a".into(), Time(DAY)));
-    }
-
-    #[test]
-    fn what_has_not_begun_by_the_end_is_written_down_and_then_given_up_and_what_runs_is_finished() {
-        let mut policy = policy(vec![made("a", DAY, State::Waiting), made("b", DAY, State::Running)]);
-        let now = DAY + HOUR;
-        let told = said(&policy, now);
-        assert_eq!(told.reason, Reason::DefragMissed, "{}", told.words);
-        assert_eq!(told.run.as_ref().unwrap().missed, ["a"]);
-        policy.last = told.run;
-        assert_eq!(next(&policy, Time(now), &daily), Next::GiveUp(format!("a-{DAY}")));
-        policy.defrags.remove(0);
-        assert!(!said(&policy, now).run.unwrap().over);
-        policy.defrags[0].state = State::Complete;
-        policy.last = said(&policy, now).run;
-        let run = policy.last.clone().unwrap();
-        assert_eq!((run.over, run.defragmented, run.missed), (true, 1, vec!["a".to_owned()]));
-        // Its objects are deleted after a day, and what was reported stays.
-        policy.defrags.clear();
-        assert_eq!(said(&policy, now + 1).run, policy.last);
-    }
-
-    #[test]
-    fn a_failure_is_told_until_the_next_window_and_keeps_no_other_cluster_waiting() {
-        let mut policy = policy(vec![made("a", DAY, State::Failed)]);
-        assert_eq!(next(&policy, Time(DAY + HOUR / 2), &daily), Next::Defragment("b".into(), Time(DAY)));
-        policy.defrags.push(made("b", DAY, State::Complete));
-        policy.last = said(&policy, DAY + HOUR).run;
-        let told = said(&policy, 2 * DAY - 1);
-        assert!(told.reason == Reason::DefragFailed && told.words.contains(": a."), "{told:?}");
-        assert_eq!(next(&policy, Time(2 * DAY), &daily), Next::Defragment("a".into(), Time(2 * DAY)));
-        policy.defrags.push(made("a", 2 * DAY, State::Running));
-        assert_eq!(said(&policy, 2 * DAY).reason, Reason::ScheduleActive);
-    }
-
-    #[test]
-    fn a_suspended_policy_begins_nothing_and_takes_back_what_has_not_begun() {
-        let mut policy = PolicyView { suspended: true, ..policy(vec![made("a", DAY, State::Waiting)]) };
-        policy.last = said(&policy, DAY).run;
-        assert!(matches!(next(&policy, Time(DAY), &daily), Next::GiveUp(_)));
-        policy.defrags.clear();
-        let told = said(&policy, DAY);
-        assert_eq!((told.due, told.reason), (None, Reason::ScheduleSuspended));
-    }
-
-    #[test]
-    fn clusters_that_do_not_run_are_left_out_and_none_at_all_is_told() {
-        let mut policy = policy(vec![]);
-        policy.clusters[0].runs = false;
-        assert_eq!(said(&policy, DAY).reason, Reason::ScheduleActive);
-        policy.clusters.clear();
-        assert_eq!(said(&policy, DAY).reason, Reason::ClusterNotFound);
-    }
-
-    proptest! {
-        /// A policy lives through jumps of the clock, outages and clusters that never become healthy.
-        #[test]
-        fn no_cluster_is_defragmented_twice_in_a_window_nor_begins_outside_of_one(
-            places in proptest::collection::vec(any::<u32>(), 1..5),
-            steps in proptest::collection::vec((0_u64..DAY, any::<bool>(), 0_u8..4), 1..60),
-        ) {
-            let clusters = places.iter().enumerate().map(|(n, place)| chosen(&n.to_string(), *place));
-            let mut policy = PolicyView { clusters: clusters.collect(), ..policy(vec![]) };
-            let mut now = 10 * DAY;
-            for (jump, back, state) in steps {
-                now = if back { now - jump / 8 } else { now + jump / 8 };
-                for _ in 0..100 {
-                    match next(&policy, Time(now), &daily) {
-                        Next::Defragment(cluster, window) => {
-                            prop_assert!(window.0 <= now && now < window.0 + HOUR);
-                            let twice = policy.defrags.iter().any(|m| m.cluster == cluster && m.window == window);
-                            prop_assert!(!twice);
-                            let state = [State::Waiting, State::Running, State::Complete, State::Failed][usize::from(state)];
-                            policy.defrags.push(made(&cluster, window.0, state));
-                        }
-                        Next::GiveUp(name) => policy.defrags.retain(|made| made.name != name),
-                        Next::Say(said) => {
-                            prop_assert!(said.look.is_some_and(|look| look.0 > now));
-                            if policy.last == said.run {
-                                break;
-                            }
-                            policy.last = said.run;
-                        }
-                    }
-                }
-                let late = |m: &Made| m.state == State::Waiting && !(m.window.0..m.window.0 + HOUR).contains(&now);
-                prop_assert!(!policy.defrags.iter().any(late));
-            }
-        }
-    }
 }

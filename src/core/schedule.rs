@@ -15,8 +15,8 @@ use crate::{
     view::SnapshotState,
 };
 
-/// The finest that cron has.
-const MINUTE: u64 = 60_000;
+/// The finest that a schedule has, with `@every`.
+const SECOND: u64 = 1_000;
 /// Failed snapshots that are kept, so that a person can see why. They have no stored file.
 const FAILURES: usize = 3;
 
@@ -257,7 +257,7 @@ fn finish(schedule: &ScheduleView, removal: &Removal, after: &dyn Fn(Time) -> Op
 pub(crate) fn latest(first: Time, now: Time, after: &dyn Fn(Time) -> Option<Time>) -> Time {
     let (mut found, mut end) = (first, now.0);
     // None is due between `end` and `now`.
-    while end.saturating_sub(found.0) >= MINUTE {
+    while end.saturating_sub(found.0) >= SECOND {
         let middle = found.0 + (end - found.0) / 2;
         match after(Time(middle)).filter(|due| *due <= now) {
             Some(due) => found = due,
@@ -330,7 +330,7 @@ fn health(schedule: &ScheduleView, now: Time, after: &dyn Fn(Time) -> Option<Tim
         SnapshotState::Running(None) | SnapshotState::Stored => None,
     });
     // A clock that was ahead may have put the time that it was due far into the future.
-    let due = |snapshot: &Taken| snapshot.due.min(snapshot.created + Duration::from_millis(MINUTE));
+    let due = |snapshot: &Taken| snapshot.due.min(snapshot.created + Duration::from_secs(60));
     let success = stored(schedule).next_back().map_or(schedule.since, due);
     if stale_at(success, after).is_some_and(|at| at <= now) {
         let why = trouble.map_or_else(String::new, |(_, why)| format!(". {why}"));

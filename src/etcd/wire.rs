@@ -16,7 +16,7 @@ use tower::{ServiceExt, util::BoxCloneSyncService};
 
 use crate::{classify::unread, credentials::Token};
 
-/// Longest member list that is read. Nine members need 5 KiB, and any etcd client with write access can add anything to
+/// Longest member list that is read. It holds over 100 members, and any etcd client with write access can add anything to
 /// its list, which the operator keeps for each cluster.
 const LONGEST_LIST: usize = 64 << 10;
 

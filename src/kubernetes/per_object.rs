@@ -154,7 +154,11 @@ impl<S: Steps> PerObject<S> {
             task.news.notify_one();
         }
         if matches!(touched.kind, Kind::Cluster | Kind::Snapshot) && touched.cluster.is_some() {
-            let of = |task: &&Task| task.namespace == touched.namespace && task.cluster == touched.cluster;
+            // An object that names no cluster may choose any of its namespace.
+            let any = |task: &Task| task.cluster.is_none() && touched.kind == Kind::Cluster;
+            let of = |task: &&Task| {
+                task.namespace == touched.namespace && (task.cluster == touched.cluster || any(task))
+            };
             self.tasks.values().filter(of).for_each(|task| task.news.notify_one());
         }
     }

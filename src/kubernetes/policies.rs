@@ -1,26 +1,28 @@
-//! What is done for an EtcdDefragPolicy. Does I/O: creates EtcdDefrags, deletes those that have not begun in time, writes the
-//! policy's status. Core decides. The EtcdDefrags are carried out as any other.
+//! What is done for an EtcdDefragPolicy. Does I/O: creates EtcdDefrags, deletes those that have not begun in time or
+//! exceed the history, writes the policy's status. Core decides. The EtcdDefrags are carried out as any other.
 
 use std::{sync::Arc, time::Duration};
 
 use etcd_operator_api::{
-    DefragPhase, DefragRun, EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdDefragPolicyStatus, Reason,
-    conditions, labels, readiness::Readiness,
+    ConcurrencyPolicy, DefragPhase, DefragRun, EtcdCluster, EtcdDefrag, EtcdDefragPolicy,
+    EtcdDefragPolicyStatus, Reason, conditions, labels, readiness::Readiness,
 };
 use etcd_operator_core::{
     ids::Uid,
-    policy::{Chosen, Made, Next, PolicyView, Run, Said, State, next},
+    policy::{Chosen, Made, Next, PolicyView, Run, Said, State, expired, next},
     snapshot::ClusterState,
 };
 use etcd_operator_failpoints::Effect;
-use k8s_openapi::{apimachinery::pkg::apis::meta::v1::Time, jiff::Timestamp};
+use k8s_openapi::{
+    api::core::v1::LocalObjectReference, apimachinery::pkg::apis::meta::v1::Time, jiff::Timestamp,
+};
 use kube::{
     ResourceExt,
     core::{Selector, SelectorExt as _},
 };
 
 use crate::{
-    calendar::{Calendar, from, timestamp},
+    calendar::{Calendar, from, last_scheduled, timestamp},
     defrags,
     failure::ApiFailure,
     gate::{Created, Target},
@@ -50,7 +52,7 @@ impl Steps for Policy {
         }
         let now = Timestamp::now();
         let spec = &policy.spec;
-        let calendar = Calendar::new(&spec.schedule, spec.time_zone.as_deref());
+        let calendar = Calendar::of_policy(policy);
         let clusters = self.clusters(policy);
         let (calendar, clusters) = match calendar.and_then(|calendar| Ok((calendar, clusters?))) {
             Ok(both) => both,
@@ -60,32 +62,50 @@ impl Steps for Policy {
                 return self.say(policy, said, now).await;
             }
         };
-        let uid = policy.uid().map(Uid::from).unwrap_or_else(|| "".into());
-        let mut defrags = self.0.stores.owned_by::<EtcdDefrag>(&uid);
-        defrags.retain(|defrag| defrag.metadata.deletion_timestamp.is_none());
-        let minutes = u64::try_from(spec.window_minutes).unwrap_or_default();
+        let defrags = self.runs(policy);
         let view = PolicyView {
             suspended: spec.suspend,
-            window: Duration::from_secs(minutes * 60),
+            window: spec.window().map(|minutes| Duration::from_secs(u64::from(minutes.unsigned_abs()) * 60)),
+            since: last_scheduled(policy),
+            deadline: spec
+                .starting_deadline_seconds
+                .map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
+            concurrent: spec.concurrency_policy == Some(ConcurrencyPolicy::Allow),
+            history_limit: spec.history_limit.and_then(|limit| usize::try_from(limit).ok()),
             clusters: clusters.iter().map(|cluster| chosen(cluster)).collect(),
             defrags: defrags.iter().map(|defrag| made(defrag)).collect(),
             last: last(policy.status.as_ref()),
         };
         match next(&view, from(now), &|time| calendar.after(time)) {
             Next::Defragment(cluster, window) => self.defragment(policy, &cluster, window).await,
-            Next::GiveUp(name) => match defrags.iter().find(|defrag| defrag.name_any() == name) {
-                Some(late) => {
-                    self.0.writer.delete::<EtcdDefrag>(Effect::DeleteDefrag, &Target::of(&**late)?).await?;
-                    Ok(After::Look)
+            Next::GiveUp(name) => self.delete(&defrags, &name).await,
+            Next::Say(said) => {
+                // The status has the result of a run before its object goes.
+                let after = self.say(policy, said, now).await?;
+                match expired(&view, from(now)) {
+                    Some(old) => self.delete(&defrags, &old.name).await,
+                    None => Ok(after),
                 }
-                None => Ok(After::Pause),
-            },
-            Next::Say(said) => self.say(policy, said, now).await,
+            }
         }
     }
 }
 
 impl Policy {
+    /// The EtcdDefrags that the policy owns, by name.
+    fn runs(&self, policy: &EtcdDefragPolicy) -> Vec<Arc<EtcdDefrag>> {
+        let mut runs = self.0.stores.owned_by::<EtcdDefrag>(&Uid::from(policy.uid().unwrap_or_default()));
+        runs.retain(|run| run.metadata.deletion_timestamp.is_none());
+        runs.sort_by_key(|run| run.name_any());
+        runs
+    }
+
+    async fn delete(&self, runs: &[Arc<EtcdDefrag>], name: &str) -> Result<After, ApiFailure> {
+        let Some(run) = runs.iter().find(|run| run.name_any() == name) else { return Ok(After::Pause) };
+        self.0.writer.delete::<EtcdDefrag>(Effect::DeleteDefrag, &Target::of(&**run)?).await?;
+        Ok(After::Look)
+    }
+
     /// The clusters that the policy chooses, or what is wrong with its selector.
     fn clusters(&self, policy: &EtcdDefragPolicy) -> Result<Vec<Arc<EtcdCluster>>, String> {
         let (stores, namespace) = (&self.0.stores, policy.namespace().unwrap_or_default());
@@ -122,7 +142,8 @@ impl Policy {
     }
 
     async fn say(&self, policy: &EtcdDefragPolicy, said: Said, now: Timestamp) -> Result<After, ApiFailure> {
-        let status = status(policy, &said, &Time(now));
+        let mut status = status(policy, &said, &Time(now));
+        as_the_go_operator(&mut status, policy, &self.runs(policy), &said, &Time(now));
         let (before, look) = (policy.status.as_ref(), said.look);
         let conditions = before.map(|before| before.conditions.as_slice()).unwrap_or_default();
         self.0.tell(policy, before, &status, conditions, said.reason, said.words).await?;
@@ -191,6 +212,30 @@ fn status(policy: &EtcdDefragPolicy, said: &Said, now: &Time) -> EtcdDefragPolic
     let (conditions, observed_generation) = (&mut status.conditions, &mut status.observed_generation);
     Readiness { conditions, observed_generation, generation, now }.follow_ready(false);
     status
+}
+
+/// Adds what the Go operator reports of a policy.
+fn as_the_go_operator(
+    status: &mut EtcdDefragPolicyStatus,
+    policy: &EtcdDefragPolicy,
+    runs: &[Arc<EtcdDefrag>],
+    said: &Said,
+    now: &Time,
+) {
+    let active = runs.iter().filter(|run| made(run).state.is_active());
+    status.active = active.map(|run| LocalObjectReference { name: run.name_any() }).collect();
+    let complete = runs.iter().filter(|run| made(run).state == State::Complete);
+    let ends = complete.filter_map(|run| run.status.as_ref()?.completed_at.clone());
+    status.last_successful_time = ends.chain(status.last_successful_time.take()).max();
+    let scheduled = status.last_run.as_ref().map(|run| run.scheduled_at.clone());
+    status.last_schedule_time = status.last_schedule_time.take().max(scheduled);
+    let (reason, words) = match said.reason {
+        Reason::ScheduleSuspended => (Reason::Suspended, said.words.as_str()),
+        Reason::InvalidSpec => (Reason::InvalidSchedule, said.words.as_str()),
+        _ => (Reason::Scheduled, "runs are created as the schedule says"),
+    };
+    let (active, generation) = ((reason == Reason::Scheduled).into(), policy.metadata.generation);
+    conditions::upsert(&mut status.conditions, conditions::ACTIVE, active, reason, words, generation, now);
 }
 
 #[cfg(test)]

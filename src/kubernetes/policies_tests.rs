@@ -60,6 +60,12 @@ impl Scene {
         })
     }
 
+    fn active(&self) -> (String, String) {
+        let status = self.steps.stores().get::<EtcdDefragPolicy>("ns", "p").unwrap().status.clone().unwrap();
+        let active = conditions::find(&status.conditions, conditions::ACTIVE).cloned().unwrap();
+        (active.status, active.reason)
+    }
+
     fn said(&self) -> (String, String) {
         let policy: Arc<EtcdDefragPolicy> = self.steps.stores().get("ns", "p").unwrap();
         let status = policy.status.clone().unwrap();
@@ -116,6 +122,52 @@ async fn what_keeps_a_policy_from_working_is_said_in_plain_words() {
         assert!(matches!(scene.step().await, After::Rest(_)));
         let said = scene.said();
         assert!(said.0 == reason && said.1.contains(words), "{said:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_of_the_go_operator_gets_its_runs_its_status_and_its_history() {
+    // The last of these times is long ago, and the next one is not within the test.
+    for schedule in
+        [json!("CRON_TZ=Asia/Tokyo 0 9 1 2 ?"), json!({"cron": "0 9 1 2 *", "timezone": "Asia/Tokyo"})]
+    {
+        let spec = json!({"clusterRef": {"name": "c"}, "schedule": schedule, "concurrencyPolicy": "Forbid",
+            "historyLimit": 0, "ttlSecondsAfterFinished": 5});
+        let scene = Scene::new(spec).await;
+        assert_eq!(scene.step().await, After::Look);
+        assert!(matches!(scene.step().await, After::Rest(_)));
+        let status = || json!(scene.steps.stores().get::<EtcdDefragPolicy>("ns", "p").unwrap().status);
+        let due: Timestamp = status()["lastScheduleTime"].as_str().unwrap().parse().unwrap();
+        assert!(due.to_string().ends_with("-02-01T00:00:00Z"), "{due}");
+        let name = format!("p-{}", due.as_second());
+        let (_, run) = scene.defrags().remove(0);
+        assert_eq!(run["spec"], json!({"clusterRef": {"name": "c"}, "ttlSecondsAfterFinished": 5}));
+        assert_eq!(run["metadata"]["labels"], json!({labels::DEFRAG_POLICY: "p", labels::CLUSTER: "c"}));
+        assert_eq!(status()["active"], json!([{"name": name}]));
+        assert_eq!(scene.active(), ("True".to_owned(), "Scheduled".to_owned()));
+
+        let run = Target::of(&serde_json::from_value::<EtcdDefrag>(run).unwrap()).unwrap();
+        let done = json!({"phase": "Complete", "completedAt": "2026-02-01T00:01:00Z"});
+        scene.steps.0.writer.patch_status::<EtcdDefrag>(Effect::OtherStatus, &run, done).await.unwrap();
+        assert_eq!(scene.step().await, After::Look);
+        assert!(matches!(scene.step().await, After::Rest(_)));
+        assert_eq!(scene.defrags(), [], "it is deleted, and not made again");
+        assert_eq!(status()["lastSuccessfulTime"], "2026-02-01T00:01:00Z");
+        assert_eq!(status()["active"], Value::Null);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_condition_active_has_the_reasons_of_the_go_operator() {
+    for (schedule, suspend, reason) in [
+        (json!("@daily"), true, "Suspended"),
+        (json!({"cron": "@daily", "timezone": "Mars/Base"}), false, "InvalidSchedule"),
+        (json!(5), false, "InvalidSchedule"),
+    ] {
+        let scene =
+            Scene::new(json!({"clusterRef": {"name": "c"}, "schedule": schedule, "suspend": suspend})).await;
+        assert!(matches!(scene.step().await, After::Rest(_)));
+        assert_eq!((scene.active(), scene.defrags()), (("False".to_owned(), reason.to_owned()), vec![]));
     }
 }
 

@@ -51,8 +51,7 @@ impl Steps for Schedule {
             return Ok(After::Pause);
         }
         let (now, snapshots) = (Timestamp::now(), self.snapshots(schedule));
-        let spec = &schedule.spec;
-        let calendar = match Calendar::new(&spec.schedule, spec.time_zone.as_deref()) {
+        let calendar = match Calendar::of_snapshots(schedule) {
             Ok(calendar) => calendar,
             Err(words) => {
                 let said = Said { due: None, reason: Reason::InvalidSpec, words };

@@ -5,7 +5,7 @@ use etcd_operator_api::{
     CertificatesStatus, DriftMode, EtcdCluster, EtcdClusterStatus, EtcdMember, EtcdMemberStatus,
     ObservedClusterSpec, TlsPass,
     conditions::{self, Status},
-    labels, names,
+    labels, names, quota_for,
     readiness::{self, Readiness},
 };
 use etcd_operator_core::{
@@ -49,7 +49,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     let tls = report.record.target.as_ref().and_then(|target| meaning::member_tls(&target.blueprint.tls));
     // Paused or refused, the target stays what it was; only a target that is this very spec is taken up.
     // Or that has the former version, while a snapshot comes first.
-    let specs = [ObservedClusterSpec::from(&object.spec), upgrades::meanwhile(object)]
+    let specs = [object.target(), upgrades::meanwhile(object)]
         .map(|spec| ObservedClusterSpec { tls: tls.clone(), ..spec });
     // Nearly always so, and much cheaper to see than what a spec means.
     let is_recorded =
@@ -67,6 +67,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     }
     if let Some(observed) = &mut status.observed {
         observed.tls = tls;
+        status.derived_quota_bytes = derived_quota(object, report);
     }
     let pass = report.record.tls_pass.as_ref();
     status.tls_pass =
@@ -129,6 +130,14 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     readiness::of_cluster(&mut status, accepted, generation, &timestamp(now));
     status.db_size_bytes = db_size(object, &status, report.db_size);
     status
+}
+
+/// The derived quota never falls. It rises when a database needs room and every volume has grown, and ends with a restore in place.
+fn derived_quota(object: &EtcdCluster, report: &Report) -> Option<i64> {
+    let restored = report.record.in_place.as_ref().is_some_and(|restore| restore.replaced_at.is_some());
+    let quota = object.derived_quota().filter(|_| !restored)?;
+    let room = report.room_to_fill.and_then(|volume| quota_for(volume, object.spec.options.as_ref()));
+    room.max(Some(quota))
 }
 
 /// The size of the database is worth no write of its own until it has changed by a quarter.

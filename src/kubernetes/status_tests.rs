@@ -43,6 +43,7 @@ fn report(object: &EtcdCluster) -> Report {
         broken_members: 1,
         leader: Some("db-x7k2p".into()),
         db_size: Some(1_000),
+        room_to_fill: None,
         certificates: Default::default(),
         auth_enabled: false,
         users: None,
@@ -362,4 +363,61 @@ fn while_a_snapshot_comes_first_the_rest_of_the_spec_is_taken_up_with_the_former
     assert_eq!(status.upgrade_waits_since, Some(timestamp(Time(7_000))));
     let observed = status.observed.unwrap();
     assert_eq!((observed.version.as_str(), observed.replicas), ("3.5.26", 5));
+}
+
+#[test]
+fn the_derived_quota_is_recorded_with_the_target_and_rises_only_when_the_volumes_have_room_that_is_needed() {
+    let mut object = object();
+    let mib = |object: &mut EtcdCluster, room_to_fill: Option<u64>| {
+        // The second write has the target that follows from the first.
+        for _ in 0..2 {
+            object.status = Some(cluster(object, &Report { room_to_fill, ..report(object) }, Time(0)));
+        }
+        view::cluster(object).recorded.target.unwrap().blueprint.quota >> 20
+    };
+    let first = cluster(&object, &report(&object), Time(0));
+    assert_eq!(mib(&mut object, None), 204);
+    assert_eq!(object.status, Some(first), "one write is enough");
+    object.spec.storage.size.0 = "10Gi".into();
+    for (room, quota) in [(None, 204), (Some(1), 204), (Some(4), 1587), (Some(1), 1587), (Some(10), 2048)] {
+        assert_eq!(mib(&mut object, room.map(|gib: u64| gib << 30)), quota, "{room:?}");
+    }
+    // The database may have outgrown the derived quota under one of the user's.
+    object.spec.options.get_or_insert_default().quota_backend_bytes = Some(3 << 30);
+    assert_eq!(mib(&mut object, None), 3072);
+    assert_eq!(object.status.unwrap().derived_quota_bytes, None);
+}
+
+#[test]
+fn a_cluster_that_was_begun_with_etcds_default_quota_keeps_it() {
+    let mut object = object();
+    let observed = Some(ObservedClusterSpec::from(&object.spec));
+    object.status = Some(EtcdClusterStatus { observed: observed.clone(), ..Default::default() });
+    let status = cluster(&object, &Report { room_to_fill: Some(1 << 30), ..report(&object) }, Time(0));
+    assert_eq!((status.observed, status.derived_quota_bytes), (observed, None));
+}
+
+#[test]
+fn a_restore_in_place_ends_the_derived_quota_unless_it_is_cancelled() {
+    use etcd_operator_core::record::{InPlace, RestoreStage};
+
+    let mut object = object();
+    object.status = Some(cluster(&object, &report(&object), Time(0)));
+    let after = |stage, replaced_at| {
+        let mut report = report(&object);
+        report.record.in_place = Some(Box::new(InPlace {
+            replaces: ClusterId(0xab),
+            source: String::new(),
+            member: "db-x7k2p".into(),
+            stage,
+            since: Time(0),
+            revision: 1,
+            snapshot: None,
+            replaced: Vec::new(),
+            replaced_at,
+        }));
+        cluster(&object, &report, Time(0)).derived_quota_bytes
+    };
+    assert_eq!(after(RestoreStage::Cancelled, None), Some(204 << 20));
+    assert_eq!(after(RestoreStage::Growing, Some(Time(1))), None);
 }

@@ -22,7 +22,7 @@ use crate::{
 
 /// What the spec asks for, with the version that is worked towards already.
 pub(crate) fn meanwhile(cluster: &EtcdCluster) -> ObservedClusterSpec {
-    let mut spec = ObservedClusterSpec::from(&cluster.spec);
+    let mut spec = cluster.target();
     if let Some(observed) = cluster.status.as_ref().and_then(|status| status.observed.as_ref()) {
         spec.version.clone_from(&observed.version);
     }

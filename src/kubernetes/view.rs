@@ -44,7 +44,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
     // Nothing is made of a spec that is refused, so a large one is not kept once more.
     let wanted = match &too_large {
         Some(_) => Target::default(),
-        None => meaning::target(&ObservedClusterSpec::from(&object.spec)),
+        None => meaning::target(&object.target()),
     };
     let invalid =
         object.invalid().into_iter().map(|i| RefusedField { field: i.field.to_owned(), why: i.why });
@@ -85,7 +85,8 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
 fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
     let found = [
         (Reason::MemoryLimitTooSmall, object.spec.memory_limit_too_small()),
-        (Reason::QuotaExceedsStorage, object.spec.quota_exceeds_storage()),
+        (Reason::QuotaExceedsStorage, object.quota_exceeds_storage()),
+        (Reason::RetentionNotRevisions, object.spec.retention_not_revisions()),
         (Reason::CompactionNeedsRoot, object.spec.compaction_needs_root()),
     ];
     found.into_iter().filter_map(|(reason, words)| Some(SpecWarning { reason, words: words? })).collect()

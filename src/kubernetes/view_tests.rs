@@ -413,11 +413,27 @@ fn the_update_strategy_is_seen_and_no_part_of_what_members_are_made_from() {
 
 #[test]
 fn a_volume_that_is_full_before_the_quota_is_reached_is_a_warning_and_no_refusal() {
-    let of = |size: &str| cluster(&cluster_object(json!({"spec": {"storage": {"size": size}}})));
-    let (default, roomy) = (of("1Gi"), of("4Gi"));
+    assert_eq!(cluster(&cluster_object(json!({}))).warnings, [], "the smallest manifest");
+    let of = |size: &str| {
+        cluster(&cluster_object(
+            json!({"spec": {"storage": {"size": size}, "options": {"quotaBackendBytes": 0}}}),
+        ))
+    };
+    let (default, roomy) = (of("1Gi"), of("5Gi"));
     let words: Vec<&str> = default.warnings.iter().map(|w| w.words.as_str()).collect();
     assert!(words.len() == 1 && words[0].contains("storage.size 1Gi"), "{words:?}");
     assert_eq!((roomy.warnings, roomy.refused), (vec![], default.refused));
+}
+
+#[test]
+fn a_leading_v_changes_neither_the_target_nor_a_member_nor_its_image() {
+    let tagged = json!({"spec": {"version": "v3.6.16"}});
+    assert_eq!(cluster(&cluster_object(tagged.clone())), cluster(&cluster_object(json!({}))));
+    let (tagged, plain) = (member_object(tagged), member_object(json!({})));
+    assert_eq!(member(&tagged), member(&plain));
+    let settings = objects::PodSettings { image_repository: "registry/etcd".into(), ..Default::default() };
+    let made = objects::pod(&tagged, &settings, &JoinInstruction::New { initial_cluster: String::new() });
+    assert_eq!(made.unwrap().spec.unwrap().containers[0].image.as_deref(), Some("registry/etcd:v3.6.16"));
 }
 
 #[test]
@@ -434,7 +450,7 @@ fn auth_without_a_word_about_compaction_is_a_warning() {
 #[test]
 fn a_memory_limit_below_the_data_in_memory_is_a_warning_and_no_refusal_of_its_own() {
     let of = |limit: &str| {
-        let spec = json!({"storage": {"medium": "Memory", "size": "256Mi"},
+        let spec = json!({"storage": {"medium": "Memory", "size": "512Mi"},
             "options": {"quotaBackendBytes": 64 << 20, "maxWals": 2}, "resources": {"limits": {"memory": limit}}});
         cluster(&cluster_object(json!({ "spec": spec })))
     };

@@ -89,3 +89,28 @@ async fn a_member_that_is_killed_during_its_defragmentation_keeps_every_key_and_
         assert_eq!(server.raw().await.get("key", Some(all)).await.unwrap().count(), 16, "{minor}");
     }
 }
+
+/// Bytes that the files below a directory take on the disk, preallocated ones included.
+fn on_disk(path: &std::path::Path) -> u64 {
+    let own = std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap()) * 512;
+    own + path.read_dir().into_iter().flatten().map(|entry| on_disk(&entry.unwrap().path())).sum::<u64>()
+}
+
+#[tokio::test]
+async fn the_derived_quota_stops_writes_while_the_default_volume_has_room_for_a_defragmentation() {
+    let volume = 1 << 30;
+    let quota = format!("--quota-backend-bytes={}", etcd_operator_api::quota_for(volume, None).unwrap());
+    for minor in ["3.5", "3.6", "3.7"] {
+        let server = Server::seed(version(minor), &[&quota]).await;
+        let (mut client, mut keys) = (server.raw().await, 0);
+        let refusal = loop {
+            keys += 1;
+            if let Err(error) = client.put(format!("key-{keys}"), vec![1; 1_500_000], None).await {
+                break error.to_string();
+            }
+        };
+        assert!(refusal.contains("database space exceeded"), "{minor}: {refusal}");
+        let (all, copy) = (on_disk(&server.data()), on_disk(&server.data().join("member/snap")));
+        assert!(keys > 100 && all + copy < volume / 10 * 9, "{minor}: {keys} keys, {all} + {copy} bytes");
+    }
+}

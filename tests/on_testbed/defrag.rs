@@ -137,5 +137,26 @@ async fn a_policy_defragments_the_clusters_that_it_chooses_and_no_others() {
     object(api, "always", "a cluster is defragmented", LIMIT, done).await.unwrap();
     let all = scene.api::<EtcdDefrag>().list(&ListParams::default()).await.unwrap().items;
     assert!(all.iter().all(|defrag| defrag.spec.cluster_ref.name == "db"), "{all:?}");
+
+    // The Go operator's form, for the other cluster, whose version gets the v of its tag meanwhile.
+    let pods = scene.pods().await;
+    scene.edit("other", json!({"spec": {"version": format!("v{}", crate::support::VERSION)}})).await;
+    let manifest = json!({"metadata": {"name": "go"}, "spec": {"clusterRef": {"name": "other"},
+        "schedule": {"cron": "@every 2s", "timezone": "Asia/Tokyo"}, "historyLimit": 1, "rule": {"all": true}}});
+    let api = scene.api::<EtcdDefragPolicy>();
+    api.create(&PostParams::default(), &serde_json::from_value(manifest).unwrap()).await.unwrap();
+    let done = |policy: Option<&EtcdDefragPolicy>| {
+        let status = policy.and_then(|policy| policy.status.clone()).unwrap_or_default();
+        status.last_successful_time.as_ref().map(drop).ok_or_else(|| format!("{status:?}"))
+    };
+    object(api, "go", "a run has completed", LIMIT, done).await.unwrap();
+    // No Pod was replaced, and the default size has a quota that it holds.
+    let now = scene.pods().await;
+    assert!(
+        now.len() == 2 && now.iter().all(|pod| pods.iter().any(|old| old.metadata.uid == pod.metadata.uid))
+    );
+    assert!(now.iter().all(|pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504")));
+    let status = scene.get("other").await.status_or_default();
+    assert_eq!(conditions::find(&status.conditions, conditions::SPEC_WARNINGS), None);
     scene.finish().await;
 }

@@ -26,7 +26,7 @@ pub async fn check(scene: &Scene, name: &str, pods: bool) -> Result<(), String> 
         let (name, has) = (member.name_any(), &member.spec);
         same(&name, "version", &has.version, &spec.version)?;
         same(&name, "resources", &has.resources, &spec.resources)?;
-        same(&name, "options", &has.options, &spec.options)?;
+        same(&name, "options", &has.options, &cluster.target().options)?;
         same(&name, "additionalMetadata", &has.additional_metadata, &spec.additional_metadata)?;
         marked(&member, &cluster)?;
     }

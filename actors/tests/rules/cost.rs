@@ -47,6 +47,13 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn eleven_members_form_and_each_is_created_once() {
+    let world = World::with_formed(11).await;
+    assert_eq!((world.members("c").len(), world.available("c").as_str()), (11, "QuorumHealthy"));
+    assert_eq!(begun(&world)["CreateMember"], 11);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_label_that_cannot_be_set_does_not_keep_the_status_from_being_told() {
     let world = World::with_formed(3).await;
     world.run_for(secs(100)).await;

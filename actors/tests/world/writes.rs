@@ -438,6 +438,7 @@ fn merged(old: Option<&Report>, new: &Report) -> Report {
         leader: new.leader.clone().or(old.leader.clone()),
         // No write of its own, as in the real status.
         db_size: old.db_size.or(new.db_size),
+        room_to_fill: new.room_to_fill,
         available: keep(&old.available, &new.available),
         progressing: keep(&old.progressing, &new.progressing),
         degraded: keep(&old.degraded, &new.degraded),

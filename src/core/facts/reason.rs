@@ -170,9 +170,12 @@ reasons! {
     /// Data in memory counts against resources.limits.memory, which does not cover storage.size, so etcd may be killed
     /// again and again. Raise the limit above the size.
     Warning MemoryLimitTooSmall,
-    /// storage.size does not hold a database at its quota and etcd's logs, so the disks of all members may fill up before the
-    /// quota stops writes, and etcd ends. Raise storage.size or lower options.quotaBackendBytes. The message has the numbers.
+    /// storage.size does not hold a database at its quota, the copy that a defragmentation makes, and etcd's WAL. The disks of all
+    /// members may fill up, and then etcd exits. Raise storage.size or lower options.quotaBackendBytes. The message has the numbers.
     Warning QuotaExceedsStorage,
+    /// options.autoCompactionRetention is a duration, but autoCompactionMode is revision, so etcd will hardly ever compact. Change one
+    /// of the two.
+    Warning RetentionNotRevisions,
     /// With authentication, only clients with the role root may compact, and etcd does not compact by itself. Set
     /// options.autoCompactionRetention. Set it to 0 if such a client compacts.
     Warning CompactionNeedsRoot,
@@ -247,9 +250,15 @@ reasons! {
     /// A member could not be defragmented, so the others were left alone. The message says why. Look at the member's Pod. If an
     /// EtcdDefrag asked for it, create that again.
     Warning DefragFailed,
-    /// Clusters that an EtcdDefragPolicy chooses could not begin within its last window. They are tried again in the next one. The
+    /// Clusters that an EtcdDefragPolicy chooses could not begin at its last scheduled time. They are tried again at the next one. The
     /// message names them. All their members must serve, and nothing else may change.
     Warning DefragMissed,
+    /// The EtcdDefragPolicy creates runs on its schedule. Nothing to do.
+    Normal Scheduled,
+    /// The EtcdDefragPolicy creates no runs, because spec.suspend is set.
+    Normal Suspended,
+    /// The EtcdDefragPolicy creates no runs, because its schedule, time zone or selector cannot be used. Correct what the message names.
+    Warning InvalidSchedule,
     /// The cluster is defragmented by one EtcdDefrag at a time, and an older one goes first. Nothing to do.
     Normal AnotherDefragFirst,
     /// The operator has ended the alarm NOSPACE, because every database has room again. Nothing to do.

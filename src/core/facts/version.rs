@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-/// An etcd version, `major.minor.patch`.
+/// An etcd version, `major.minor.patch`. It is also read with a leading `v`, as in etcd's tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EtcdVersion {
     /// First number.
@@ -43,7 +43,7 @@ impl FromStr for EtcdVersion {
             part.filter(|p| !p.is_empty() && p.bytes().all(|b| b.is_ascii_digit()))
                 .and_then(|p| p.parse().ok())
         };
-        let mut parts = text.split('.');
+        let mut parts = text.strip_prefix('v').unwrap_or(text).split('.');
         let version = match (number(parts.next()), number(parts.next()), number(parts.next())) {
             (Some(major), Some(minor), Some(patch)) if parts.next().is_none() => {
                 Some(Self { major, minor, patch })
@@ -63,11 +63,12 @@ mod tests {
         let parse = |t: &str| t.parse::<EtcdVersion>().unwrap();
         assert!(parse("3.5.9") < EtcdVersion::OLDEST);
         assert!(parse("3.5.11") < parse("3.10.0"));
+        assert_eq!(parse("v3.6.16"), parse("3.6.16"));
     }
 
     #[test]
     fn what_is_not_a_version_is_refused() {
-        for text in ["", "3", "3.6", "3.6.x", "v3.6.1", "3.6.1.2", "3.6.-1", "99999999999.0.0"] {
+        for text in ["", "3", "3.6", "3.6.x", "vv3.6.1", "3.6.1.2", "3.6.-1", "99999999999.0.0"] {
             assert!(text.parse::<EtcdVersion>().is_err(), "{text:?}");
         }
     }

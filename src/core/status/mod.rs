@@ -56,6 +56,8 @@ pub struct Report {
     pub leader: Option<MemberName>,
     /// Size of the leader's database file in bytes.
     pub db_size: Option<u64>,
+    /// Bytes of the smallest volume, while a database is near its quota.
+    pub room_to_fill: Option<u64>,
     /// When the members' certificates expire.
     pub certificates: BTreeMap<Port, Time>,
     /// Whether etcd asks for a password as the spec wants it to.
@@ -119,6 +121,7 @@ pub fn report_and_figures(s: &ClusterSituation) -> (Report, Figures) {
         broken_members: s.members.iter().filter(|m| is_broken(s, m)).count(),
         leader: leader(s).map(|m| m.member.name.clone()),
         db_size: leader(s).and_then(|m| m.look.status()).map(|status| status.db_size),
+        room_to_fill: crate::space::room_to_fill(s),
         certificates: Port::ALL.iter().filter_map(|port| Some((*port, tls::expires(s, *port)?))).collect(),
         auth_enabled: s.cluster.root.is_some() && s.login != Login::Unknown,
         users: None,

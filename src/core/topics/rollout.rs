@@ -15,6 +15,7 @@ use crate::{
     last_words::{Cause, cause},
     lost::{MANY_RESTARTS, crashes, lost_volume},
     reason::Reason,
+    record::RestoreStage,
     running::{is_behind, is_proved, is_up_to_date},
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
@@ -257,7 +258,11 @@ pub(crate) fn roll(s: &ClusterSituation) -> Option<ClusterDecision> {
     let follows = s.cluster.rolls && followed(s).is_some();
     let grows = |m: &MemberFacts| (follows && wants_restart(s, m)).then_some(Reason::VolumeGrows);
     let staying = s.members.iter().filter(|m| m.member.stays());
-    let all = staying.filter_map(|m| Some((m, due(s, m).or_else(|| grows(m))?)));
+    // A restore in place is about to give these members up, and its request alone may have changed the target's quota.
+    let stage = s.cluster.recorded.in_place.as_ref().map(|restore| restore.stage);
+    let restores = s.staged.is_some() || stage == Some(RestoreStage::Preparing);
+    let due = |m: &MemberFacts| due(s, m).filter(|why| !(restores && *why == Reason::SpecChanged));
+    let all = staying.filter_map(|m| Some((m, due(m).or_else(|| grows(m))?)));
     let leader = s.leader();
     let (next, why) = all.min_by_key(|(m, _)| {
         (m.member.recorded.member_id == leader, m.member.created, m.member.name.clone())

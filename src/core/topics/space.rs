@@ -55,10 +55,26 @@ pub fn relief(s: &ClusterSituation) -> Option<Relief<'_>> {
     Some(next.map_or(Relief::EndAlarm, |(m, _)| Relief::Defragment(m)))
 }
 
+/// Bytes of the smallest volume, while a database is near its quota. A larger quota costs a restart, so a volume that has grown
+/// is not used before that. None while a volume is unknown.
+pub(crate) fn room_to_fill(s: &ClusterSituation) -> Option<u64> {
+    near_quota(s)?;
+    let volume = |m: &MemberFacts| {
+        let size = m.member.blueprint.size;
+        if m.member.memory { size } else { size.min(m.pvc.present()?.capacity) }
+    };
+    s.staying().map(volume).min()?
+}
+
+/// The smallest quota of which a database takes more than 80 %.
+fn near_quota(s: &ClusterSituation) -> Option<u64> {
+    let sizes = s.members.iter().filter_map(|m| Some((m.member.blueprint.quota, m.look.status()?.db_size)));
+    sizes.filter(|&(quota, size)| quota > 0 && size / 4 > quota / 5).map(|(quota, _)| quota).min()
+}
+
 /// The warning before the alarm. It names no member and no size, which change all the time.
 pub(crate) fn pressure(s: &ClusterSituation) -> Option<Told> {
-    let sizes = s.members.iter().filter_map(|m| Some((m.member.blueprint.quota, m.look.status()?.db_size)));
-    let (quota, _) = sizes.filter(|&(quota, size)| quota > 0 && size / 4 > quota / 5).min()?;
+    let quota = near_quota(s)?;
     let words = format!(
         "a database takes more than 80 % of its quota of {} MiB. At the quota etcd takes no writes. Raise \
          options.quotaBackendBytes, or delete keys, compact and defragment",

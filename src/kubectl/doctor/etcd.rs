@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_api::Reason;
+use etcd_operator_api::{EtcdOptions, Reason};
 use etcd_operator_core::{
     etcd::{MemberStatus, quorum as majority},
     ids::PeerUrl,
@@ -16,8 +16,6 @@ use crate::{
     seen::Seen,
 };
 
-/// etcd's own, where the spec has none.
-const DEFAULT_QUOTA: u64 = 2 << 30;
 /// Below this, free space is not worth an interruption.
 const SMALL: u64 = 100_000_000;
 /// etcd sends a whole snapshot to a member that is further behind (`--experimental-snapshot-catchup-entries`).
@@ -146,11 +144,11 @@ pub(super) fn data(seen: &Seen, picture: &Picture) -> Vec<Finding> {
 }
 
 fn nearly_full(seen: &Seen, picture: &Picture) -> Option<Finding> {
-    let options = seen.cluster.spec.options.as_ref();
-    let quota =
-        options.and_then(|o| o.quota_backend_bytes).and_then(|q| u64::try_from(q).ok()).filter(|q| *q > 0);
-    let quota = quota.unwrap_or(DEFAULT_QUOTA);
     let (member, status) = statuses(seen).max_by_key(|(_, status)| status.db_size)?;
+    // A member may still run with another quota than the spec names.
+    let own = seen.members.iter().find(|m| m.name_any() == *member);
+    let options = own.map_or_else(|| seen.cluster.target().options, |m| m.spec.options.clone());
+    let quota = EtcdOptions::quota(options.as_ref());
     (status.db_size / 4 > quota / 5).then(|| {
         Finding::new(
             Severity::Warning,

@@ -67,7 +67,7 @@ pub fn upgrade_snapshot(
     })
 }
 
-/// Seconds that an EtcdDefrag of a policy outlives its end: a day, so that none is gone before its window is over.
+/// Seconds that an EtcdDefrag of a policy with windows outlives its end by default.
 const DEFRAG_STAYS: i32 = 24 * 3_600;
 
 /// The EtcdDefrag of a cluster for the window that began at this time. It goes with the policy, which ends what has not begun.
@@ -82,15 +82,25 @@ pub fn scheduled_defrag(
     let mut owner = Owner::of(policy)?;
     // Nothing is lost if the policy is gone first.
     owner.reference.block_owner_deletion = None;
-    let labels = BTreeMap::from([(labels::DEFRAG_POLICY.to_owned(), owner.name.to_owned())]);
+    let labels = [(labels::DEFRAG_POLICY, owner.name), (labels::CLUSTER, cluster)];
+    let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let annotations = BTreeMap::from([(labels::SCHEDULED_AT.to_owned(), window.to_string())]);
-    let name = names::scheduled_defrag(owner.name, window, cluster);
+    let ttl = policy.spec.ttl_seconds_after_finished;
+    let (name, ttl) = match policy.spec.window() {
+        // A run that is gone before its window is over would be made again.
+        Some(minutes) => (
+            names::scheduled_defrag(owner.name, window, cluster),
+            Some(ttl.unwrap_or(DEFRAG_STAYS).max(minutes.saturating_mul(60))),
+        ),
+        // The Go operator's name.
+        None => (format!("{}-{}", owner.name, window.as_second()), ttl),
+    };
     Ok(EtcdDefrag {
         metadata: owner.meta(name, labels, annotations, None),
         spec: EtcdDefragSpec {
             cluster_ref: LocalObjectReference { name: cluster.to_owned() },
             rule: policy.spec.rule.clone(),
-            ttl_seconds_after_finished: Some(DEFRAG_STAYS),
+            ttl_seconds_after_finished: ttl,
         },
         status: None,
     })

@@ -62,7 +62,7 @@ fn figures(schedule: &EtcdSnapshotSchedule, paused: bool, now: Time) -> Schedule
     let (spec, status) = (&schedule.spec, schedule.status.as_ref());
     let stored = status.and_then(|status| Some(from(status.last_success.as_ref()?.stored_at.as_ref()?.0)));
     let since = stored.or_else(|| schedule.creation_timestamp().map(|time| from(time.0))).unwrap_or_default();
-    let calendar = Calendar::new(&spec.schedule, spec.time_zone.as_deref()).ok();
+    let calendar = Calendar::of_snapshots(schedule).ok();
     let limit = calendar.and_then(|calendar| stale_at(since, &|time| calendar.after(time)));
     let failed = status.is_some_and(|status| status.failed_verification.is_some());
     ScheduleFigures {

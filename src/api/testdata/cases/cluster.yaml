@@ -17,9 +17,8 @@
 - case: a version has three numbers
   spec: {version: "3.6"}
   refused: spec.version
-- case: a version has no v
+- case: a version may have the v of its tag
   spec: {version: v3.6.16}
-  refused: spec.version
 - case: replicas 0 is a paused cluster
   spec: {version: 3.6.16, replicas: 0}
 - case: replicas cannot be negative
@@ -27,11 +26,8 @@
   refused: spec.replicas
 - case: replicas may be even
   spec: {version: 3.6.16, replicas: 4}
-- case: replicas may be 9
-  spec: {version: 3.6.16, replicas: 9}
-- case: more replicas than 9 are a mistake
-  spec: {version: 3.6.16, replicas: 30}
-  refused: spec.replicas
+- case: replicas have no upper limit
+  spec: {version: 3.6.16, replicas: 11}
 - case: the deadline is at least a second
   spec: {version: 3.6.16, progressDeadlineSeconds: 0}
   refused: spec.progressDeadlineSeconds
@@ -383,6 +379,8 @@
   spec: {version: 3.6.16, options: {quotaBackendBytes: 0, autoCompactionMode: revision, autoCompactionRetention: "1000", snapshotCount: 1}}
 - case: a retention of several parts
   spec: {version: 3.6.16, options: {autoCompactionMode: periodic, autoCompactionRetention: 1h30m1.5s250ms}}
+- case: durations as Go reads them
+  spec: {version: 3.6.16, options: {autoCompactionRetention: .5h, watchProgressNotifyInterval: 500000us}}
 - case: a quota cannot be negative
   spec: {version: 3.6.16, options: {quotaBackendBytes: -1}}
   refused: quotaBackendBytes
@@ -461,7 +459,9 @@
   spec: {version: 3.6.16, options: {maxRequestBytes: 16383}}
   refused: maxRequestBytes
 - case: a request larger than etcd advises
-  spec: {version: 3.6.16, options: {maxRequestBytes: 10485761}}
+  spec: {version: 3.6.16, options: {maxRequestBytes: 33554432}}
+- case: a request larger than gRPC can count
+  spec: {version: 3.6.16, options: {maxRequestBytes: 2146959360}}
   refused: maxRequestBytes
 - case: a request of nothing
   spec: {version: 3.6.16, options: {maxRequestBytes: 0}}
@@ -472,18 +472,8 @@
 - case: a transaction of nothing
   spec: {version: 3.6.16, options: {maxTxnOps: 0}}
   refused: maxTxnOps
-- case: a transaction of more than a request holds
-  spec: {version: 3.6.16, options: {maxTxnOps: 65537}}
-  refused: maxTxnOps
-- case: snapshot files without end
-  spec: {version: 3.6.16, options: {maxSnapshots: 0}}
-  refused: maxSnapshots
-- case: too many snapshot files
-  spec: {version: 3.6.16, options: {maxSnapshots: 101}}
-  refused: maxSnapshots
-- case: write-ahead logs without end
-  spec: {version: 3.6.16, options: {maxWals: 0}}
-  refused: maxWals
+- case: large numbers, and files without end
+  spec: {version: 3.6.16, options: {maxTxnOps: 100000, maxSnapshots: 101, maxWals: 0}}
 - case: a negative number of write-ahead logs
   spec: {version: 3.6.16, options: {maxWals: -1}}
   refused: maxWals
@@ -493,9 +483,8 @@
 - case: a log level that etcd does not know
   spec: {version: 3.6.16, options: {logLevel: trace}}
   refused: logLevel
-- case: a log level at which etcd's last words are missing
+- case: the highest log level
   spec: {version: 3.6.16, options: {logLevel: fatal}}
-  refused: logLevel
 - case: a log level is written small
   spec: {version: 3.6.16, options: {logLevel: INFO}}
   refused: logLevel

@@ -1,7 +1,7 @@
 # As in cluster.yaml, for EtcdDefragPolicy.
-- case: one cluster, in a window of an hour
+- case: one cluster, without a window
   spec: {clusterRef: {name: db}, schedule: "0 3 * * *"}
-  stored: {windowMinutes: 60, timeZone: null, suspend: null, rule: null, clusterSelector: null}
+  stored: {windowMinutes: null, timeZone: null, suspend: null, rule: null, clusterSelector: null}
 - case: every cluster of the namespace
   spec: {clusterSelector: {}, schedule: "@weekly", timeZone: Europe/Berlin, windowMinutes: 1440, rule: {all: true}}
   stored: {clusterRef: null}
@@ -16,9 +16,24 @@
 - case: a reference without a name
   spec: {clusterRef: {}, schedule: "@weekly"}
   refused: clusterRef.name must name
-- case: an interval is no schedule
-  spec: {clusterRef: {name: db}, schedule: "@every 5m"}
+- case: every field of the Go operator
+  spec: {clusterRef: {name: db}, schedule: "CRON_TZ=Europe/Moscow 0 3 * * ?", suspend: false, concurrencyPolicy: Forbid, startingDeadlineSeconds: 0, historyLimit: 0, ttlSecondsAfterFinished: 0, rule: {all: true}}
+  stored: {concurrencyPolicy: Forbid, startingDeadlineSeconds: 0, historyLimit: 0, ttlSecondsAfterFinished: 0}
+- case: a schedule as an object
+  spec: {clusterRef: {name: db}, schedule: {cron: "0 3 * * *", timezone: Europe/Moscow}}
+  stored: {schedule: {cron: "0 3 * * *", timezone: Europe/Moscow}}
+- case: a schedule changes its form
+  was: {clusterRef: {name: db}, schedule: "@every 5m"}
+  spec: {clusterRef: {name: db}, schedule: {cron: "0 3 * * *"}}
+- case: an object without cron
+  spec: {clusterRef: {name: db}, schedule: {timezone: UTC}}
+  refused: cron
+- case: words are no schedule
+  spec: {clusterRef: {name: db}, schedule: every night}
   refused: spec.schedule
+- case: a run is not replaced
+  spec: {clusterRef: {name: db}, schedule: "@weekly", concurrencyPolicy: Replace}
+  refused: concurrencyPolicy
 - case: a window of no time
   spec: {clusterRef: {name: db}, schedule: "@weekly", windowMinutes: 0}
   refused: windowMinutes

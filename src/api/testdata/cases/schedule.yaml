@@ -6,9 +6,10 @@
   spec: {clusterRef: {name: db}, schedule: "@daily", timeZone: Europe/Berlin, retention: {keepLast: 1, keepDays: 1}, destination: {pvc: {claimName: c}}}
 - case: names, lists, ranges and steps
   spec: {clusterRef: {name: db}, schedule: "*/15 8-18 1,15 JAN-JUN MON,WED", destination: {pvc: {claimName: c}}}
-- case: an interval is no schedule
-  spec: {clusterRef: {name: db}, schedule: "@every 5m", destination: {pvc: {claimName: c}}}
-  refused: spec.schedule
+- case: an interval
+  spec: {clusterRef: {name: db}, schedule: "@every 1h30m", destination: {pvc: {claimName: c}}}
+- case: a time zone in the schedule, and stray spaces
+  spec: {clusterRef: {name: db}, schedule: " CRON_TZ=Asia/Tokyo  0 3 ? * *\n", destination: {pvc: {claimName: c}}}
 - case: six fields are one too many
   spec: {clusterRef: {name: db}, schedule: "0 0 3 * * *", destination: {pvc: {claimName: c}}}
   refused: spec.schedule

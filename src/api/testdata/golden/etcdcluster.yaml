@@ -134,6 +134,7 @@ status:
   tlsPass:
     from: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensPlain}
     since: "2026-01-01T00:00:00Z"
+  derivedQuotaBytes: 213909504
   drift: Rolled
   leader: example-x7k2p
   dbSizeBytes: 25600

@@ -7,9 +7,13 @@ spec:
     matchLabels: {team: blue}
     matchExpressions:
       - {key: tier, operator: In, values: [prod]}
-  schedule: 0 2 * * SUN
+  schedule: {cron: 0 2 * * SUN, timezone: Europe/Berlin}
   timeZone: Europe/Berlin
   windowMinutes: 120
+  concurrencyPolicy: Allow
+  startingDeadlineSeconds: 600
+  historyLimit: 3
+  ttlSecondsAfterFinished: 86400
   rule:
     freeSpaceAbove: 200Mi
     quotaUsageAbove: 80%
@@ -17,6 +21,9 @@ spec:
   suspend: true
 status:
   observedGeneration: 1
+  lastScheduleTime: "2026-01-04T01:00:00Z"
+  lastSuccessfulTime: "2026-01-04T02:00:00Z"
+  active: [{name: golden-1767488400}]
   nextScheduleTime: "2026-01-11T01:00:00Z"
   lastRun:
     scheduledAt: "2026-01-04T01:00:00Z"

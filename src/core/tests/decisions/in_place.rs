@@ -88,6 +88,16 @@ fn at(wanted: RestoreStage) -> ClusterSituation {
 type Change = fn(&mut ClusterSituation);
 
 #[test]
+fn members_that_a_restore_is_about_to_give_up_are_not_restarted_for_a_changed_spec() {
+    let restarts = |mut s: ClusterSituation| {
+        s.members[1].member.blueprint.pod = "the derived quota".into();
+        matches!(decide(&s), ClusterDecision::Act(ClusterAction::UpdateMember { .. }))
+    };
+    assert!(restarts(cluster(3, vec![voter(0), voter(1), voter(2)])));
+    assert!(!restarts(at(RestoreStage::Preparing)) && !restarts(at(RestoreStage::Saving)));
+}
+
+#[test]
 fn a_request_for_another_cluster_or_a_paused_one_only_warns() {
     let changes: [Change; 3] = [
         |s| s.cluster.recorded.cluster_id = Some(ClusterId(99)),

@@ -26,6 +26,7 @@ mod lost_node;
 mod member;
 mod padding;
 mod pause;
+mod policy;
 mod recovery;
 mod replacement_limit;
 mod report;

@@ -256,6 +256,24 @@ fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write()
 }
 
 #[test]
+fn room_to_fill_is_what_every_volume_really_holds_and_only_told_near_the_quota() {
+    let room = |mib: u64, capacities: [Option<u64>; 3]| {
+        let mut s = cluster(3, (0..3).map(|n| full(n, mib, mib)).collect());
+        for (m, capacity) in s.members.iter_mut().zip(capacities) {
+            m.member.blueprint.size = Some(8 * GIB);
+            let etcd_operator_core::view::Presence::Present(pvc) = &mut m.pvc else {
+                panic!("a voter has a volume")
+            };
+            pvc.capacity = capacity.map(|gib| gib * GIB);
+        }
+        etcd_operator_core::status::report(&s).room_to_fill
+    };
+    assert_eq!(room(2_000, [Some(9); 3]), Some(8 * GIB));
+    assert_eq!(room(2_000, [Some(8), Some(1), Some(8)]), Some(GIB));
+    assert_eq!((room(2_000, [Some(8), None, Some(8)]), room(100, [Some(8); 3])), (None, None));
+}
+
+#[test]
 fn a_full_database_is_told_with_its_numbers_and_both_ways_out() {
     let s = cluster(3, vec![full(0, 1_000, 900), full(1, 2_047, 1_950), full(2, 1_000, 900)]);
     let told = etcd_operator_core::status::report(&s).degraded;

@@ -1,0 +1,198 @@
+//! Which quota a volume holds, and which one a cluster runs with. Pure.
+//!
+//! A full disk ends etcd, on all members at about the same time. A full quota only stops writes. So a new cluster whose spec
+//! names no quota gets one that its volumes hold. The status keeps that number, and a cluster without it keeps etcd's default.
+
+use crate::{EtcdCluster, EtcdClusterSpec, EtcdOptions, ObservedClusterSpec, bytes};
+
+const MIB: u64 = 1 << 20;
+/// What a database file may take beyond its quota: bbolt grows it 16 MiB ahead, and etcd compares the quota with the size at the
+/// last commit.
+const OVERSHOOT: u64 = 32 * MIB;
+/// etcd purges WAL files only every 30 seconds, so there is one more than it keeps for a while.
+const UNPURGED: u64 = 64 * MIB;
+/// etcd preallocates two WAL files of 64 MB when it starts.
+const FIRST_WAL: i128 = 128_000_000;
+/// A smaller quota would be a worse surprise than the warning.
+const SMALLEST: u64 = 32 * MIB;
+
+/// The largest quota that a volume holds, in whole MiB. A tenth is left to the file system. The database counts twice: a
+/// defragmentation writes a copy beside it, and so does a member that receives a snapshot from the leader.
+fn held(volume: u64, options: Option<&EtcdOptions>) -> u64 {
+    let databases = (volume - volume / 10).saturating_sub(EtcdOptions::logs(options) + UNPURGED);
+    (databases / 2).saturating_sub(OVERSHOOT) / MIB * MIB
+}
+
+/// The quota for volumes of this many bytes: what they hold, and etcd's default at most. `None` if they hold no useful one.
+#[must_use]
+pub fn quota_for(volume: u64, options: Option<&EtcdOptions>) -> Option<i64> {
+    let quota = held(volume, options).min(EtcdOptions::quota(None));
+    i64::try_from(quota).ok().filter(|_| quota >= SMALLEST)
+}
+
+impl EtcdCluster {
+    /// The quota that stands in for an absent `options.quotaBackendBytes`. `None` means that the spec alone counts.
+    #[must_use]
+    pub fn derived_quota(&self) -> Option<i64> {
+        let options = self.spec.options.as_ref();
+        if options.is_some_and(|options| options.quota_backend_bytes.is_some()) {
+            return None;
+        }
+        let begun = self.status.as_ref().filter(|s| s.observed.is_some() || s.cluster_id.is_some());
+        if let Some(status) = begun {
+            return status.derived_quota_bytes;
+        }
+        // The size of a snapshot is not known before it is restored.
+        if self.spec.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.restore.is_some()) {
+            return None;
+        }
+        let quota = quota_for(u64::try_from(bytes(&self.spec.storage.size)?).ok()?, options)?;
+        (quota.unsigned_abs() < EtcdOptions::quota(None)).then_some(quota)
+    }
+
+    /// What members are to be made from: the spec, with the derived quota. A snapshot that is restored in place may not fit
+    /// into that quota, so it is left out while such a request stands.
+    #[must_use]
+    pub fn target(&self) -> ObservedClusterSpec {
+        let mut target = ObservedClusterSpec::from(&self.spec);
+        if let Some(quota) = self.derived_quota().filter(|_| !self.restores_in_place()) {
+            target.options.get_or_insert_default().quota_backend_bytes = Some(quota);
+        }
+        target
+    }
+
+    fn restores_in_place(&self) -> bool {
+        let id = |text: &str| text.parse::<etcd_operator_core::ids::ClusterId>().ok();
+        let own = self.status.as_ref().and_then(|status| id(status.cluster_id.as_ref()?));
+        own.is_some() && self.spec.restore_in_place.as_ref().is_some_and(|r| id(&r.cluster_id) == own)
+    }
+
+    /// In words, if a member's disk may be full before its database reaches the quota, or during the defragmentation that ends
+    /// the alarm NOSPACE.
+    ///
+    /// `None` for a size that is no quantity, which [`EtcdClusterSpec::invalid`] refuses.
+    #[must_use]
+    pub fn quota_exceeds_storage(&self) -> Option<String> {
+        let size = u64::try_from(bytes(&self.spec.storage.size)?).ok()?;
+        if let Some(words) = self.spec.too_small_for_wal() {
+            return Some(words);
+        }
+        let options = self.spec.options.as_ref();
+        if options.is_some_and(|options| options.max_wals == Some(0)) {
+            return Some("options.maxWals is 0, so etcd keeps every WAL file until the disk is full. Remove the option".to_owned());
+        }
+        let quota = self.derived_quota().map_or_else(|| EtcdOptions::quota(options), i64::unsigned_abs);
+        let (quota, held) = (quota.div_ceil(MIB), held(size, options));
+        let logs = (EtcdOptions::logs(options) + UNPURGED) / MIB;
+        let needed = ((2 * (quota + OVERSHOOT / MIB) + logs) * 10).div_ceil(9);
+        let lower = match held {
+            0 => "lower options.maxWals and options.quotaBackendBytes".to_owned(),
+            held => format!("set options.quotaBackendBytes to {held} or less"),
+        };
+        (quota > held / MIB).then(|| {
+            format!(
+                "storage.size {} does not hold a database at its quota ({quota} MiB), the copy that a defragmentation makes, and etcd's WAL (up to {logs} MiB). The disks of all members may fill up, and then etcd exits. Raise storage.size to {needed}Mi or more, or {lower}",
+                self.spec.storage.size.0,
+            )
+        })
+    }
+}
+
+impl EtcdClusterSpec {
+    /// In words, if the storage does not even hold the files that etcd starts with.
+    pub(crate) fn too_small_for_wal(&self) -> Option<String> {
+        (1..=FIRST_WAL).contains(&bytes(&self.storage.size)?).then(|| {
+            format!(
+                "storage.size {} cannot hold etcd's WAL: etcd preallocates two files of 64 MB, and exits with \"no space left on device\". Set storage.size to 1Gi or more",
+                self.storage.size.0
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn cluster(mut spec: Value, status: Value) -> EtcdCluster {
+        spec["version"] = json!("3.6.16");
+        serde_json::from_value(json!({"metadata": {"name": "db"}, "spec": spec, "status": status})).unwrap()
+    }
+
+    fn sized(size: &str, options: Value) -> EtcdCluster {
+        cluster(json!({"storage": {"size": size}, "options": options}), Value::Null)
+    }
+
+    fn mib(cluster: &EtcdCluster) -> u64 {
+        EtcdOptions::quota(cluster.target().options.as_ref()) / MIB
+    }
+
+    #[test]
+    fn a_new_cluster_gets_the_quota_that_its_volumes_hold_and_no_warning() {
+        let smallest = cluster(json!({}), Value::Null);
+        assert_eq!((mib(&smallest), smallest.quota_exceeds_storage()), (204, None));
+        for (size, quota) in
+            [("640Mi", 32), ("1e9", 173), ("1.5Gi", 435), ("4Gi", 1587), ("5Gi", 2048), ("1Ei", 2048)]
+        {
+            let new = sized(size, Value::Null);
+            assert_eq!((mib(&new), new.quota_exceeds_storage()), (quota, None), "{size}");
+        }
+        assert_eq!(sized("5Gi", Value::Null).target().options, None);
+        assert_eq!(mib(&sized("1Gi", json!({"maxWals": 1}))), 332);
+    }
+
+    #[test]
+    fn a_quota_in_the_spec_and_that_of_an_existing_or_restored_cluster_stay() {
+        let observed = json!({"replicas": 3, "version": "3.6.16", "storage": {}});
+        let restore =
+            json!({"bootstrap": {"restore": {"source": {"pvc": {"claimName": "c", "subPath": "a.db"}}}}});
+        for kept in [
+            sized("1Gi", json!({"quotaBackendBytes": 0})),
+            sized("4Gi", json!({"quotaBackendBytes": 4_080_218_931_i64})),
+            sized("256Mi", Value::Null),
+            cluster(json!({}), json!({"observed": observed})),
+            cluster(json!({}), json!({"clusterID": "ab"})),
+            cluster(restore, Value::Null),
+        ] {
+            assert_eq!(kept.target(), ObservedClusterSpec::from(&kept.spec));
+            assert!(kept.quota_exceeds_storage().is_some() && kept.invalid().is_empty(), "{kept:?}");
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_restored_in_place_without_the_derived_quota() {
+        let asked = |id: &str| {
+            let request =
+                json!({"clusterID": id, "skipSnapshot": true, "source": {"pvc": {"claimName": "c"}}});
+            cluster(
+                json!({"restoreInPlace": request}),
+                json!({"clusterID": "00ab", "derivedQuotaBytes": 204 * MIB}),
+            )
+        };
+        assert_eq!((mib(&asked("ab")), mib(&asked("cd"))), (2048, 204));
+    }
+
+    #[test]
+    fn the_warning_has_numbers_that_lead_out_of_it() {
+        let told = |size: &str, options: Value| sized(size, options).quota_exceeds_storage();
+        let quota = |bytes: i64| json!({"quotaBackendBytes": bytes});
+        let words = told("1Gi", quota(0)).unwrap();
+        for part in ["1Gi", "2048 MiB", "448 MiB", "5120Mi", "213909504"] {
+            assert!(words.contains(part), "{part}: {words}");
+        }
+        assert_eq!((told("5120Mi", quota(0)), told("1Gi", quota(213_909_504))), (None, None));
+        for (size, options, words) in [
+            ("5119Mi", quota(0), "defragmentation"),
+            ("1Gi", quota(213_909_505), "defragmentation"),
+            ("1Gi", quota(i64::MAX), "defragmentation"),
+            ("256Mi", quota(1), "lower options.maxWals"),
+            ("100Gi", json!({"maxWals": 0}), "every WAL file"),
+            ("64Mi", Value::Null, "cannot hold etcd's WAL"),
+        ] {
+            assert!(told(size, options).is_some_and(|told| told.contains(words)), "{size} {words}");
+        }
+        assert_eq!(told("lots", Value::Null), None, "it is refused elsewhere");
+    }
+}
