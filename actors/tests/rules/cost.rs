@@ -49,7 +49,7 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
 #[tokio::test(start_paused = true)]
 async fn eleven_members_form_and_each_is_created_once() {
     let world = World::with_formed(11).await;
-    assert_eq!((world.members("c").len(), world.available("c").as_str()), (11, "QuorumHealthy"));
+    assert_eq!((world.members("c").len(), world.available("c")), (11, "QuorumHealthy"));
     assert_eq!(begun(&world)["CreateMember"], 11);
 }
 
