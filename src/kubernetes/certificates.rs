@@ -173,8 +173,16 @@ fn operator(
         }
     }
     let leaf = content(secret, get(secret)).transpose()?.and_then(|own| {
-        pki::leaf(own.get(CERTIFICATE), own.get(KEY), Purpose { server: false, client: true }, &[])
-            .map_err(|wrong| format!("Secret {secret}: {}", wrong.join("; ")))
+        let purpose = Purpose { server: false, client: true };
+        let mut leaf = pki::leaf(own.get(CERTIFICATE), own.get(KEY), purpose, &[])
+            .map_err(|wrong| format!("Secret {secret}: {}", wrong.join("; ")))?;
+        leaf.valid = leaf.verify(&trusted).map_err(|why| {
+            let server = &sources.secret;
+            format!(
+                "{AUTHORITIES} in Secret {server} does not verify {CERTIFICATE} in Secret {secret}: {why}"
+            )
+        })?;
+        Ok(leaf)
     });
     let source = leaf.map_or_else(Source::Unusable, |leaf| {
         let by = leaf.signed_by(&trusted);
@@ -214,6 +222,12 @@ fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl Fn(&str) -> Named) 
     let in_use = copies.iter().filter_map(|(_, copy)| copy.as_ref());
     let source =
         wanted(cluster, sources, in_use, get(&secret)).and_then(|read| with_clients(read, sources, get));
+    let source = source.and_then(|read| match read.as_ref().map(|read| read.leaf.verify(&read.trusts)) {
+        Some(Err(why)) => {
+            Err(format!("{AUTHORITIES} in Secret {secret} does not verify {CERTIFICATE}: {why}"))
+        }
+        _ => Ok(read),
+    });
     let present = source.iter().flatten().chain(copies.iter().filter_map(|(_, copy)| copy.as_ref()));
     let all: BTreeMap<String, pki::Authority> = present
         .flat_map(|read| &read.trusts)
@@ -311,7 +325,12 @@ fn read(content: &Content, purpose: Purpose, names: &[String]) -> Result<Read, V
     let leaf = pki::leaf(content.get(CERTIFICATE), content.get(KEY), purpose, names);
     let trusts = pki::authorities(content.get(AUTHORITIES));
     match (leaf, trusts) {
-        (Ok(leaf), Ok(trusts)) => Ok(Read { leaf, trusts }),
+        (Ok(mut leaf), Ok(trusts)) => {
+            if let Ok(valid) = leaf.verify(&trusts) {
+                leaf.valid = valid;
+            }
+            Ok(Read { leaf, trusts })
+        }
         (leaf, trusts) => Err(leaf.err().into_iter().flatten().chain(trusts.err()).collect()),
     }
 }

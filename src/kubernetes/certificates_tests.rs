@@ -172,7 +172,8 @@ fn the_operators_certificate_is_checked_against_the_bundle_of_the_server() {
     };
     let own = |ca: &Ca, usage: Usage| present(data(ca, &[], &[usage]), None);
     assert_eq!(accepted(own(&trusted, Usage::ClientAuth)), Ok(true));
-    assert_eq!(accepted(own(&other, Usage::ClientAuth)), Ok(false));
+    let refused = accepted(own(&other, Usage::ClientAuth)).unwrap_err();
+    assert!(refused.starts_with("ca.crt in Secret s does not verify tls.crt in Secret o: "), "{refused}");
     assert!(accepted(own(&trusted, Usage::ServerAuth)).unwrap_err().contains("clientAuth"));
     assert_eq!(accepted(Named::Absent).unwrap_err(), "Secret o does not exist");
 }

@@ -181,8 +181,10 @@ fn dialled_with(
         Named::Refused(why) => return Err(format!("Secret {name} cannot be read: {why}")),
         Named::Absent => return Err(format!("Secret {name} does not exist")),
     };
-    let mut bundles: Vec<&str> =
-        server.iter().chain(copies).filter_map(|content| content.text(AUTHORITIES)).map(str::trim).collect();
+    // Text between PEM blocks need not be UTF-8.
+    let text = |content: &Content, key| Some(String::from_utf8_lossy(content.get(key)?).into_owned());
+    let bundles = server.iter().chain(copies).filter_map(|content| text(content, AUTHORITIES));
+    let mut bundles: Vec<String> = bundles.map(|bundle| bundle.trim().to_owned()).collect();
     bundles.sort_unstable();
     bundles.dedup();
     if bundles.is_empty() {
@@ -200,8 +202,7 @@ fn dialled_with(
     // Where no certificate suits all: one for what the member is to read.
     let by_one = |client: &&Arc<Content>| server.iter().any(|server| is_accepted(client, server, now));
     let presented = candidates().find(by_all).or_else(|| candidates().find(by_one));
-    let identity = presented
-        .and_then(|client| Some((client.text(CERTIFICATE)?.to_owned(), client.text(KEY)?.to_owned())));
+    let identity = presented.and_then(|client| Some((text(client, CERTIFICATE)?, text(client, KEY)?)));
     Ok(ClientCertificates { ca: bundles.join("\n"), identity })
 }
 
@@ -211,7 +212,7 @@ fn is_accepted(client: &Content, server: &Content, now: SystemTime) -> bool {
     let trusted = authorities(server.get(AUTHORITIES)).unwrap_or_default();
     let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let leaf = leaf(client.get(CERTIFICATE), client.get(KEY), purpose, &[]);
-    leaf.is_ok_and(|leaf| leaf.valid.contains(&now) && !leaf.signed_by(&trusted).is_empty())
+    leaf.is_ok_and(|leaf| leaf.verify(&trusted).is_ok_and(|valid| valid.contains(&now)))
 }
 
 #[cfg(test)]
