@@ -95,6 +95,8 @@ spec:
             - message: clusterRef.name must name the EtcdCluster to defragment
               rule: has(self.clusterRef.name) && size(self.clusterRef.name) > 0
           status:
+            default:
+              observedGeneration: -1
             description: Status of the defragmentation.
             properties:
               completedAt:
@@ -102,7 +104,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: Ready, and why a pass waits.
+                description: Ready, Reconciling and Stalled. They say why a pass waits.
                 items:
                   properties:
                     lastTransitionTime:
@@ -197,6 +199,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              observedGeneration:
+                description: The generation of the spec that this status describes. -1 until the operator has seen the object.
+                format: int64
+                type: integer
               phase:
                 description: How far a pass is. Complete and Failed are final.
                 enum:

@@ -494,9 +494,9 @@ spec:
                     type: string
                   autoCompactionRetention:
                     description: |-
-                      `--auto-compaction-retention`: a duration made of ms, s, m and h parts, or a bare number (hours in
+                      `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
                       mode periodic, revisions in mode revision).
-                    pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$|^[0-9]+$
+                    pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                   electionTimeoutMs:
                     description: |-
@@ -521,32 +521,34 @@ spec:
                     - info
                     - warn
                     - error
+                    - panic
+                    - fatal
                     type: string
                   maxRequestBytes:
                     description: |-
-                      `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB to 10 MiB.
+                      `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB. etcd advises 10 MiB at most.
                       Absent means etcd's 1.5 MiB.
                     format: int64
-                    maximum: 10485760.0
+                    maximum: 2146959359.0
                     minimum: 16384.0
                     type: integer
                   maxSnapshots:
-                    description: '`--max-snapshots`: raft snapshot files that are kept. Absent means etcd''s 5.'
+                    description: '`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd''s 5.'
                     format: int32
-                    maximum: 100.0
-                    minimum: 1.0
+                    maximum: 2147483647.0
+                    minimum: 0.0
                     type: integer
                   maxTxnOps:
                     description: '`--max-txn-ops`: operations in one transaction. Absent means etcd''s 128.'
                     format: int32
-                    maximum: 65536.0
+                    maximum: 2147483647.0
                     minimum: 1.0
                     type: integer
                   maxWals:
-                    description: '`--max-wals`: write-ahead log files of 64 MB that are kept. Absent means etcd''s 5.'
+                    description: '`--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd''s 5.'
                     format: int32
-                    maximum: 100.0
-                    minimum: 1.0
+                    maximum: 2147483647.0
+                    minimum: 0.0
                     type: integer
                   metrics:
                     description: '`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd''s basic.'
@@ -557,7 +559,8 @@ spec:
                   quotaBackendBytes:
                     description: |-
                       `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-                      Absent or 0 means etcd's own default.
+                      0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
+                      that: see status.derivedQuotaBytes.
                     format: int64
                     minimum: 0.0
                     type: integer
@@ -577,12 +580,90 @@ spec:
                     description: |-
                       `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
                       server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
-                    pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$
+                    pattern: ^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                 type: object
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
                   rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
+              podSecurityContext:
+                description: Security context of the Pod. Absent means user, group and fsGroup 65532.
+                properties:
+                  appArmorProfile:
+                    properties:
+                      localhostProfile:
+                        type: string
+                      type:
+                        type: string
+                    required:
+                    - type
+                    type: object
+                  fsGroup:
+                    format: int64
+                    type: integer
+                  fsGroupChangePolicy:
+                    type: string
+                  runAsGroup:
+                    format: int64
+                    type: integer
+                  runAsNonRoot:
+                    type: boolean
+                  runAsUser:
+                    format: int64
+                    type: integer
+                  seLinuxChangePolicy:
+                    type: string
+                  seLinuxOptions:
+                    properties:
+                      level:
+                        type: string
+                      role:
+                        type: string
+                      type:
+                        type: string
+                      user:
+                        type: string
+                    type: object
+                  seccompProfile:
+                    properties:
+                      localhostProfile:
+                        type: string
+                      type:
+                        type: string
+                    required:
+                    - type
+                    type: object
+                  supplementalGroups:
+                    items:
+                      format: int64
+                      type: integer
+                    type: array
+                  supplementalGroupsPolicy:
+                    type: string
+                  sysctls:
+                    items:
+                      properties:
+                        name:
+                          type: string
+                        value:
+                          type: string
+                      required:
+                      - name
+                      - value
+                      type: object
+                    type: array
+                  windowsOptions:
+                    properties:
+                      gmsaCredentialSpec:
+                        type: string
+                      gmsaCredentialSpecName:
+                        type: string
+                      hostProcess:
+                        type: boolean
+                      runAsUserName:
+                        type: string
+                    type: object
+                type: object
               priorityClassName:
                 description: PriorityClass of the Pod. It decides which Pods are preempted when nodes are full.
                 maxLength: 253
@@ -636,6 +717,11 @@ spec:
                   source:
                     description: Where the snapshot is. The key or path must be that of the snapshot itself.
                     properties:
+                      allowMissingHash:
+                        description: |-
+                          Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
+                          value is not found. A file that has a hash is always verified.
+                        type: boolean
                       pvc:
                         description: A PersistentVolumeClaim in the same namespace.
                         properties:
@@ -667,11 +753,13 @@ spec:
                             type: object
                             x-kubernetes-map-type: atomic
                           endpoint:
-                            description: URL of the object store.
+                            description: URL of the object store. Without a scheme it is HTTPS.
                             minLength: 1
                             type: string
                           forcePathStyle:
-                            description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                            description: |-
+                              Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                              anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                             type: boolean
                           key:
                             description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -839,7 +927,7 @@ spec:
                 type: array
               version:
                 description: Version of etcd that this member runs.
-                pattern: ^\d+\.\d+\.\d+$
+                pattern: ^v?\d+\.\d+\.\d+$
                 type: string
             required:
             - clusterName
@@ -849,10 +937,12 @@ spec:
             - version
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: What the operator knows about the member.
             properties:
               conditions:
-                description: Joined, Ready and VersionDrifted.
+                description: Joined, VersionDrifted, Ready, Reconciling and Stalled.
                 items:
                   properties:
                     lastTransitionTime:
@@ -906,6 +996,10 @@ spec:
               memberID:
                 description: etcd's member ID, 16 hex digits. Set once etcd has accepted the member, and never changed.
                 type: string
+              observedGeneration:
+                description: The generation of the spec that this status describes. -1 until the operator has seen the object.
+                format: int64
+                type: integer
               podName:
                 description: Name of the member's Pod.
                 type: string

@@ -89,11 +89,13 @@ spec:
                         type: object
                         x-kubernetes-map-type: atomic
                       endpoint:
-                        description: URL of the object store.
+                        description: URL of the object store. Without a scheme it is HTTPS.
                         minLength: 1
                         type: string
                       forcePathStyle:
-                        description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                        description: |-
+                          Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                          anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                         type: boolean
                       key:
                         description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -125,11 +127,9 @@ spec:
                     type: integer
                 type: object
               schedule:
-                description: |-
-                  When: minute, hour, day of the month, month and day of the week as in cron, or one of @hourly, @daily, @weekly,
-                  @monthly and @yearly.
-                maxLength: 100
-                pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[^\s@]+(\s+[^\s@]+){4})$
+                description: 'When: a schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may begin with CRON_TZ=.'
+                maxLength: 1024
+                pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
                 type: string
               suspend:
                 description: Take no snapshots and delete none. Snapshots that are due meanwhile are skipped.
@@ -159,10 +159,12 @@ spec:
             - message: 'clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule'
               rule: self.clusterRef == oldSelf.clusterRef
           status:
+            default:
+              observedGeneration: -1
             description: Status of the schedule.
             properties:
               conditions:
-                description: Ready.
+                description: Ready, Reconciling and Stalled.
                 items:
                   properties:
                     lastTransitionTime:
@@ -279,6 +281,10 @@ spec:
                 description: When the next snapshot is due. If the time has passed, one is taken as soon as possible.
                 format: date-time
                 type: string
+              observedGeneration:
+                description: The generation of the spec that this status describes. -1 until the operator has seen the object.
+                format: int64
+                type: integer
             type: object
         required:
         - spec

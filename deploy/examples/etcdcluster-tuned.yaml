@@ -25,5 +25,5 @@ spec:
       memory: 1Gi
   storage:
     medium: ''
-    size: 10Gi
+    size: 20Gi
   version: 3.6.16

@@ -597,6 +597,11 @@ spec:
                       source:
                         description: Where the snapshot is. The key or path must be that of the snapshot itself.
                         properties:
+                          allowMissingHash:
+                            description: |-
+                              Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
+                              value is not found. A file that has a hash is always verified.
+                            type: boolean
                           pvc:
                             description: A PersistentVolumeClaim in the same namespace.
                             properties:
@@ -628,11 +633,13 @@ spec:
                                 type: object
                                 x-kubernetes-map-type: atomic
                               endpoint:
-                                description: URL of the object store.
+                                description: URL of the object store. Without a scheme it is HTTPS.
                                 minLength: 1
                                 type: string
                               forcePathStyle:
-                                description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                                description: |-
+                                  Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                                  anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                                 type: boolean
                               key:
                                 description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -657,6 +664,57 @@ spec:
                       rule: '!has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)'
                     - message: restore.source.pvc.subPath must be the exact path of the snapshot file in the volume
                       rule: '!has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)'
+                type: object
+              helperPods:
+                description: Resources and proxy of the Pods that take, restore, verify and delete snapshots. A change restarts no member.
+                properties:
+                  proxy:
+                    description: The HTTP proxy through which they reach the object store. They always reach etcd directly.
+                    properties:
+                      httpProxy:
+                        description: '`HTTP_PROXY`: URL of the proxy for http endpoints. Not used with workload identity.'
+                        type: string
+                      httpsProxy:
+                        description: '`HTTPS_PROXY`: URL of the proxy for https endpoints.'
+                        type: string
+                      noProxy:
+                        description: '`NO_PROXY`: hosts, domains and CIDRs that are reached directly, separated by commas.'
+                        type: string
+                    type: object
+                  resources:
+                    description: Requests and limits of their containers. Each value replaces its default. A restore never gets less than a member.
+                    properties:
+                      claims:
+                        items:
+                          properties:
+                            name:
+                              type: string
+                            request:
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        type: array
+                        x-kubernetes-list-map-keys:
+                        - name
+                        x-kubernetes-list-type: map
+                      limits:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        type: object
+                      requests:
+                        additionalProperties:
+                          anyOf:
+                          - type: integer
+                          - type: string
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        type: object
+                    type: object
                 type: object
               imagePullSecrets:
                 description: Secrets with which the members' image is pulled.
@@ -684,9 +742,9 @@ spec:
                     type: string
                   autoCompactionRetention:
                     description: |-
-                      `--auto-compaction-retention`: a duration made of ms, s, m and h parts, or a bare number (hours in
+                      `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
                       mode periodic, revisions in mode revision).
-                    pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$|^[0-9]+$
+                    pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                   electionTimeoutMs:
                     description: |-
@@ -711,32 +769,34 @@ spec:
                     - info
                     - warn
                     - error
+                    - panic
+                    - fatal
                     type: string
                   maxRequestBytes:
                     description: |-
-                      `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB to 10 MiB.
+                      `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB. etcd advises 10 MiB at most.
                       Absent means etcd's 1.5 MiB.
                     format: int64
-                    maximum: 10485760.0
+                    maximum: 2146959359.0
                     minimum: 16384.0
                     type: integer
                   maxSnapshots:
-                    description: '`--max-snapshots`: raft snapshot files that are kept. Absent means etcd''s 5.'
+                    description: '`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd''s 5.'
                     format: int32
-                    maximum: 100.0
-                    minimum: 1.0
+                    maximum: 2147483647.0
+                    minimum: 0.0
                     type: integer
                   maxTxnOps:
                     description: '`--max-txn-ops`: operations in one transaction. Absent means etcd''s 128.'
                     format: int32
-                    maximum: 65536.0
+                    maximum: 2147483647.0
                     minimum: 1.0
                     type: integer
                   maxWals:
-                    description: '`--max-wals`: write-ahead log files of 64 MB that are kept. Absent means etcd''s 5.'
+                    description: '`--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd''s 5.'
                     format: int32
-                    maximum: 100.0
-                    minimum: 1.0
+                    maximum: 2147483647.0
+                    minimum: 0.0
                     type: integer
                   metrics:
                     description: '`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd''s basic.'
@@ -747,7 +807,8 @@ spec:
                   quotaBackendBytes:
                     description: |-
                       `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-                      Absent or 0 means etcd's own default.
+                      0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
+                      that: see status.derivedQuotaBytes.
                     format: int64
                     minimum: 0.0
                     type: integer
@@ -767,12 +828,93 @@ spec:
                     description: |-
                       `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
                       server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
-                    pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$
+                    pattern: ^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                 type: object
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
                   rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
+              podSecurityContext:
+                description: |-
+                  Security context of the Pods of members and of helper Pods, as in a Pod. Absent means user, group and fsGroup 65532.
+                  `{}` leaves the IDs to the platform, as OpenShift requires. Unless you set them, seccompProfile is RuntimeDefault, and
+                  runAsNonRoot is true for every user but 0.
+                properties:
+                  appArmorProfile:
+                    properties:
+                      localhostProfile:
+                        type: string
+                      type:
+                        type: string
+                    required:
+                    - type
+                    type: object
+                  fsGroup:
+                    format: int64
+                    type: integer
+                  fsGroupChangePolicy:
+                    type: string
+                  runAsGroup:
+                    format: int64
+                    type: integer
+                  runAsNonRoot:
+                    type: boolean
+                  runAsUser:
+                    format: int64
+                    type: integer
+                  seLinuxChangePolicy:
+                    type: string
+                  seLinuxOptions:
+                    properties:
+                      level:
+                        type: string
+                      role:
+                        type: string
+                      type:
+                        type: string
+                      user:
+                        type: string
+                    type: object
+                  seccompProfile:
+                    properties:
+                      localhostProfile:
+                        type: string
+                      type:
+                        type: string
+                    required:
+                    - type
+                    type: object
+                  supplementalGroups:
+                    items:
+                      format: int64
+                      type: integer
+                    type: array
+                  supplementalGroupsPolicy:
+                    type: string
+                  sysctls:
+                    items:
+                      properties:
+                        name:
+                          type: string
+                        value:
+                          type: string
+                      required:
+                      - name
+                      - value
+                      type: object
+                    type: array
+                  windowsOptions:
+                    properties:
+                      gmsaCredentialSpec:
+                        type: string
+                      gmsaCredentialSpecName:
+                        type: string
+                      hostProcess:
+                        type: boolean
+                      runAsUserName:
+                        type: string
+                    type: object
+                type: object
               priorityClassName:
                 description: PriorityClass of the members' Pods. It decides which Pods are preempted when nodes are full.
                 maxLength: 253
@@ -790,10 +932,9 @@ spec:
               replicas:
                 default: 3
                 description: |-
-                  How many members the cluster should have, 9 at most. Odd numbers make sense. 0 pauses the cluster: its data
-                  stays, its Pods go.
+                  How many members the cluster should have. Odd numbers make sense, and etcd advises 7 at most. 0 pauses the cluster: its
+                  data stays, its Pods go.
                 format: int32
-                maximum: 9.0
                 minimum: 0.0
                 type: integer
               resources:
@@ -879,11 +1020,13 @@ spec:
                                 type: object
                                 x-kubernetes-map-type: atomic
                               endpoint:
-                                description: URL of the object store.
+                                description: URL of the object store. Without a scheme it is HTTPS.
                                 minLength: 1
                                 type: string
                               forcePathStyle:
-                                description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                                description: |-
+                                  Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                                  anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                                 type: boolean
                               key:
                                 description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -906,6 +1049,11 @@ spec:
                   source:
                     description: Where the snapshot is. The key or path must be that of the snapshot itself.
                     properties:
+                      allowMissingHash:
+                        description: |-
+                          Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
+                          value is not found. A file that has a hash is always verified.
+                        type: boolean
                       pvc:
                         description: A PersistentVolumeClaim in the same namespace.
                         properties:
@@ -937,11 +1085,13 @@ spec:
                             type: object
                             x-kubernetes-map-type: atomic
                           endpoint:
-                            description: URL of the object store.
+                            description: URL of the object store. Without a scheme it is HTTPS.
                             minLength: 1
                             type: string
                           forcePathStyle:
-                            description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                            description: |-
+                              Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                              anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                             type: boolean
                           key:
                             description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -1253,11 +1403,13 @@ spec:
                                 type: object
                                 x-kubernetes-map-type: atomic
                               endpoint:
-                                description: URL of the object store.
+                                description: URL of the object store. Without a scheme it is HTTPS.
                                 minLength: 1
                                 type: string
                               forcePathStyle:
-                                description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                                description: |-
+                                  Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                                  anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                                 type: boolean
                               key:
                                 description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -1288,8 +1440,8 @@ spec:
                     type: string
                 type: object
               version:
-                description: Version of etcd, such as 3.6.16.
-                pattern: ^\d+\.\d+\.\d+$
+                description: Version of etcd, such as 3.6.16 or v3.6.16.
+                pattern: ^v?\d+\.\d+\.\d+$
                 type: string
             required:
             - version
@@ -1318,6 +1470,8 @@ spec:
             - message: 'bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume'
               rule: '!(has(self.bootstrap) && has(self.bootstrap.restore)) || !(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
           status:
+            default:
+              observedGeneration: -1
             description: What the operator knows about the cluster.
             properties:
               authEnabled:
@@ -1346,7 +1500,7 @@ spec:
                 description: '`--initial-cluster-token` of every member.'
                 type: string
               conditions:
-                description: Available, Progressing and Degraded; SpecWarnings, DisruptionsAllowed and UsersReady where they apply.
+                description: Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, DisruptionsAllowed and UsersReady where they apply.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1391,6 +1545,10 @@ spec:
                 x-kubernetes-list-type: map
               dbSizeBytes:
                 description: Size of the leader's database file in bytes. Updated with other status changes, or when it changes by a quarter.
+                format: int64
+                type: integer
+              derivedQuotaBytes:
+                description: 'The quota that members run with while the spec names none: what the volumes hold. Absent means etcd''s default of 2 GiB.'
                 format: int64
                 type: integer
               drift:
@@ -1831,9 +1989,9 @@ spec:
                         type: string
                       autoCompactionRetention:
                         description: |-
-                          `--auto-compaction-retention`: a duration made of ms, s, m and h parts, or a bare number (hours in
+                          `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
                           mode periodic, revisions in mode revision).
-                        pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$|^[0-9]+$
+                        pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                         type: string
                       electionTimeoutMs:
                         description: |-
@@ -1858,32 +2016,34 @@ spec:
                         - info
                         - warn
                         - error
+                        - panic
+                        - fatal
                         type: string
                       maxRequestBytes:
                         description: |-
-                          `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB to 10 MiB.
+                          `--max-request-bytes`: the largest request that etcd takes from a client, from 16 KiB. etcd advises 10 MiB at most.
                           Absent means etcd's 1.5 MiB.
                         format: int64
-                        maximum: 10485760.0
+                        maximum: 2146959359.0
                         minimum: 16384.0
                         type: integer
                       maxSnapshots:
-                        description: '`--max-snapshots`: raft snapshot files that are kept. Absent means etcd''s 5.'
+                        description: '`--max-snapshots`: raft snapshot files that are kept. 0 keeps all. Absent means etcd''s 5.'
                         format: int32
-                        maximum: 100.0
-                        minimum: 1.0
+                        maximum: 2147483647.0
+                        minimum: 0.0
                         type: integer
                       maxTxnOps:
                         description: '`--max-txn-ops`: operations in one transaction. Absent means etcd''s 128.'
                         format: int32
-                        maximum: 65536.0
+                        maximum: 2147483647.0
                         minimum: 1.0
                         type: integer
                       maxWals:
-                        description: '`--max-wals`: write-ahead log files of 64 MB that are kept. Absent means etcd''s 5.'
+                        description: '`--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd''s 5.'
                         format: int32
-                        maximum: 100.0
-                        minimum: 1.0
+                        maximum: 2147483647.0
+                        minimum: 0.0
                         type: integer
                       metrics:
                         description: '`--metrics`: extensive adds histograms of each gRPC method. Absent means etcd''s basic.'
@@ -1894,7 +2054,8 @@ spec:
                       quotaBackendBytes:
                         description: |-
                           `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-                          Absent or 0 means etcd's own default.
+                          0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
+                          that: see status.derivedQuotaBytes.
                         format: int64
                         minimum: 0.0
                         type: integer
@@ -1914,8 +2075,86 @@ spec:
                         description: |-
                           `--watch-progress-notify-interval`: how often etcd tells an idle watcher its revision. A Kubernetes API
                           server needs a short one to serve consistent lists from its cache. Absent means etcd's 10m.
-                        pattern: ^([0-9]+(\.[0-9]+)?(ms|s|m|h))+$
+                        pattern: ^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                         type: string
+                    type: object
+                  podSecurityContext:
+                    description: Security context of the members' Pods.
+                    properties:
+                      appArmorProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      fsGroup:
+                        format: int64
+                        type: integer
+                      fsGroupChangePolicy:
+                        type: string
+                      runAsGroup:
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        type: boolean
+                      runAsUser:
+                        format: int64
+                        type: integer
+                      seLinuxChangePolicy:
+                        type: string
+                      seLinuxOptions:
+                        properties:
+                          level:
+                            type: string
+                          role:
+                            type: string
+                          type:
+                            type: string
+                          user:
+                            type: string
+                        type: object
+                      seccompProfile:
+                        properties:
+                          localhostProfile:
+                            type: string
+                          type:
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      supplementalGroups:
+                        items:
+                          format: int64
+                          type: integer
+                        type: array
+                      supplementalGroupsPolicy:
+                        type: string
+                      sysctls:
+                        items:
+                          properties:
+                            name:
+                              type: string
+                            value:
+                              type: string
+                          required:
+                          - name
+                          - value
+                          type: object
+                        type: array
+                      windowsOptions:
+                        properties:
+                          gmsaCredentialSpec:
+                            type: string
+                          gmsaCredentialSpecName:
+                            type: string
+                          hostProcess:
+                            type: boolean
+                          runAsUserName:
+                            type: string
+                        type: object
                     type: object
                   priorityClassName:
                     description: PriorityClass of the members' Pods. It decides which Pods are preempted when nodes are full.
@@ -2095,6 +2334,10 @@ spec:
                 - storage
                 - version
                 type: object
+              observedGeneration:
+                description: The generation of the spec that this status describes. -1 until the operator has seen the object.
+                format: int64
+                type: integer
               progressDeadline:
                 description: When the change in progress is reported as stuck. Absent when nothing is in progress.
                 format: date-time

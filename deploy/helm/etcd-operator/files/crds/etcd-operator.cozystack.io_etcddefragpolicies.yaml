@@ -35,10 +35,18 @@ spec:
       name: Next
       priority: 1
       type: string
+    - jsonPath: .spec.clusterRef.name
+      name: Cluster
+      priority: 1
+      type: string
+    - jsonPath: .spec.suspend
+      name: Suspend
+      priority: 1
+      type: boolean
     name: v1alpha2
     schema:
       openAPIV3Schema:
-        description: Creates an EtcdDefrag for each chosen EtcdCluster in the same namespace, in each window of a schedule.
+        description: Creates an EtcdDefrag for each chosen EtcdCluster in the same namespace, at each time of a schedule.
         properties:
           spec:
             description: Which clusters, when, and which of their members are worth it.
@@ -75,6 +83,17 @@ spec:
                       type: string
                     type: object
                 type: object
+              concurrencyPolicy:
+                description: Whether a run is created while an earlier one has not finished. Absent means Forbid.
+                enum:
+                - Allow
+                - Forbid
+                type: string
+              historyLimit:
+                description: How many finished EtcdDefrags are kept. Absent means all.
+                format: int32
+                minimum: 0.0
+                type: integer
               rule:
                 description: Which members are defragmented. Absent means those with more than 200Mi to give back.
                 properties:
@@ -113,11 +132,26 @@ spec:
                   rule: '!(has(self.minReclaim) && has(self.freeSpaceAbove)) || quantity(string(self.minReclaim)).compareTo(quantity(string(self.freeSpaceAbove))) <= 0'
               schedule:
                 description: |-
-                  When a window begins: minute, hour, day of the month, month and day of the week as in cron, or one of @hourly, @daily,
-                  @weekly, @monthly and @yearly.
-                maxLength: 100
-                pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[^\s@]+(\s+[^\s@]+){4})$
-                type: string
+                  When a run starts or a window begins: a schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may
+                  begin with CRON_TZ=. Or an object with the fields cron and timezone.
+                maxLength: 1024
+                pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
+                properties:
+                  cron:
+                    maxLength: 1024
+                    pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
+                    type: string
+                  timezone:
+                    maxLength: 64
+                    type: string
+                required:
+                - cron
+                x-kubernetes-preserve-unknown-fields: true
+              startingDeadlineSeconds:
+                description: A run that is late by more than this many seconds is skipped. Absent means no deadline.
+                format: int64
+                minimum: 0.0
+                type: integer
               suspend:
                 description: Start no new defragmentation. One that is running finishes.
                 type: boolean
@@ -126,11 +160,15 @@ spec:
                 maxLength: 64
                 minLength: 1
                 type: string
+              ttlSecondsAfterFinished:
+                description: Seconds after its end at which an EtcdDefrag is deleted. Absent means a day if there is a window, and else never.
+                format: int32
+                minimum: 0.0
+                type: integer
               windowMinutes:
-                default: 60
                 description: |-
                   How long a window is. A cluster has a time of its own in the first half, and is left alone if it cannot begin before the
-                  end.
+                  end. Absent means 60 with clusterSelector or timeZone. Else there is no window, and a run starts at the scheduled time.
                 format: int32
                 maximum: 1440.0
                 minimum: 1.0
@@ -144,10 +182,21 @@ spec:
             - message: clusterRef.name must name the EtcdCluster to defragment
               rule: '!has(self.clusterRef) || (has(self.clusterRef.name) && size(self.clusterRef.name) > 0)'
           status:
+            default:
+              observedGeneration: -1
             description: Status of the policy.
             properties:
+              active:
+                description: The EtcdDefrags that have not finished.
+                items:
+                  properties:
+                    name:
+                      type: string
+                  type: object
+                  x-kubernetes-map-type: atomic
+                type: array
               conditions:
-                description: Ready.
+                description: Ready, Reconciling and Stalled.
                 items:
                   properties:
                     lastTransitionTime:
@@ -218,10 +267,22 @@ spec:
                 required:
                 - scheduledAt
                 type: object
-              nextScheduleTime:
-                description: When the next window begins.
+              lastScheduleTime:
+                description: The last scheduled time at which a run was created or skipped.
                 format: date-time
                 type: string
+              lastSuccessfulTime:
+                description: When a run last completed.
+                format: date-time
+                type: string
+              nextScheduleTime:
+                description: The next scheduled time.
+                format: date-time
+                type: string
+              observedGeneration:
+                description: The generation of the spec that this status describes. -1 until the operator has seen the object.
+                format: int64
+                type: integer
             type: object
         required:
         - spec

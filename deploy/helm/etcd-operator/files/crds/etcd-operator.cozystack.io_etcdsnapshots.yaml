@@ -86,11 +86,13 @@ spec:
                         type: object
                         x-kubernetes-map-type: atomic
                       endpoint:
-                        description: URL of the object store.
+                        description: URL of the object store. Without a scheme it is HTTPS.
                         minLength: 1
                         type: string
                       forcePathStyle:
-                        description: Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it.
+                        description: |-
+                          Put the bucket into the path of the URL instead of the host name. MinIO and Ceph usually want it. It is done
+                          anyway for an IP address, a Service, and a bucket that cannot be part of a host name.
                         type: boolean
                       key:
                         description: For a destination the prefix, to which `/<snapshot>.db` is added; for a restore the exact key.
@@ -124,6 +126,8 @@ spec:
             - message: prefix cannot be changed. Create another EtcdSnapshot
               rule: 'has(self.prefix) ? (has(oldSelf.prefix) && self.prefix == oldSelf.prefix) : !has(oldSelf.prefix)'
           status:
+            default:
+              observedGeneration: -1
             description: Status of a snapshot, or of the restore of a prefix.
             properties:
               artifact:
@@ -161,7 +165,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: Ready.
+                description: Ready, Reconciling and Stalled.
                 items:
                   properties:
                     lastTransitionTime:
@@ -204,6 +208,10 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              observedGeneration:
+                description: The generation of the spec that this status describes. -1 until the operator has seen the object.
+                format: int64
+                type: integer
               phase:
                 description: How far a snapshot is. Complete and Failed are final.
                 enum:
