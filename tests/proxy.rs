@@ -49,10 +49,10 @@ mod tests {
     /// The service account's files are in a mount namespace of the process's own.
     #[tokio::test]
     #[ignore = "needs user namespaces or root"]
-    async fn in_a_pod_the_operator_goes_by_the_proxy_variables() {
+    async fn in_a_pod_the_operator_reaches_the_api_server_without_a_proxy() {
         let script = r#"account=/var/run/secrets/kubernetes.io/serviceaccount
             mount -t tmpfs none /var/run && mkdir -p $account && cp ~/ca.crt ~/token ~/namespace $account && exec "$@""#;
-        for (variables, expected) in WAYS {
+        for (variables, _) in WAYS {
             let world = World::new().await;
             world.write("token", "t");
             world.write("namespace", "ns");
@@ -60,7 +60,7 @@ mod tests {
                 format!("KUBERNETES_SERVICE_HOST=0.0.0.0;KUBERNETES_SERVICE_PORT=$PORT;{variables}");
             let mut command = world.command("unshare", &variables);
             command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh", OPERATOR]);
-            assert_eq!(outcome(&world, &mut command).await, expected);
+            assert_eq!(outcome(&world, &mut command).await, "all Bearer t");
         }
     }
 }

@@ -124,7 +124,14 @@ impl Kubeconfig {
             config.auth_info.auth_provider = None;
         }
         let credentials = Arc::new(Credentials::new(user, origin));
-        Ok(Access { config, context: Some(name.to_owned()), namespace, proxy, credentials })
+        Ok(Access {
+            config,
+            context: Some(name.to_owned()),
+            proxy_variables: true,
+            namespace,
+            proxy,
+            credentials,
+        })
     }
 }
 

@@ -47,6 +47,8 @@ pub struct Access {
     pub config: Config,
     /// Name of the kubeconfig's context. None for a Pod's service account.
     pub context: Option<String>,
+    /// Whether `HTTPS_PROXY` and `HTTP_PROXY` apply to the API server.
+    pub proxy_variables: bool,
     /// The namespace that the context names.
     namespace: Option<String>,
     /// The cluster's `proxy-url`.
@@ -57,7 +59,7 @@ pub struct Access {
 impl From<Config> for Access {
     fn from(config: Config) -> Self {
         let credentials = Arc::new(Credentials::new(config.auth_info.clone(), None));
-        Self { config, context: None, namespace: None, proxy: None, credentials }
+        Self { config, context: None, proxy_variables: true, namespace: None, proxy: None, credentials }
     }
 }
 
@@ -102,7 +104,11 @@ impl Access {
     /// # Errors
     /// If the CA, the proxy or the impersonation is not usable.
     pub fn builder(&self) -> Result<ClientBuilder<Service>, Error> {
-        let transport = Arc::new(Transport::new(&self.config, self.proxy.clone())?);
+        let proxy = match &self.proxy {
+            None if self.proxy_variables => proxy::Proxy::of_environment(&self.config.cluster_url)?,
+            named => named.clone(),
+        };
+        let transport = Arc::new(Transport::new(&self.config, proxy)?);
         let credentials = self.credentials.clone();
         // kubectl has dropped every auth-provider but oidc. kube still knows gcp.
         let mut legacy = Config::new(self.config.cluster_url.clone());

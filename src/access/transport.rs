@@ -36,11 +36,9 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    /// Without a `proxy`, the environment decides.
     pub(crate) fn new(config: &Config, proxy: Option<Proxy>) -> Result<Self, Error> {
         let mut config = config.clone();
         config.auth_info = Default::default();
-        let proxy = if proxy.is_some() { proxy } else { Proxy::of_environment(&config.cluster_url)? };
         let protocol = proxy.as_ref().map(|proxy| proxy.protocol);
         let secure = config.cluster_url.scheme_str() == Some("https");
         let tls = (secure || protocol == Some(Protocol::Https)).then(|| trusting(&config));

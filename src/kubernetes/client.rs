@@ -41,7 +41,10 @@ pub struct ConnectError(#[from] etcd_operator_access::Error);
 /// When there is no usable configuration; the text says where it was looked for.
 pub async fn config(kubeconfig: Option<&Path>) -> Result<Access, ConnectError> {
     // To the Go operator, an empty --kubeconfig is none.
-    Ok(limited(Access::open(kubeconfig.filter(|path| !path.as_os_str().is_empty()), None).await?))
+    let mut access = Access::open(kubeconfig.filter(|path| !path.as_os_str().is_empty()), None).await?;
+    // Platforms inject proxy variables into Pods, often without the Service CIDR in NO_PROXY.
+    access.proxy_variables = access.context.is_some();
+    Ok(limited(access))
 }
 
 /// The configuration with our time limits.
