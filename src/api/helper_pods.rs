@@ -1,5 +1,7 @@
 //! Settings of the helper Pods, which take, restore, verify and delete snapshots. No I/O.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +13,10 @@ pub struct HelperPods {
     /// Requests and limits of their containers. Each value replaces its default. A restore never gets less than a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
+
+    /// Replaces the members' nodeSelector and node affinity. `{}` allows every node. A restore always runs where its member may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_selector: Option<BTreeMap<String, String>>,
 
     /// The HTTP proxy through which they reach the object store. They always reach etcd directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]

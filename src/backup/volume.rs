@@ -31,7 +31,13 @@ pub(crate) struct File {
 }
 
 fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::Passing(format!("cannot {what} {}: {error}", path.display()))
+    let advice = match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            ". Give the Pod's user access. fsGroup does not apply to a volume that is only read"
+        }
+        _ => "",
+    };
+    Failure::Passing(format!("cannot {what} {}: {error}{advice}", path.display()))
 }
 
 /// Bytes that are free. The most if the file system does not know, as some mounts of buckets do not.

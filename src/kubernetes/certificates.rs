@@ -6,9 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdOptions, labels, names};
 use etcd_operator_core::{
     certificates::{Authority, CertificateKind, Certificates, Copy, Port, PortView, Source, TlsView},
+    spec::RefusedField,
     stage::Stage,
     time::Time,
 };
@@ -145,18 +146,53 @@ pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl Fn(&str)
     let found = read(&content, Purpose { server: false, client: false }, &[]).ok()?;
     let domain = domain.trim_end_matches('.').to_ascii_lowercase();
     let service = format!("{}.{namespace}.svc", names::headless_service(&name));
-    (peers_found(cluster, &found, Some(&domain)) != Found::Yes)
+    let checked = !by_name(cluster.spec.options.as_ref()) && !is_alone(cluster);
+    (checked && peers_found(cluster, &found, Some(&domain)) != Found::Yes)
         .then(|| format!("{service} or *.{service}.{domain}"))
 }
 
-/// Whether members with this peer certificate pass each other's check of the caller's address.
-fn peers_found(cluster: &EtcdCluster, read: &Read, domain: Option<&str>) -> Found {
-    let unchecked = cluster.spec.options.as_ref().is_some_and(|o| o.verify_peers_by_name == Some(true));
-    let alone = cluster.spec.replicas == 1 && cluster.status.as_ref().is_none_or(|s| s.ready_members <= 1);
-    if unchecked || alone {
-        return Found::Yes;
+/// Refuses the removal of `verifyPeersByName` while members have a certificate that needs the option. Each restarted member would
+/// still serve, until the last one has restarted.
+pub(crate) fn needs_by_name(cluster: &EtcdCluster, get: impl Fn(&str) -> Named) -> Option<RefusedField> {
+    let observed = cluster.status.as_ref()?.observed.as_ref()?;
+    if !by_name(observed.options.as_ref()) || by_name(cluster.spec.options.as_ref()) || is_alone(cluster) {
+        return None;
     }
+    let needed = match get(&observed.tls.as_ref()?.peer_secret_ref.as_ref()?.name) {
+        Named::Unknown => true,
+        Named::Present(content) => read(&content, Purpose { server: false, client: false }, &[])
+            .is_ok_and(|copy| peers_found(cluster, &copy, None) == Found::No),
+        Named::Absent | Named::Refused(_) => false,
+    };
+    needed.then(|| RefusedField {
+        field: "spec.options.verifyPeersByName".to_owned(),
+        why: format!(
+            "without it the peer certificate needs {}. Set the option again, and add the SAN first",
+            peer_san(cluster)
+        ),
+    })
+}
+
+fn by_name(options: Option<&EtcdOptions>) -> bool {
+    options.is_some_and(|options| options.verify_peers_by_name == Some(true))
+}
+
+/// Whether the cluster's only member is called by no peer.
+fn is_alone(cluster: &EtcdCluster) -> bool {
+    cluster.spec.replicas == 1 && cluster.status.as_ref().is_none_or(|status| status.ready_members <= 1)
+}
+
+fn peers_found(cluster: &EtcdCluster, read: &Read, domain: Option<&str>) -> Found {
     peer_sans::found(&read.leaf.names, &cluster.name_any(), &cluster.namespace().unwrap_or_default(), domain)
+}
+
+/// What a peer certificate needs for etcd's check of a caller's address, in words.
+fn peer_san(cluster: &EtcdCluster) -> String {
+    let (service, namespace) =
+        (names::headless_service(&cluster.name_any()), cluster.namespace().unwrap_or_default());
+    format!(
+        "the SAN {service}.{namespace}.svc or *.{service}.{namespace}.svc.<cluster domain>, because etcd looks up the address of each calling peer in DNS"
+    )
 }
 
 /// The certificate that the user has given to the operator. None while it is not known what members trust.
@@ -291,7 +327,7 @@ fn with_clients(
 fn wanted<'a>(
     cluster: &EtcdCluster,
     sources: &Sources,
-    mut copies: impl Iterator<Item = &'a Read>,
+    copies: impl Iterator<Item = &'a Read>,
     named: Named,
 ) -> Result<Option<Read>, String> {
     let secret = &sources.secret;
@@ -301,24 +337,18 @@ fn wanted<'a>(
         return Err(format!("Secret {secret} does not belong to this cluster"));
     }
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let service = format!("{}.{namespace}.svc", names::headless_service(&name));
+    let members = format!("*.{}.{namespace}.svc", names::headless_service(&name));
     // Every member is a client of the others.
     let purpose = Purpose { server: true, client: sources.port == Port::Peer };
-    let found = read(&content, purpose, &[format!("*.{service}")])
+    let found = read(&content, purpose, &[members])
         .map_err(|wrong| format!("Secret {secret}: {}", wrong.join("; ")))?;
-    let usable = sources.port == Port::Client
-        || match peers_found(cluster, &found, None) {
-            Found::Yes => true,
-            // A renewal that may split the members does not replace a certificate that is known to work.
-            Found::Maybe => !copies.any(|copy| peers_found(cluster, copy, None) == Found::Yes),
-            Found::No => false,
-        };
-    if usable {
-        return Ok(Some(found));
+    // A renewal reaches members at once, whichever options they run with. So it never replaces a certificate that is surer to work.
+    let least = if by_name(cluster.spec.options.as_ref()) { Found::No } else { Found::Maybe };
+    let least = copies.map(|copy| peers_found(cluster, copy, None)).fold(least, Ord::max);
+    if sources.port == Port::Peer && !is_alone(cluster) && peers_found(cluster, &found, None) < least {
+        return Err(format!("Secret {secret}: {CERTIFICATE} needs {}", peer_san(cluster)));
     }
-    Err(format!(
-        "Secret {secret}: {CERTIFICATE} needs the SAN {service} or *.{service}.<cluster domain>, because etcd looks up the address of each calling peer in DNS. options.verifyPeersByName turns that check off"
-    ))
+    Ok(Some(found))
 }
 
 fn read(content: &Content, purpose: Purpose, names: &[String]) -> Result<Read, Vec<String>> {

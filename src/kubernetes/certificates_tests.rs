@@ -105,6 +105,26 @@ fn the_wildcard_alone_is_enough_where_etcd_checks_no_address() {
 }
 
 #[test]
+fn no_edit_of_verify_peers_by_name_leaves_members_with_a_certificate_that_they_refuse() {
+    let (ca, option) = (ca(), json!({"verifyPeersByName": true}));
+    let secret = |sans: &[&str]| present(data(&ca, sans, &[]), Some("u"));
+    // Set together with a renewal that needs it: running members still check addresses.
+    let mut cluster = peers();
+    cluster.spec.options = serde_json::from_value(option.clone()).unwrap();
+    let get = |name: &str| if name == "s" { secret(&[MEMBERS]) } else { secret(&[MEMBERS, LONG]) };
+    assert!(matches!(view(&cluster, get).peer.unwrap().source, Source::Unusable(_)));
+
+    // Removed while the members' certificate needs it.
+    let observed = json!({"replicas": 3, "version": "3.6.16", "storage": {}, "options": option,
+        "tls": {"peerSecretRef": {"name": "db-peer-copy-a"}}});
+    cluster.status = serde_json::from_value(json!({"observed": observed})).unwrap();
+    assert_eq!(needs_by_name(&cluster, |_| secret(&[MEMBERS])), None);
+    cluster.spec.options = None;
+    assert!(needs_by_name(&cluster, |_| secret(&[MEMBERS])).unwrap().why.contains("the SAN db.ns.svc"));
+    assert_eq!(needs_by_name(&cluster, |_| secret(&[MEMBERS, LONG])), None);
+}
+
+#[test]
 fn a_san_of_another_service_is_accepted_unless_it_replaces_one_that_is_known_to_work() {
     let (ca, doubtful) = (ca(), [MEMBERS, "db-headless.ns.svc"]);
     let usable = |copied: &[&str]| {

@@ -248,7 +248,12 @@ fn next(s: &ClusterSituation, port: Port) -> Option<Next> {
     });
     let (other, there) = view.copies.iter().find(|(other, _)| *other != name)?;
     Some(match step {
-        Some((_, step)) if there.as_ref() == Some(&step) => Next::Read(other.clone()),
+        // Not by the dates: those of a chain depend on which of its CAs a Secret trusts.
+        Some((_, step))
+            if there.as_ref().is_some_and(|has| has.id == step.id && has.trusts == step.trusts) =>
+        {
+            Next::Read(other.clone())
+        }
         Some((from, step)) => write(other, from, &step, step.trusts.clone()),
         // Only the former authority is too many, and clients may still have certificates of it.
         None if copy.accepts(source, s.now) => Next::Read(name.clone()),

@@ -208,7 +208,9 @@ fn view_of(shown: &Shown, settings: &PodSettings) -> SeenCluster {
             let (snapshot, restores) = (shown.snapshot.as_deref(), in_place::saves(cluster).is_some());
             let save_first = upgrades::view(cluster, snapshot.filter(|_| !restores));
             let in_place = in_place::request(cluster, snapshot.filter(|_| restores));
-            ClusterView { tls, root, users, save_first, in_place, ..view::cluster(cluster) }
+            let mut view = view::cluster(cluster);
+            view.refused.extend(certificates::needs_by_name(cluster, get));
+            ClusterView { tls, root, users, save_first, in_place, ..view }
         })),
         objects,
         budget,

@@ -347,6 +347,11 @@ fn configured(mut pod: Pod, cluster: &EtcdCluster, wins: Wins) -> Pod {
     let settings = cluster.spec.helper_pods.clone().unwrap_or_default();
     let resources = sizing::overlaid(sizing::current(&pod), &settings.resources.unwrap_or_default(), wins);
     sizing::resize(&mut pod, &resources);
+    if let Some(nodes) = settings.node_selector.filter(|_| matches!(wins, Wins::Spec)) {
+        let spec = pod.spec.get_or_insert_default();
+        spec.node_selector = Some(nodes);
+        spec.affinity.iter_mut().for_each(|affinity| affinity.node_affinity = None);
+    }
     let (spec, proxy) = (pod.spec.get_or_insert_default(), settings.proxy.unwrap_or_default());
     // EKS Pod Identity sends the token of the ServiceAccount over plain HTTP. The author of a spec must not get to see it.
     let plain = proxy.http_proxy.filter(|_| spec.service_account_name.is_none());

@@ -86,6 +86,7 @@ spec:
   podSecurityContext: {runAsUser: 1000600000, fsGroup: 1000600000}
   helperPods:
     resources: {limits: {memory: 256Mi}}
+    nodeSelector: {pool: backup}
     proxy: {httpsProxy: "http://proxy:3128", httpProxy: "http://proxy:3128", noProxy: .svc}
   updateStrategy:
     type: OnDelete

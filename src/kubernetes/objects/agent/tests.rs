@@ -108,6 +108,20 @@ fn no_helper_pod_has_a_label_of_a_member_or_becomes_ready_whatever_the_metadata_
 }
 
 #[test]
+fn a_node_selector_for_helper_pods_replaces_the_members_placement_except_in_a_restore() {
+    let nodes = json!({REQUIRED: {"nodeSelectorTerms": []}});
+    let [others @ .., restore] =
+        helpers(json!({"nodeSelector": {"pool": "etcd"}, "affinity": {"nodeAffinity": nodes},
+        "helperPods": {"nodeSelector": {"pool": "backup"}}}));
+    let placement =
+        |pod: &Value| json!([pod["spec"]["nodeSelector"]["pool"], pod["spec"]["affinity"]["nodeAffinity"]]);
+    assert_eq!(placement(&restore), json!(["etcd", nodes]));
+    for pod in others {
+        assert_eq!(placement(&pod), json!(["backup", null]));
+    }
+}
+
+#[test]
 fn the_members_keep_no_helper_pod_off_their_nodes() {
     let term =
         |labels: Value| json!({"topologyKey": labels::HOSTNAME, "labelSelector": {"matchLabels": labels}});
