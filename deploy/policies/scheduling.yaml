@@ -27,6 +27,10 @@ spec:
         !has(object.spec.nodeSelector) ||
         object.spec.nodeSelector.all(key, key in ['topology.kubernetes.io/zone'])
       message: "spec.nodeSelector may have these keys only: topology.kubernetes.io/zone"
+    - expression: >-
+        !has(object.spec.helperPods) || !has(object.spec.helperPods.nodeSelector) ||
+        object.spec.helperPods.nodeSelector.all(key, key in ['topology.kubernetes.io/zone'])
+      message: "spec.helperPods.nodeSelector may have these keys only: topology.kubernetes.io/zone"
     # It selects nodes too, by more than a list of keys could tell.
     - expression: "!has(object.spec.affinity) || !has(object.spec.affinity.nodeAffinity)"
       message: "spec.affinity.nodeAffinity is not allowed. Use spec.nodeSelector"

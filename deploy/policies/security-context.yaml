@@ -20,7 +20,7 @@ spec:
       expression: "has(object.spec.podSecurityContext)"
   validations:
     - expression: >-
-        (!has(object.spec.podSecurityContext.runAsUser) || object.spec.podSecurityContext.runAsUser != 0) &&
+        (!has(object.spec.podSecurityContext.runAsUser) || int(object.spec.podSecurityContext.runAsUser) != 0) &&
         (!has(object.spec.podSecurityContext.runAsNonRoot) || object.spec.podSecurityContext.runAsNonRoot)
       message: "spec.podSecurityContext may not allow root"
     - expression: >-

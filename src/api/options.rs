@@ -122,7 +122,7 @@ options! {
         /// that: see status.derivedQuotaBytes.
         #[schemars(range(min = 0))]
         quota_backend_bytes "quotaBackendBytes": i64, "quota-backend-bytes" 5..=7;
-        "from 0, which means etcd's default; [absent](#quota-and-storage), what the volume holds", else "2 GiB";
+        "from 0, which means etcd's default; [absent](fields.md#quota-and-storage), what the volume holds", else "2 GiB";
 
         /// `--auto-compaction-mode`.
         auto_compaction_mode "autoCompactionMode": AutoCompactionMode, "auto-compaction-mode" 5..=7;

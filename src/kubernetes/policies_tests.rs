@@ -150,6 +150,8 @@ async fn a_policy_of_the_go_operator_gets_its_runs_its_status_and_its_history() 
         let done = json!({"phase": "Complete", "completedAt": "2026-02-01T00:01:00Z"});
         scene.steps.0.writer.patch_status::<EtcdDefrag>(Effect::OtherStatus, &run, done).await.unwrap();
         assert_eq!(scene.step().await, After::Look);
+        // The fake answers a delete with the object, so only the watch tells that it is gone.
+        scene.steps.stores().removed::<EtcdDefrag>("ns", &name, &run.uid);
         assert!(matches!(scene.step().await, After::Rest(_)));
         assert_eq!(scene.defrags(), [], "it is deleted, and not made again");
         assert_eq!(status()["lastSuccessfulTime"], "2026-02-01T00:01:00Z");

@@ -126,6 +126,7 @@ fn a_tenant_may_use_what_is_listed_and_nothing_else() {
         (json!({"priorityClassName": "system-cluster-critical"}), "priorityClassName"),
         (json!({"tolerations": [{"operator": "Exists"}]}), "tolerations"),
         (json!({"nodeSelector": {"node-role.kubernetes.io/control-plane": ""}}), "nodeSelector"),
+        (json!({"helperPods": {"nodeSelector": {"pool": "other"}}}), "helperPods.nodeSelector"),
         (json!({"affinity": {"nodeAffinity": {}}}), "affinity.nodeAffinity"),
         (json!({"podSecurityContext": {"runAsUser": 0}}), "podSecurityContext"),
         (json!({"podSecurityContext": {"runAsNonRoot": false}}), "podSecurityContext"),

@@ -26,6 +26,7 @@ spec:
     clusterID: 00000000000000aa
     source:
       s3: {endpoint: "https://s3.example.com", bucket: backups, key: db/2.db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
+      allowMissingHash: true
     snapshotBefore:
       destination:
         s3: {endpoint: "https://s3.example.com", bucket: backups, key: db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
@@ -40,6 +41,7 @@ spec:
           credentialsSecretRef: {name: s3}
           region: eu-1
           forcePathStyle: true
+        allowMissingHash: true
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}

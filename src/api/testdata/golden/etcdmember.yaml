@@ -46,6 +46,7 @@ spec:
         credentialsSecretRef: {name: s3}
         region: eu-1
         forcePathStyle: true
+      allowMissingHash: true
 status:
   observedGeneration: 1
   memberID: fffffffffffffffe
