@@ -18,7 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("pki", &[]),
     ("etcd", &["core", "pki", "failpoints"]),
     ("kubernetes", &["access", "core", "api", "pki", "failpoints"]),
-    ("backup", &["core", "etcd"]),
+    ("backup", &["core", "etcd", "pki"]),
     ("actors", &["core", "etcd", "kubernetes"]),
     ("kubectl", &["access", "core", "api", "etcd"]),
     ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),

@@ -143,6 +143,10 @@ impl Bucket {
             _ if why.contains("lookup address") || why.contains("not valid for name") => {
                 ". Check s3.endpoint. If the store has no host name for each bucket, set forcePathStyle: true"
             }
+            _ if why.contains("UnknownIssuer") => {
+                ". Put the store's CA into ca.crt of the credentials Secret"
+            }
+            _ if why.contains("400 Bad Request") || why.contains("redirect") => ". Check s3.region",
             _ => "",
         };
         Failure::Passing(format!("cannot {what} {}{}: {why}{hint}", self.uri(), self.route))

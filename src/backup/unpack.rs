@@ -77,7 +77,12 @@ impl Format {
 pub(crate) async fn open(place: &Arc<dyn Place>) -> Result<Content, Failure> {
     let found = place.find().await?;
     let uri = place.uri();
-    let size = found.ok_or_else(|| Failure::Passing(format!("there is no snapshot at {uri}")))?.size;
+    let advice = if uri.starts_with("s3:") {
+        ". Check s3.key, s3.bucket, and that s3.endpoint does not repeat the bucket"
+    } else {
+        ""
+    };
+    let size = found.ok_or_else(|| Failure::Passing(format!("there is no snapshot at {uri}{advice}")))?.size;
     let (mut rest, mut head) = (place.read(0).await?.fuse(), Vec::new());
     while head.len() < HEAD
         && let Some(piece) = rest.next().await
@@ -192,6 +197,11 @@ impl Search {
             entries.try_for_each(|entry| {
                 let mut entry = entry?;
                 let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+                // The library would take the map of its holes for content.
+                if name.contains("GNUSparseFile.") {
+                    self.skip(&name, &Damage::Packed("tar's sparse pax format"));
+                    return Ok(());
+                }
                 self.file(&name, &mut entry, depth)
             })
         });

@@ -281,7 +281,10 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
                 return Some(PodTrouble::ImagePull(format!("image {} cannot be pulled", image(pod, state))));
             }
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
-                return Some(PodTrouble::CannotStart(words(message)));
+                let said = words(message);
+                let as_root = said.contains("image will run as root");
+                let advice = if as_root { ". Set spec.podSecurityContext.runAsUser" } else { "" };
+                return Some(PodTrouble::CannotStart(format!("{said}{advice}")));
             }
             _ => {}
         }

@@ -56,11 +56,21 @@ impl Certificate {
             .map_err(|error| format!("it is not an X.509 certificate ({})", X509Error::from(error)))?;
         let tbs = &parsed.tbs_certificate;
         let mut attributes = tbs.subject.iter_attributes().chain(tbs.issuer.iter_attributes());
+        let usages = tbs.extended_key_usage().ok().flatten();
+        let usages = usages.iter().flat_map(|usages| &usages.value.other);
+        let kinds = tbs
+            .subject
+            .iter_attributes()
+            .chain(tbs.issuer.iter_attributes())
+            .map(|one| one.attr_type().as_bytes());
+        let extended = tbs.extensions().iter().map(|one| one.oid.as_bytes());
+        let mut oids = kinds.chain(extended).chain(usages.map(|oid| oid.as_bytes()));
         let faults = [
             (!rest.is_empty(), "other data follows it in its PEM block"),
             (!has_envelope(der), "its DER encoding is damaged"),
             (tbs.version.0 > X509Version::V3.0, "its X.509 version is unknown"),
             (tbs.raw_serial().first().is_none_or(|first| *first >= 0x80), "its serial number is negative"),
+            (!oids.all(fits_go), "it has an OID with a number above 2^31, which etcd cannot parse"),
             (!attributes.all(is_text), "its subject or issuer has a string that is not valid for its type"),
         ];
         if let Some((_, why)) = faults.into_iter().find(|(found, _)| *found) {
@@ -202,6 +212,11 @@ fn has_envelope(der: &[u8]) -> bool {
         && matches!(signature.header.raw_tag(), Some([0x03]))
         && signature.data.first() == Some(&0)
         && inner.is_some_and(|inner| inner.data == algorithm.data)
+}
+
+/// Whether each number of an encoded OID has 31 bits at most. A byte holds seven, and its top bit says that more follow.
+fn fits_go(oid: &[u8]) -> bool {
+    oid.split_inclusive(|byte| *byte < 0x80).all(|arc| arc.len() < 5 || matches!(arc, [..0x88, _, _, _, _]))
 }
 
 /// Whether Go can read this part of a subject or an issuer.

@@ -3,8 +3,9 @@
 use std::{fmt, sync::Arc};
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, SignatureAlgorithm,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore,
+    SignatureAlgorithm, SignatureScheme,
+    client::WebPkiServerVerifier,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     pki_types::{CertificateDer, ServerName, UnixTime},
     sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey},
@@ -39,6 +40,28 @@ const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
 /// # Errors
 /// What is wrong with one of the files, in words.
 pub fn client_config(ca: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<ClientConfig, String> {
+    config(ca, identity, None)
+}
+
+/// A client of an object store. It trusts what webpki verifies by `roots`, and what Go's rules verify by `ca`.
+///
+/// # Errors
+/// What is wrong with `ca`, in words.
+pub fn store_config(roots: &[CertificateDer<'static>], ca: &[u8]) -> Result<ClientConfig, String> {
+    let mut all = RootCertStore::empty();
+    all.add_parsable_certificates(
+        roots.iter().cloned().chain(blocks(ca).into_iter().map(|block| block.der.into())),
+    );
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(all), provider).build();
+    config(ca, None, Some(webpki.map_err(|error| error.to_string())?))
+}
+
+fn config(
+    ca: &[u8],
+    identity: Option<(&[u8], &[u8])>,
+    webpki: Option<Arc<WebPkiServerVerifier>>,
+) -> Result<ClientConfig, String> {
     // `ca` may join several Secrets. A bad certificate in one must not lock the client out.
     let roots: Vec<_> = blocks(ca).iter().filter_map(|block| Certificate::parse(&block.der).ok()).collect();
     if roots.is_empty() {
@@ -48,7 +71,7 @@ pub fn client_config(ca: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<Clie
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { roots }));
+        .with_custom_certificate_verifier(Arc::new(Verifier { roots, webpki }));
     let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let (leaf, rest) = presented(Some(certificate))?;
     let key = Key(Arc::new(PrivateKey::read(Some(key))?.pair(&leaf.key)?));
@@ -85,6 +108,8 @@ fn untrusted(why: String) -> Error {
 
 struct Verifier {
     roots: Vec<Certificate>,
+    /// What it accepts needs no further check.
+    webpki: Option<Arc<WebPkiServerVerifier>>,
 }
 
 impl Verifier {
@@ -129,9 +154,14 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         rest: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _ocsp: &[u8],
+        ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(Ok(verified)) =
+            self.webpki.as_ref().map(|webpki| webpki.verify_server_cert(leaf, rest, name, ocsp, now))
+        {
+            return Ok(verified);
+        }
         self.verify(leaf, rest, &name.to_str(), now.as_secs()).map_err(untrusted)?;
         Ok(ServerCertVerified::assertion())
     }

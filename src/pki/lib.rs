@@ -28,7 +28,7 @@ use crate::{
     names::Name,
     private_key::PrivateKey,
 };
-pub use client::{Untrusted, client_config};
+pub use client::{Untrusted, client_config, store_config};
 pub use issue::{Issued, Request, Signer, authority, issue};
 
 /// The label of a PEM block with a certificate.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_operator_pki::store_config;
 use http::{HeaderValue, Method, StatusCode, header::IF_NONE_MATCH};
 use object_store::{
     ClientOptions, Error, ObjectStoreExt,
@@ -24,22 +25,25 @@ const SILENCE: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn build(proxies: Proxies) -> Result<HttpClient, Failure> {
-    let bad = |error: reqwest::Error| {
-        let cause = super::with_cause(&error);
+    let unusable = |cause: String| {
         Failure::Passing(format!("ca.crt in the S3 credentials Secret is not usable: {cause}"))
     };
+    let bad = |error: reqwest::Error| unusable(super::with_cause(&error));
     // The image has no CA certificates.
-    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-    let mut roots: Vec<Certificate> = public.filter_map(|root| Certificate::from_der(root).ok()).collect();
+    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
     let own = optional("S3_CA").unwrap_or_default();
     let own: String = own.lines().flat_map(|line| [trim(line), "\n"]).collect();
-    roots.extend(Certificate::from_pem_bundle(own.as_bytes()).map_err(bad)?);
-    let client = reqwest::Client::builder()
+    let builder = reqwest::Client::builder();
+    let builder = if Certificate::from_pem_bundle(own.as_bytes()).map_err(bad)?.is_empty() {
+        builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
+    } else {
+        builder.tls_backend_preconfigured(store_config(public, own.as_bytes()).map_err(unusable)?)
+    };
+    let client = builder
         .user_agent(concat!("etcd-operator-agent/", env!("CARGO_PKG_VERSION")))
         .http1_only()
         .connect_timeout(CONNECT_TIMEOUT)
         .read_timeout(SILENCE)
-        .tls_certs_only(roots)
         .proxy(Proxy::custom(move |url| proxies.choose(url)))
         .build();
     Ok(HttpClient::new(client.map_err(bad)?))

@@ -201,6 +201,9 @@ through constraints-of-intermediate "$NC,excluded;DNS:.ns.svc" '' "$OUTSIDE"
 below constraints-unknown "$NC,permitted;RID:1.2.3" '' 'critical extension 2.5.29.30'
 below constraints-unknown-optional "$CA + nameConstraints=permitted;RID:1.2.3" ''
 leaf extension-unknown p256 "$SAN + 1.2.3.4=DER:0500 + certificatePolicies=critical,1.2.3"
+leaf extension-largest-oid p256 "$SAN + 1.2.2147483647=DER:0500"
+leaf extension-uuid-oid p256 "$SAN + 2.25.329800735698586629295641978511506172918=DER:0500" 'OID with a number above'
+leaf usage-large-oid p256 "$SAN + extendedKeyUsage=serverAuth,clientAuth,1.2.2147483648" 'OID with a number above'
 leaf extension-critical p256 "$SAN + 1.2.3.4=critical,DER:0500" 'critical extension 1.2.3.4'
 leaf extension-critical-key-id p256 "$SAN + subjectKeyIdentifier=critical,hash" 'must not be critical'
 POLICY="$CA + policyConstraints=critical,requireExplicitPolicy:0 + certificatePolicies"

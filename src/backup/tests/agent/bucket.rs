@@ -33,10 +33,14 @@ impl Store {
         ];
         let (certificate, key) = (folder.0.join("crt"), folder.0.join("key"));
         if tls {
-            let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-            fs::write(&certificate, own.cert.pem()).unwrap();
-            fs::write(&key, own.signing_key.serialize_pem()).unwrap();
-            env.push(("S3_CA", own.cert.pem()));
+            // Its own CA, as `openssl req -x509` makes it.
+            let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            let pair = rcgen::KeyPair::generate().unwrap();
+            let own = params.self_signed(&pair).unwrap().pem();
+            fs::write(&certificate, &own).unwrap();
+            fs::write(&key, pair.serialize_pem()).unwrap();
+            env.push(("S3_CA", own));
         }
         let files = tls.then_some((&*certificate, &*key));
         let store = ObjectStore::start([127, 0, 0, 1].into(), &folder.0, files).await.unwrap();

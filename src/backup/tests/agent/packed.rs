@@ -91,6 +91,7 @@ async fn a_packed_file_that_cannot_be_restored_is_refused_with_its_cause() {
         ("(gzip -c one.db | head -c -8; echo 1234567) >out", "its gzip data is damaged"),
         ("(zstd -c one.db | head -c -4; echo 123) >out", "its zstd data is damaged"),
         ("zip -0 - one.db | LC_ALL=C sed s/xxxx/xxxy/ >out", "its zip data is damaged"),
+        ("cp one.db d; truncate -s +1M d/one.db; tar cS --format=pax d/one.db >out", "sparse pax format"),
         ("xz -c one.db >out", "packed with xz"),
         ("tar cj one.db >out", "packed with bzip2"),
         ("zip -Z bzip2 out.zip one.db", "one.db: it is packed with BZIP2"),

@@ -36,7 +36,8 @@ pub fn verification_pod(
     let size = artifact.and_then(|artifact| u64::try_from(artifact.size_bytes?).ok());
     let size = size.unwrap_or_else(|| EtcdOptions::quota(cluster.spec.options.as_ref()));
     // The copy, and what etcdutl makes of it.
-    let room = Quantity(format!("{}Mi", 2 * size.div_ceil(1 << 20) + SPARE));
+    let mebibytes = 2 * size.div_ceil(1 << 20) + SPARE;
+    let room = Quantity(format!("{mebibytes}Mi"));
 
     let mut given = Given::default();
     given.snapshot(snapshot, sample.uid);
@@ -80,6 +81,8 @@ pub fn verification_pod(
     let limits = resources.limits.get_or_insert_default();
     limits.remove("memory");
     limits.extend(sizing::member_limit(cluster, "memory").map(|limit| ("memory".to_owned(), limit.clone())));
+    // Else a LimitRange may add one below the request. The agent's copy and the logs count too.
+    limits.insert(sizing::SCRATCH.to_owned(), Quantity(format!("{}Mi", mebibytes + SPARE)));
     resources.requests.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), room);
     sizing::resize(&mut pod, &resources);
     Ok(configured(pod, cluster, Wins::Spec))

@@ -97,9 +97,10 @@ pub(super) fn current(pod: &Pod) -> ResourceRequirements {
 
 /// The same helper Pod with the resources of a member, which the LimitRanges of the namespace are known to accept.
 pub(crate) fn sized_as_member(mut pod: Pod, cluster: &EtcdCluster) -> Pod {
-    let mut scratch = current(&pod).requests.unwrap_or_default();
-    scratch.retain(|name, _| name == SCRATCH);
-    let scratch = ResourceRequirements { requests: Some(scratch), ..Default::default() };
+    let mut scratch = current(&pod);
+    for amounts in scratch.requests.iter_mut().chain(&mut scratch.limits) {
+        amounts.retain(|name, _| name == SCRATCH);
+    }
     resize(&mut pod, &overlaid(resources(cluster.spec.resources.clone()), &scratch, Wins::Larger));
     pod
 }

@@ -169,6 +169,15 @@ fn every_container_states_each_request_and_limit_that_members_state_and_no_more_
 }
 
 #[test]
+fn a_sample_restore_leaves_no_limit_on_its_scratch_space_to_a_limit_range() {
+    let resources = &helpers(json!({}))[3]["spec"]["containers"][0]["resources"];
+    assert_eq!(
+        ["requests", "limits"].map(|part| &resources[part]["ephemeral-storage"]),
+        ["4352Mi", "4608Mi"]
+    );
+}
+
+#[test]
 fn given_resources_replace_single_defaults_and_a_restore_keeps_at_least_those_of_a_member() {
     let [snapshot, .., restore] = helpers(json!({"resources": {"limits": {"cpu": "2", "memory": "1Gi"}},
         "helperPods": {"resources": {"requests": {"memory": "2Gi"}, "limits": {"cpu": "30m"}}}}));
