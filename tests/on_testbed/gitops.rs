@@ -12,14 +12,15 @@ use crate::support::{
     shell::sh,
 };
 
-/// Installs or upgrades a release of the cluster `db` and a schedule, and waits for it. Returns what helm printed.
-async fn release(scene: &Scene, spec: Value) -> String {
+/// Installs or upgrades a release of the cluster `db`, and waits for it. Returns what helm printed.
+async fn release(scene: &Scene, spec: Value, with_schedule: bool) -> String {
     let namespace = scene.namespace.name();
     let chart = format!("{}/{namespace}", env!("CARGO_TARGET_TMPDIR"));
     fs::create_dir_all(format!("{chart}/templates")).unwrap();
     fs::write(format!("{chart}/Chart.yaml"), "{apiVersion: v2, name: db, version: 0.0.1}").unwrap();
     let schedule = json!({"clusterRef": {"name": "db"}, "schedule": "@yearly", "destination": {"pvc": {"claimName": "c"}}});
-    for (kind, spec) in [("EtcdCluster", spec), ("EtcdSnapshotSchedule", schedule)] {
+    let schedule = with_schedule.then_some(("EtcdSnapshotSchedule", schedule));
+    for (kind, spec) in [("EtcdCluster", spec)].into_iter().chain(schedule) {
         let object =
             json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": "db"}, "spec": spec});
         fs::write(format!("{chart}/templates/{kind}.yaml"), object.to_string()).unwrap();
@@ -40,14 +41,15 @@ async fn helm_waits_for_a_cluster_and_fails_on_one_that_is_stuck() {
     let judged = async || health(&json!(scene.get("db").await)).unwrap();
 
     let mut spec = json!({"version": VERSION, "replicas": 1, "progressDeadlineSeconds": 10, "nodeSelector": {"no": "such"}});
-    let said = release(&scene, spec.clone()).await;
+    // A schedule would wait for its cluster to form, and helm for the schedule.
+    let said = release(&scene, spec.clone(), false).await;
     assert!(said.contains("status: Failed"), "{said}");
     says_within(&scene, "db", [conditions::STALLED, "True", "BootstrapFailed", "didn't match"], LIMIT).await;
     assert_eq!(judged().await, "Failed Degraded");
 
     // The failure of the former spec must not fail its correction.
     spec = json!({"version": VERSION, "replicas": 1});
-    let said = release(&scene, spec.clone()).await;
+    let said = release(&scene, spec.clone(), true).await;
     assert!(said.contains("STATUS: deployed"), "{said}");
     settled(&scene.get("db").await, 1).unwrap();
     assert_eq!(judged().await, "Current Healthy");
@@ -57,7 +59,7 @@ async fn helm_waits_for_a_cluster_and_fails_on_one_that_is_stuck() {
 
     spec["progressDeadlineSeconds"] = json!(10);
     spec["nodeSelector"] = json!({"no": "such"});
-    let said = release(&scene, spec).await;
+    let said = release(&scene, spec, true).await;
     assert!(said.contains("status: Failed"), "{said}");
     says_within(&scene, "db", [conditions::STALLED, "True", "DeadlineExceeded", ""], LIMIT).await;
 

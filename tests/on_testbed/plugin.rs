@@ -30,7 +30,8 @@ pub(crate) async fn plugin(scene: &Scene, words: &[String]) -> (Result<u8, Failu
     let arguments = place.into_iter().chain([kubeconfig]).chain(words.iter().map(Into::into));
     let arguments = Arguments::try_parse_from(arguments).unwrap_or_else(|e| panic!("{words:?}: {e}"));
     let mut out = Vec::new();
-    let result = run(arguments, &mut Screen::plain(&mut out)).await;
+    // On the heap: a debug build copies the future into the frame of each caller, which overflows the stack.
+    let result = Box::pin(run(arguments, &mut Screen::plain(&mut out))).await;
     (result, String::from_utf8(out).unwrap())
 }
 

@@ -18,6 +18,10 @@ patches:
       spec:
         template:
           spec:
+            # Unlike the operator's image, busybox names no user.
+            securityContext:
+              runAsUser: 65532
+              runAsGroup: 65532
             nodeSelector:
               kubernetes.io/os: linux
               kubernetes.io/arch: ARCHITECTURE

@@ -142,7 +142,7 @@ async fn migrated(source: Source, secure: bool) -> (Scene, Writer, u64) {
     if let Some(line) = &restart {
         let words: Vec<String> =
             line.replace("-n shop", "").split_whitespace().skip(2).map(str::to_owned).collect();
-        Box::pin(plugin(&scene, &words)).await.0.unwrap();
+        plugin(&scene, &words).await.0.unwrap();
     } else {
         scene.api::<Pod>().delete("db-1", &DeleteParams::default()).await.unwrap();
     }
