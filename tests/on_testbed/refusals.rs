@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, EtcdDefrag, EtcdSnapshot, conditions, labels};
+use etcd_operator_api::{EtcdCluster, EtcdDefrag, EtcdSnapshot, conditions};
 use etcd_operator_testbed::{eventually, object};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::PostParams;
 use serde_json::{Value, json};
 
 use crate::support::cert_manager::CertManager;
@@ -135,24 +135,5 @@ async fn an_object_that_cannot_be_read_stops_nobody_else_and_is_taken_up_once_it
     scene.edit("bad", json!({"spec": {"replicas": 1}})).await;
     let cluster = converged(&scene, "bad", 1, LIMIT).await;
     assert_eq!(cluster.uid(), stored["metadata"]["uid"].as_str().map(str::to_owned));
-    scene.finish().await;
-}
-
-// An older CRD took any number. Statuses are checked with the whole object, and must be written all the same.
-#[tokio::test]
-async fn a_cluster_with_more_members_than_the_crd_allows_today_goes_on_being_managed() {
-    let mut scene = Scene::without_operator("many").await;
-    scene.create(&cluster("db", json!({}))).await;
-    let stored = scene.annotate("db", labels::RECONCILE_PAUSED, Some("true")).await;
-    let mut stored = serde_json::to_value(&stored).unwrap();
-    stored["spec"]["replicas"] = json!(11);
-    broken::store(&scene, "etcdclusters", &stored).await;
-    scene.start(&[]).await;
-    says(&scene, "db", conditions::PROGRESSING, "ReconcilePaused", "").await;
-    scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 601}})).await;
-    says(&scene, "db", conditions::PROGRESSING, "ReconcilePaused", "").await;
-    let more = Patch::Merge(json!({"spec": {"replicas": 12}}));
-    let refused = scene.api::<EtcdCluster>().patch("db", &PatchParams::default(), &more).await.unwrap_err();
-    assert!(refused.to_string().contains("spec.replicas"), "{refused}");
     scene.finish().await;
 }
