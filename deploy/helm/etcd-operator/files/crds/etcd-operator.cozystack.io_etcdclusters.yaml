@@ -668,6 +668,11 @@ spec:
               helperPods:
                 description: Resources and proxy of the Pods that take, restore, verify and delete snapshots. A change restarts no member.
                 properties:
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    description: Replaces the members' nodeSelector and node affinity. `{}` allows every node. A restore always runs where its member may.
+                    type: object
                   proxy:
                     description: The HTTP proxy through which they reach the object store. They always reach etcd directly.
                     properties:
