@@ -15,6 +15,7 @@ use crate::{
     Error, chain,
     credentials::basic,
     kubeconfig::{Origin, roots},
+    proxy::Proxy,
     transport::Transport,
 };
 
@@ -137,7 +138,7 @@ impl Issuer {
         let url: Uri = request.uri().clone();
         let mut config = Config::new(url.clone());
         config.root_cert.clone_from(&self.roots);
-        let transport = Transport::new(&config, None)?;
+        let transport = Transport::new(&config, Proxy::of_environment(&config.cluster_url)?)?;
         let exchange = async {
             let (head, body) = transport.send(request, None).await?.into_parts();
             let bytes = Limited::new(body, MAX_BODY).collect().await?.to_bytes();
