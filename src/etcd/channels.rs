@@ -10,11 +10,13 @@ use std::{
 
 use etcd_operator_core::{etcd::EtcdFailure, ids::Uid, observed::Endpoint};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
-use crate::{dial::Dialer, tls::TlsConfig};
+use crate::{
+    dial::{Dialer, Lazy},
+    tls::TlsConfig,
+};
 
-/// Minimum time between searches for idle channels. They must be dropped before etcd counts their pings as abuse.
+/// Minimum time between searches for idle channels.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum age of a TLS channel. Only a handshake shows which certificate a member presents, and there is no signal when the
@@ -49,7 +51,7 @@ struct Entry {
     address: SocketAddr,
     server_name: String,
     tls: Option<Arc<TlsConfig>>,
-    channel: Channel,
+    channel: Lazy,
     made: Instant,
     used: Instant,
 }
@@ -73,8 +75,8 @@ impl Channels {
         Self { table, max_idle, closed: Box::new(closed) }
     }
 
-    /// The channel to this target's Pod, created if there is none. Needs a Tokio runtime.
-    pub(crate) fn get(&self, dialer: &Dialer, target: &Endpoint) -> Result<Channel, EtcdFailure> {
+    /// The channel to this target's Pod, created if there is none.
+    pub(crate) fn get(&self, dialer: &Dialer, target: &Endpoint) -> Result<Lazy, EtcdFailure> {
         let (now, tls) = (Instant::now(), dialer.tls(target));
         let mut table = self.lock();
         if now.duration_since(table.swept) >= SWEEP_INTERVAL.min(dialer.deadlines().idle) {

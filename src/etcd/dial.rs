@@ -10,17 +10,20 @@ use std::{
 };
 
 use etcd_operator_core::{etcd::EtcdFailure, ids::MemberName, observed::Endpoint, time::timeouts};
-use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
-use tonic::transport::{Channel, Endpoint as Transport, Uri};
+use futures::FutureExt as _;
+use socket2::TcpKeepalive;
+use tonic::{ConnectError, transport::Endpoint as Transport};
+use tower::BoxError;
 
 use crate::{
     classify,
+    connection::Connection,
+    rpc::{Channel, boxed},
     tls::{self, Connector, Handshake, TlsConfig},
     tunnel::{Stream, Tunnel},
 };
 
-/// The kernel ends a standing connection after 6 s of silence. It costs the process nothing, unlike HTTP/2 pings, of which
+/// The kernel ends a connection for reads after 6 s of silence. It costs the process nothing, unlike HTTP/2 pings, of which
 /// etcd allows only one in 5 s.
 const TCP_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(3))
@@ -37,9 +40,7 @@ pub struct Deadlines {
     pub read: Duration,
     /// One membership call, without the check that comes before it.
     pub membership: Duration,
-    /// Interval of HTTP/2 pings, also on an idle connection, so that a dead connection is found before a call needs it. etcd
-    /// counts every ping on an idle connection but the first, and closes the connection at the third counted ping. So this
-    /// must exceed a quarter of [`Deadlines::idle`]. etcd also requires at least 5 s between pings.
+    /// Interval of HTTP/2 pings on the connection of a change or a long call. etcd requires at least 5 s between them.
     pub keep_alive: Duration,
     /// How long a ping may stay unanswered.
     pub keep_alive_timeout: Duration,
@@ -125,14 +126,15 @@ impl Dialer {
         self.certificates.tls_for(&target.member)
     }
 
-    /// A channel that connects on its first call, and reconnects when the connection is lost.
-    ///
-    /// For reads only: a process that took over the address between two calls would answer the second.
-    pub(crate) fn lazy(&self, target: &Endpoint, tls: Option<&TlsConfig>) -> Result<Channel, EtcdFailure> {
-        let (endpoint, tls) = (self.endpoint(target, tls.is_some())?, handshake_with(target, tls)?);
-        let (tunnel, target, limit) = (self.tunnel.clone(), target.clone(), self.deadlines.connect);
-        let open = move || connect(tunnel.clone(), target.clone(), limit);
-        Ok(endpoint.connect_with_connector_lazy(Connector::new(open, tls)))
+    /// A connection that is made by its first call. See [`Lazy`].
+    pub(crate) fn lazy(&self, target: &Endpoint, tls: Option<&TlsConfig>) -> Result<Lazy, EtcdFailure> {
+        Ok(Lazy(Arc::new(LazyState {
+            tunnel: self.tunnel.clone(),
+            target: target.clone(),
+            limit: self.deadlines.connect,
+            tls: handshake_with(target, tls)?.map(|(handshake, _)| handshake),
+            last: tokio::sync::Mutex::default(),
+        })))
     }
 
     /// A channel over exactly one connection, made now. When it is lost, calls fail with "not
@@ -140,34 +142,13 @@ impl Dialer {
     pub(crate) async fn single(&self, target: &Endpoint) -> Result<Channel, EtcdFailure> {
         let tls = handshake_with(target, self.tls(target)?.as_deref())?;
         let endpoint = self.endpoint(target, tls.is_some())?.connect_timeout(self.deadlines.connect);
-        let stream = connect(self.tunnel.clone(), target.clone(), self.deadlines.connect).await;
+        let stream = connect(self.tunnel.as_ref(), target, self.deadlines.connect, None).await;
         let mut once = Some(stream.map_err(|why| {
             EtcdFailure::Unreachable(format!("member {} at {}: {why}", target.member, target.address))
         })?);
         let open = move || ready(once.take().ok_or_else(|| io::ErrorKind::NotConnected.into()));
         let connected = endpoint.connect_with_connector(Connector::new(open, tls)).await;
-        connected.map_err(|e| classify::connect_error(&e, target))
-    }
-
-    /// A connection for HTTP/2 that ends when the member's node is silent, and the origin of its requests.
-    pub(crate) async fn standing(&self, target: &Endpoint) -> Result<(Box<dyn Stream>, Uri), EtcdFailure> {
-        let tls = handshake_with(target, self.tls(target)?.as_deref())?;
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        let connected = async {
-            let origin = format!("{scheme}://{}", target.address).parse().map_err(io::Error::other)?;
-            let stream = TcpStream::connect(target.address).await?;
-            stream.set_nodelay(true)?;
-            SockRef::from(&stream).set_tcp_keepalive(&TCP_KEEPALIVE)?;
-            let stream: Box<dyn Stream> = Box::new(stream);
-            match tls {
-                Some((handshake, host)) => Ok((handshake.connect(&host, stream).await?, origin)),
-                None => Ok((stream, origin)),
-            }
-        };
-        let connected = tokio::time::timeout(self.deadlines.read, connected).await;
-        connected.unwrap_or_else(|late| Err(late.into())).map_err(|why: io::Error| {
-            EtcdFailure::Unreachable(format!("member {} at {}: {why}", target.member, target.address))
-        })
+        connected.map(boxed).map_err(|e| classify::connect_error(&e, target))
     }
 
     /// A connection for HTTP/1. Without TLS etcd takes HTTP/2 for gRPC.
@@ -175,11 +156,8 @@ impl Dialer {
         let tls = self.tls(target)?.map(|tls| Handshake::with_alpn(&tls, b"http/1.1"));
         let tls = tls.transpose().map_err(|why| tls_setup_failure(target, &why))?;
         let connected = async {
-            let stream = connect(self.tunnel.clone(), target.clone(), self.deadlines.connect).await?;
-            match tls {
-                Some(tls) => tls.connect(&target.server_name, stream).await,
-                None => Ok(stream),
-            }
+            let stream = connect(self.tunnel.as_ref(), target, self.deadlines.connect, None).await?;
+            secure(stream, tls.as_ref(), target).await
         };
         connected.await.map_err(|why: io::Error| {
             EtcdFailure::Unreachable(format!("member {} at {}: {why}", target.member, target.address))
@@ -205,20 +183,78 @@ impl Dialer {
         Ok(tls::endpoint(&target.address.to_string(), tls)
             .map_err(|e| tls_setup_failure(target, &classify::chain(&e)))?
             .http2_keep_alive_interval(d.keep_alive)
-            .keep_alive_timeout(d.keep_alive_timeout)
-            .keep_alive_while_idle(true))
+            .keep_alive_timeout(d.keep_alive_timeout))
     }
 }
 
-async fn connect(tunnel: Option<Tunnel>, target: Endpoint, limit: Duration) -> io::Result<Box<dyn Stream>> {
+/// A connection to a member that is made when it is needed, and again when it is lost. Clones share it.
+///
+/// For reads only: a process that took over the address between two calls would answer the second.
+#[derive(Clone)]
+pub(crate) struct Lazy(Arc<LazyState>);
+
+struct LazyState {
+    tunnel: Option<Tunnel>,
+    target: Endpoint,
+    limit: Duration,
+    tls: Option<Handshake>,
+    /// Locked while it is being made, so that concurrent calls share it.
+    last: tokio::sync::Mutex<Option<Connection>>,
+}
+
+impl Lazy {
+    /// The open connection, or a new one. A [`ConnectError`] proves that nothing was sent.
+    pub(crate) async fn connection(&self) -> Result<Connection, BoxError> {
+        let LazyState { tunnel, target, limit, tls, last } = &*self.0;
+        let mut last = last.lock().await;
+        if let Some(open) = last.as_ref().filter(|connection| connection.is_open()) {
+            return Ok(open.clone());
+        }
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let origin = format!("{scheme}://{}", target.address).parse()?;
+        let opened = Box::pin(async {
+            let failed = |error: io::Error| ConnectError(error.into());
+            let stream =
+                connect(tunnel.as_ref(), target, *limit, Some(&TCP_KEEPALIVE)).await.map_err(failed)?;
+            let stream = secure(stream, tls.as_ref(), target).await.map_err(failed)?;
+            Ok::<_, BoxError>(Connection::open(stream, origin).await?)
+        });
+        Ok(last.insert(opened.await?).clone())
+    }
+
+    pub(crate) fn channel(self) -> Channel {
+        boxed(tower::service_fn(move |request| {
+            let lazy = self.clone();
+            async move { lazy.connection().await?.call(request).await }.boxed()
+        }))
+    }
+}
+
+async fn connect(
+    tunnel: Option<&Tunnel>,
+    target: &Endpoint,
+    limit: Duration,
+    keepalive: Option<&TcpKeepalive>,
+) -> io::Result<Box<dyn Stream>> {
     let connected = async {
         match tunnel {
-            Some(tunnel) => tunnel.connect(&target).await,
-            None => tls::tcp(target.address).await,
+            Some(tunnel) => tunnel.connect(target).await,
+            None => tls::tcp(target.address, keepalive).await,
         }
     };
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
     tokio::time::timeout(limit, connected).await.map_err(late)?
+}
+
+async fn secure(
+    stream: Box<dyn Stream>,
+    tls: Option<&Handshake>,
+    target: &Endpoint,
+) -> io::Result<Box<dyn Stream>> {
+    match tls {
+        Some(tls) => tls.connect(&target.server_name, stream).await,
+        None => Ok(stream),
+    }
 }
 
 fn handshake_with(
@@ -252,12 +288,5 @@ mod tests {
         );
         let endpoint = Dialer::default().endpoint(&target, false).unwrap();
         assert_eq!(endpoint.uri().to_string(), "http://[fd00::7]:2379/");
-    }
-
-    #[test]
-    fn an_idle_channel_is_dropped_before_etcd_counts_its_pings_as_abuse() {
-        let d = Deadlines::default();
-        assert!(d.keep_alive * 4 > d.idle, "the fourth ping on an idle connection makes etcd close it");
-        assert!(d.keep_alive >= Duration::from_secs(5));
     }
 }

@@ -4,7 +4,6 @@ use std::{fmt, future::Future, sync::Arc, time::Duration};
 
 use etcd_operator_core::{etcd::EtcdFailure, ids::MemberName, observed::Endpoint, time::Time};
 use tokio::time::timeout;
-use tonic::transport::Channel;
 
 use crate::{
     channels::Channels,
@@ -13,7 +12,7 @@ use crate::{
     dial::{Deadlines, Dialer},
     metrics::{CallObserver, PendingCall},
     ports::{MemberReader, MembershipWriter},
-    rpc::{Responder, Rpc, Transport},
+    rpc::{Channel, Responder, Rpc},
 };
 
 /// Where the time of a [`etcd_operator_core::etcd::Probe`] comes from.
@@ -93,7 +92,7 @@ impl Etcd {
     /// safe because etcd checks the token before it handles the request.
     pub(crate) async fn call<T, F>(
         &self,
-        call: &Call<'_, impl Transport>,
+        call: &Call<'_>,
         send: impl Fn(Rpc) -> F + Send + Sync,
     ) -> Result<T, CallError>
     where
@@ -130,7 +129,7 @@ impl Etcd {
     /// [`Etcd::call`] that times out after `call.limit`.
     pub(crate) async fn timed_call<T, F>(
         &self,
-        call: &Call<'_, impl Transport>,
+        call: &Call<'_>,
         send: impl Fn(Rpc) -> F + Send + Sync,
     ) -> Result<T, EtcdFailure>
     where
@@ -151,7 +150,21 @@ impl Etcd {
     where
         F: Future<Output = Result<T, etcd_client::Error>> + Send,
     {
-        let channel = self.channels.get(&self.dialer, target)?;
+        let channel = self.channels.get(&self.dialer, target)?.channel();
+        self.timed_call(&Call { channel, target, limit }, send).await
+    }
+
+    /// [`Etcd::timed_call`] over its own connection, whose pings keep a tunnel open and notice when it is silent.
+    pub(crate) async fn long_call<T, F>(
+        &self,
+        target: &Endpoint,
+        limit: Duration,
+        send: impl Fn(Rpc) -> F + Send + Sync,
+    ) -> Result<T, EtcdFailure>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>> + Send,
+    {
+        let channel = self.dialer.single(target).await?;
         self.timed_call(&Call { channel, target, limit }, send).await
     }
 }
@@ -163,8 +176,8 @@ impl fmt::Debug for Etcd {
 }
 
 /// Where a call goes, and its timeout.
-pub(crate) struct Call<'a, C = Channel> {
-    pub(crate) channel: C,
+pub(crate) struct Call<'a> {
+    pub(crate) channel: Channel,
     pub(crate) target: &'a Endpoint,
     /// The timeout, which is also sent to the server.
     pub(crate) limit: Duration,

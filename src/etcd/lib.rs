@@ -12,6 +12,7 @@
 mod channels;
 mod checksum;
 mod classify;
+mod connection;
 mod credentials;
 mod dial;
 mod downgrade;

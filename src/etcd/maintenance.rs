@@ -227,7 +227,7 @@ impl Etcd {
             // Over TLS an error arrives in place of the first chunk, and it may only ask for a login.
             Ok(Snapshot { first: rest.message().await?, rest })
         };
-        self.pooled_call(target, NO_LIMIT, call).await
+        self.long_call(target, NO_LIMIT, call).await
     }
 
     /// Rewrites this member's database file without its free pages. The member serves no requests meanwhile.
@@ -236,7 +236,7 @@ impl Etcd {
     /// After a timeout the defragmentation may still be running.
     pub async fn defragment(&self, target: &Endpoint, limit: Duration) -> Result<(), EtcdFailure> {
         let call = |rpc: Rpc| async move { rpc.client().await?.defragment().await };
-        self.pooled_call(target, limit, call).await.map(drop)
+        self.long_call(target, limit, call).await.map(drop)
     }
 
     /// Compacts the history up to the current revision, and returns that revision. Waits until this member has freed the
@@ -247,7 +247,7 @@ impl Etcd {
             let revision = client.status().await?.header().map_or(0, etcd_client::ResponseHeader::revision);
             client.compact(revision, Some(CompactionOptions::new().with_physical())).await.map(|_| revision)
         };
-        self.pooled_call(target, limit, call).await
+        self.long_call(target, limit, call).await
     }
 
     /// The alarms of all members.

@@ -11,12 +11,11 @@ use etcd_operator_core::{
 use etcd_operator_failpoints::{self as failpoints, Failpoint};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::transport::Channel;
 
 use crate::{
     etcd::{Call, CallError, Etcd, verify},
     ports::{Added, EtcdWrites},
-    rpc::{Changed, Responder, Rpc},
+    rpc::{Changed, Channel, Responder, Rpc},
 };
 
 /// The part of a membership call's deadline that is reserved for the network. The server gets the remainder, so a change

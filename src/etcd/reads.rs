@@ -8,7 +8,7 @@ use etcd_operator_core::{
     observed::Endpoint,
 };
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     etcd::{Call, CallError, Etcd, verify},
@@ -20,6 +20,10 @@ use crate::{
 /// few round trips and an fsync, so this allows for a slow disk. With many targets the delay is shorter, so that each is
 /// asked within the deadline.
 const HEDGE_DELAY: Duration = Duration::from_millis(750);
+
+/// How long a probe waits for the read of a member that has no leader. The member is campaigning, which succeeds within a
+/// round trip and an fsync if it has a quorum.
+const ELECTION_WAIT: Duration = Duration::from_millis(500);
 
 impl EtcdReads for Etcd {
     fn list<'a>(&'a self, targets: &'a [Endpoint]) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
@@ -91,6 +95,9 @@ impl EtcdReads for Etcd {
             let served = match early {
                 Some(served) => served,
                 None if status.is_learner => Err(EtcdFailure::Refused(Refusal::LearnerAsked)),
+                None if status.leader.is_none() => timeout(ELECTION_WAIT, read)
+                    .await
+                    .unwrap_or_else(|_| Err(EtcdFailure::Ambiguous("no leader".into()))),
                 None => read.await,
             };
             // Status and the read may have used two connections. Both answers must come from the same member.
@@ -117,8 +124,9 @@ impl Etcd {
     where
         F: Future<Output = Result<T, etcd_client::Error>> + Send,
     {
-        let channel = self.channels().get(self.dialer(), target).map_err(CallError::NotSent)?;
-        let limit = deadline.saturating_duration_since(Instant::now());
+        let channel = self.channels().get(self.dialer(), target).map_err(CallError::NotSent)?.channel();
+        // The server resets the stream at its timeout, which would hide that the member was silent.
+        let limit = deadline.saturating_duration_since(Instant::now()) + Duration::from_millis(100);
         let result = match timeout_at(deadline, self.call(&Call { channel, target, limit }, call)).await {
             Ok(result) => result,
             Err(_) => {

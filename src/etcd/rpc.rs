@@ -32,31 +32,17 @@ pub(crate) struct Responder {
 /// The result of a membership change, with the member that answered if the response names one.
 pub(crate) type Changed<T> = Result<(Option<Responder>, T), etcd_client::Error>;
 
-/// What carries a call: a tonic channel, or the standing connection.
-pub(crate) trait Transport:
-    Service<
-        http::Request<Body>,
-        Response = http::Response<Body>,
-        Error: Into<BoxError>,
-        Future: Send + 'static,
-    > + Clone
-    + Send
-    + Sync
-    + 'static
-{
-}
+/// What carries calls to a member.
+pub(crate) type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, BoxError>;
 
-impl<S> Transport for S where
-    S: Service<
-            http::Request<Body>,
-            Response = http::Response<Body>,
-            Error: Into<BoxError>,
-            Future: Send + 'static,
-        > + Clone
-        + Send
-        + Sync
-        + 'static
+/// A tonic channel or a [`crate::connection::Connection`] as a [`Channel`].
+pub(crate) fn boxed<S>(service: S) -> Channel
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>> + Clone + Send + Sync + 'static,
+    S::Error: Into<BoxError> + 'static,
+    S::Future: Send + 'static,
 {
+    BoxCloneSyncService::new(service.map_err(Into::into))
 }
 
 /// A channel for one call. It sends the token and the timeout as headers.
@@ -115,11 +101,7 @@ struct AuthStatusResponse {
 impl Rpc {
     /// `limit` is sent to the server too. Otherwise a proposal that waits for a leader would wait for as long as the
     /// connection seems open.
-    pub(crate) fn new(
-        channel: impl Transport,
-        token: Option<&Token>,
-        limit: Duration,
-    ) -> Result<Self, Status> {
+    pub(crate) fn new(channel: Channel, token: Option<&Token>, limit: Duration) -> Result<Self, Status> {
         let token = token
             .map(|t| http::HeaderValue::from_str(t.secret()))
             .transpose()
@@ -128,19 +110,17 @@ impl Rpc {
             .map_err(|_| Status::invalid_argument("the time limit is not a header value"))?;
         let method = Arc::new(OnceLock::new());
         let sent = method.clone();
-        let service = channel
-            .map_request(move |mut request: http::Request<Body>| {
-                let path = request.uri().path();
-                sent.get_or_init(|| path.rsplit('/').next().unwrap_or(path).to_owned());
-                request.headers_mut().insert("grpc-timeout", limit.clone());
-                if let Some(token) = &token {
-                    let mut token = token.clone();
-                    token.set_sensitive(true);
-                    request.headers_mut().insert("token", token);
-                }
-                request
-            })
-            .map_err(Into::<BoxError>::into);
+        let service = channel.map_request(move |mut request: http::Request<Body>| {
+            let path = request.uri().path();
+            sent.get_or_init(|| path.rsplit('/').next().unwrap_or(path).to_owned());
+            request.headers_mut().insert("grpc-timeout", limit.clone());
+            if let Some(token) = &token {
+                let mut token = token.clone();
+                token.set_sensitive(true);
+                request.headers_mut().insert("token", token);
+            }
+            request
+        });
         Ok(Self { service: etcd_client::Channel::Custom(BoxCloneSyncService::new(service)), method })
     }
 

@@ -22,7 +22,6 @@ use tokio::{
     sync::OwnedMutexGuard,
     time::{Instant, timeout, timeout_at},
 };
-use tonic::transport::Channel;
 use tracing::Instrument as _;
 
 use crate::{
@@ -32,7 +31,7 @@ use crate::{
     membership::nothing_was_sent,
     ports::RootAccess,
     reads::first_answer,
-    rpc::Rpc,
+    rpc::{Channel, Rpc},
 };
 
 /// etcd refuses to enable authentication without this user.
@@ -201,7 +200,7 @@ impl Session {
         for password in passwords {
             let answer = first_answer(&members, limit, |target| async move {
                 let login = |rpc: Rpc| async move { rpc.authenticate(ROOT, &password.text).await };
-                let channel = self.etcd.channels().get(self.etcd.dialer(), target)?;
+                let channel = self.etcd.channels().get(self.etcd.dialer(), target)?.channel();
                 match self.send(channel, target, None, LOGIN_TIMEOUT, login).await {
                     Ok(token) => Ok(LoginResult::Accepted(password.clone(), token)),
                     Err(EtcdFailure::Auth(why)) if why == classify::AUTH_IS_OFF => Ok(LoginResult::Off),

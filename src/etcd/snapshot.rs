@@ -97,7 +97,7 @@ impl Connection {
                 let tls = Handshake::new(tls).map_err(|why| EtcdFailure::Tls(format!("{url}: {why}")))?;
                 let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
                 let endpoint = limited(tls::endpoint(&address, true).map_err(failed)?);
-                let open = move || tls::tcp(address.clone());
+                let open = move || tls::tcp(address.clone(), None);
                 let tls = Some((tls, host.trim_matches(['[', ']']).to_owned()));
                 endpoint.connect_with_connector(Connector::new(open, tls)).await
             }
@@ -116,7 +116,7 @@ impl Connection {
     }
 
     fn rpc(&self, limit: Duration) -> Result<Rpc, EtcdFailure> {
-        Rpc::new(self.channel.clone(), self.token.as_ref(), limit)
+        Rpc::new(crate::rpc::boxed(self.channel.clone()), self.token.as_ref(), limit)
             .map_err(|status| EtcdFailure::Auth(status.message().to_owned()))
     }
 

@@ -11,6 +11,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, client::Resumption, pki_types::ServerName};
 use sha2::{Digest as _, Sha256};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Endpoint, Uri};
@@ -143,9 +144,13 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
-pub(crate) async fn tcp(address: impl ToSocketAddrs) -> io::Result<Box<dyn Stream>> {
+pub(crate) async fn tcp(
+    address: impl ToSocketAddrs,
+    keepalive: Option<&TcpKeepalive>,
+) -> io::Result<Box<dyn Stream>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
+    keepalive.map_or(Ok(()), |keepalive| SockRef::from(&stream).set_tcp_keepalive(keepalive))?;
     Ok(Box::new(stream))
 }
 

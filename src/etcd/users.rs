@@ -15,13 +15,12 @@ use etcd_operator_core::{
 use etcd_operator_failpoints::{self as failpoints, Failpoint};
 use futures::future::BoxFuture;
 use tokio::time::timeout;
-use tonic::transport::Channel;
 
 use crate::{
     classify::{AUTH_IS_OFF, NO_PASSWORD, WRONG_PASSWORD},
     etcd::{Call, Etcd},
     ports::EtcdUsers,
-    rpc::Rpc,
+    rpc::{Channel, Rpc},
     session::Session,
 };
 

@@ -62,7 +62,7 @@ pub(crate) struct Args {
     pub(crate) max_starts_per_second: NonZeroU32,
 
     /// Maximum number of connections without TLS that stay open between probes, while clusters change or are unhealthy. Each
-    /// takes about 70 kB. TLS connections and each cluster's standing connection do not count.
+    /// takes about 45 kB. TLS connections and each cluster's standing connection do not count.
     #[arg(long, default_value = "150")]
     pub(crate) max_idle_connections: usize,
 

@@ -19,8 +19,8 @@ use crate::{
     topics::auth::client_service,
 };
 
-/// How long enough voters for a quorum may run without serving before that is reported. With the probe's own 3 s, that is
-/// time for three rounds of an election.
+/// How long enough voters for a quorum may run without serving before that is reported. That is time for at least two more
+/// rounds of an election.
 const ELECTION: Duration = Duration::from_secs(4);
 
 pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
@@ -110,7 +110,9 @@ fn a_quorum_serves(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn electing(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let answering = || case.s.voters().filter(|m| m.probe.status().is_some());
     let recent = |m: &MemberFacts| m.no_progress_since.is_some_and(|at| case.s.now.since(at) < ELECTION);
-    (answering().count() >= quorum(case.s.voters().count()) && answering().all(recent)).then(not_probed)
+    // A voter's next probe may still be waiting for the election.
+    let may_elect = answering().all(|m| m.probe.serves() || recent(m));
+    (answering().count() >= quorum(case.s.voters().count()) && may_elect).then(not_probed)
 }
 
 /// Kubernetes calls the Pods of a dead node Ready for up to 50 s. Their silence proves nothing, but the other voters report

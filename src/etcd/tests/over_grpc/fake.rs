@@ -59,6 +59,7 @@ pub(crate) struct State {
     pub(crate) cluster: ClusterId,
     pub(crate) member: MemberId,
     learner: bool,
+    pub(crate) leader: Mutex<u64>,
     seen: Mutex<Vec<Seen>>,
     answers: Mutex<HashMap<&'static str, Answer>>,
     /// The only token that is let in; none lets everyone in.
@@ -114,6 +115,7 @@ impl Fake {
             cluster,
             member: MemberId(member),
             learner,
+            leader: Mutex::new(1),
             seen: Mutex::default(),
             answers: Mutex::default(),
             token: Mutex::default(),
@@ -334,7 +336,7 @@ impl PbMaintenanceService for State {
         Ok(Response::new(PbStatusResponse {
             header: self.header(),
             version: "3.6.16".into(),
-            leader: 1,
+            leader: *self.leader.lock().unwrap(),
             raft_applied_index: 7,
             db_size: 4096,
             is_learner: self.learner,

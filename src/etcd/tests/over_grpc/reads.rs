@@ -166,6 +166,17 @@ async fn a_member_without_quorum_answers_and_does_not_serve() {
 }
 
 #[tokio::test]
+async fn a_probe_does_not_wait_until_its_deadline_for_a_member_without_a_leader() {
+    let fake = Fake::voter(1).await;
+    *fake.state.leader.lock().unwrap() = 0;
+    fake.answer("Range", Answer::Hang);
+    let deadlines = etcd_operator_etcd::Deadlines { read: Duration::from_secs(3_600), ..short() };
+    let (reader, target) = (with(deadlines, None).into_reader(), fake.target());
+    let probe = tokio::time::timeout(Duration::from_secs(60), reader.probe(&target)).await.unwrap();
+    assert!(probe.status().is_some() && !probe.serves());
+}
+
+#[tokio::test]
 async fn a_member_that_refuses_our_credentials_is_alive_and_serves() {
     let fake = Fake::voter(1).await;
     fake.answer("Range", Answer::Fail(Code::InvalidArgument, "etcdserver: user name is empty"));

@@ -105,7 +105,7 @@ async fn a_connection_that_works_is_made_again_after_five_minutes_to_verify_the_
     let fake = pki.member(1, false).await;
     // Nothing else ends the connection while the clock jumps.
     let hour = Duration::from_secs(3600);
-    let deadlines = Deadlines { idle: hour, keep_alive: hour, ..Deadlines::default() };
+    let deadlines = Deadlines { idle: hour, ..Deadlines::default() };
     let dialer = Dialer::new(deadlines, Arc::new(pki.client(false).map(Arc::new)));
     let reader = Etcd::new(Arc::new(Channels::new()), dialer, Arc::new(|| Time(7))).into_reader();
     for connections in [1, 1, 2, 2] {
