@@ -17,6 +17,11 @@ use operator::{
 /// decode does not delay a Lease renewal.
 const WORKERS: usize = 2;
 
+/// glibc's allocator keeps the memory of a peak. `hack/image` has the settings.
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// In the Go operator's image, `/manager` is the agent too.
 const AGENT_COMMANDS: [&str; 3] = ["snapshot-agent", "install-tools", "restore-agent"];
 
