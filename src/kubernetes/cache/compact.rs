@@ -3,7 +3,7 @@
 
 use std::{
     any::Any,
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     marker::PhantomData,
     sync::{Arc, Mutex, Weak},
 };
@@ -13,8 +13,9 @@ use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended
 use super::watched::Watched;
 use crate::util::lock;
 
-/// How many objects of a kind stay decoded after their last use. A reconcile reads the same few objects again and again.
-const RECENT: usize = 32;
+/// How many objects of a kind stay decoded, beside those that a view holds. A reconcile reads the same few objects again and
+/// again.
+const RECENT: usize = 16;
 
 /// Bytes of JSON above which an object neither stays decoded nor becomes the dictionary. A typical object has a quarter.
 const LARGE: usize = 12 << 10;
@@ -36,14 +37,23 @@ struct Packed<K> {
 /// What the entries of one kind share.
 pub(super) struct Packer<K> {
     dictionary: Mutex<Arc<[u8]>>,
-    /// The entries that were used last, latest first, with their objects.
-    recent: Mutex<VecDeque<(Weak<dyn Any + Send + Sync>, Object)>>,
+    decoded: Mutex<Decoded>,
     kind: PhantomData<K>,
+}
+
+/// The objects that need no decoding. An entry is known by its address, which the `Weak` keeps from being reused.
+#[derive(Default)]
+struct Decoded {
+    by_entry: HashMap<usize, (Weak<dyn Any + Send + Sync>, Object)>,
+    /// Keeps the objects in use that were decoded last.
+    recent: VecDeque<Object>,
+    /// Insertions since the objects that nothing else holds were dropped.
+    inserted: usize,
 }
 
 impl<K> Default for Packer<K> {
     fn default() -> Self {
-        Self { dictionary: Mutex::default(), recent: Mutex::default(), kind: PhantomData }
+        Self { dictionary: Mutex::default(), decoded: Mutex::default(), kind: PhantomData }
     }
 }
 
@@ -75,23 +85,29 @@ impl<K: Watched> Packer<K> {
     }
 
     fn recall(&self, entry: &CacheEntry) -> Option<Object> {
-        let mut recent = lock(&self.recent);
-        let at = recent.iter().position(|(of, _)| std::ptr::addr_eq(of.as_ptr(), Arc::as_ptr(&entry.0)))?;
-        let found = recent.remove(at)?;
-        recent.push_front(found.clone());
-        Some(found.1)
+        lock(&self.decoded).by_entry.get(&entry.address()).map(|(_, object)| object.clone())
     }
 
     fn remember(&self, entry: &CacheEntry, object: Arc<K>, length: usize) {
-        if length <= LARGE {
-            let mut recent = lock(&self.recent);
-            recent.truncate(RECENT - 1);
-            recent.push_front((Arc::downgrade(&entry.0), object));
+        if length > LARGE {
+            return;
+        }
+        let mut decoded = lock(&self.decoded);
+        decoded.recent.truncate(RECENT - 1);
+        decoded.recent.push_front(object.clone());
+        decoded.by_entry.insert(entry.address(), (Arc::downgrade(&entry.0), object));
+        decoded.inserted = (decoded.inserted + 1) % RECENT;
+        if decoded.inserted == 0 {
+            decoded.by_entry.retain(|_, (_, object)| Arc::strong_count(object) > 1);
         }
     }
 }
 
 impl CacheEntry {
+    fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
     /// An entry that holds the object decoded.
     pub(crate) fn decoded<K: Watched>(object: Arc<K>) -> Self {
         Self(object)
@@ -164,12 +180,12 @@ mod tests {
     fn only_the_objects_in_use_stay_decoded() {
         let packer = Arc::<Packer<Pod>>::default();
         let entries = [packer.pack(&pod(0, "")), packer.pack(&pod(1, ""))];
-        let [busy, resting] = entries.each_ref().map(|entry| Arc::downgrade(&entry.open::<Pod>().unwrap()));
-        for n in 0..RECENT {
+        let busy = entries[0].open::<Pod>().unwrap();
+        let resting = Arc::downgrade(&entries[1].open::<Pod>().unwrap());
+        for n in 0..2 * RECENT {
             packer.pack(&pod(n, ""));
-            entries[0].open::<Pod>();
         }
-        assert!(Arc::ptr_eq(&busy.upgrade().unwrap(), &entries[0].open().unwrap()));
+        assert!(Arc::ptr_eq(&busy, &entries[0].open().unwrap()));
         assert!(resting.upgrade().is_none());
     }
 }
