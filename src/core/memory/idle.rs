@@ -11,12 +11,9 @@ use crate::{
     view::ClusterView,
 };
 
-/// How often an idle cluster is reconciled without an event.
-const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
-
-/// How often each member of an idle cluster is probed without a signal. Only a new connection shows a changed NetworkPolicy
-/// or certificate, but with RSA 4096 it costs as much CPU time as a hundred heartbeats.
-const PROBE_INTERVAL: Duration = Duration::from_secs(3_600);
+/// How often an idle cluster is reconciled, and its members are probed, without an event or a signal. Only a new connection
+/// shows a changed NetworkPolicy or certificate, but with RSA 4096 it costs as much CPU time as a hundred heartbeats.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The resync interval and the probe interval of this cluster while it is idle.
 ///
@@ -25,7 +22,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(3_600);
 pub fn intervals(cluster: &ClusterView) -> (Duration, Duration) {
     match cluster.root {
         Some(_) => (Duration::from_secs(180), Duration::from_secs(60)),
-        None => (RESYNC_INTERVAL, PROBE_INTERVAL),
+        None => (RESYNC_INTERVAL, RESYNC_INTERVAL),
     }
 }
 
