@@ -36,6 +36,8 @@ const FIRST: Ipv4Addr = Ipv4Addr::new(10, 200, 0, 1);
 const CLIENT_PORT: u16 = 2379;
 /// From a scheduled Pod to an etcd that answers, with the image on the node.
 const START: Duration = Duration::from_secs(1);
+/// From a deletion until the kubelet has seen etcd end. It lists its containers once a second.
+const STOP: Duration = Duration::from_secs(1);
 /// A container that has ended is started again after this, as a kubelet does the first time.
 const AGAIN: Duration = Duration::from_secs(10);
 /// Time between two looks at an etcd that does not serve yet, and at one that does: the probes' periods.
@@ -163,6 +165,7 @@ impl Kubelets {
         let preconditions = Some(Preconditions { uid: pod.uid(), resource_version: None });
         let at_once =
             DeleteParams { grace_period_seconds: Some(0), preconditions, ..DeleteParams::default() };
+        tokio::time::sleep(STOP).await;
         let Ok(_turn) = self.0.calls.acquire().await else { return };
         loop {
             match self.api::<Pod>(&pod).delete(&pod.name_any(), &at_once).await {

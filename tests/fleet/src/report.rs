@@ -60,6 +60,8 @@ pub(crate) struct Rest {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Restart {
     pub(crate) seconds: f64,
+    /// Until there are as many Watch streams as before. None for an operator that has none.
+    pub(crate) monitored: Option<f64>,
     pub(crate) cpu: f64,
     pub(crate) memory: f64,
     pub(crate) writes: usize,
@@ -132,10 +134,12 @@ const ROWS: &[Row] = &[
     row("resumed TLS handshakes per second", None, |r| Some(r.rest.resumed_handshakes)),
     count("writes at rest, without Leases", |r| Some(number(r.rest.writes))),
     row("restart until it works, s", Some((15.0, 1)), |r| Some(r.restart.as_ref()?.seconds)),
+    row("  until all are monitored, s", None, |r| r.restart.as_ref()?.monitored),
     row("  CPU until 30 s later, s", None, |r| Some(r.restart.as_ref()?.cpu)),
     row("  memory then, MB", None, |r| Some(r.restart.as_ref()?.memory)),
     count("  writes", |r| Some(number(r.restart.as_ref()?.writes))),
     row("restart with one core busy, s", Some((15.0, 1)), |r| Some(r.busy_restart.as_ref()?.seconds)),
+    row("  until all are monitored, s", None, |r| r.busy_restart.as_ref()?.monitored),
     count("  writes", |r| Some(number(r.busy_restart.as_ref()?.writes))),
     row("clusters changed at once", None, |r| Some(number(r.rollout?.clusters))),
     row("  until all are rolled, s", None, |r| Some(r.rollout?.seconds)),
@@ -153,7 +157,9 @@ pub(crate) const GROWING: &[Figure] = &[
     ("requests of the cold start", "", |r| number(r.requests)),
     ("memory at rest", "MB", Run::resting),
     ("CPU at rest", "%", |r| r.rest.cpu),
-    ("restart", "s", |r| r.restart.as_ref().map_or(0.0, |restart| restart.seconds)),
+    ("restart", "s", |r| {
+        r.restart.as_ref().map_or(0.0, |restart| restart.monitored.unwrap_or(restart.seconds))
+    }),
     ("rolling", "s", |r| r.rollout.map_or(0.0, |rollout| rollout.seconds)),
 ];
 

@@ -230,6 +230,7 @@ impl Bench {
 
     /// Some clusters lack a budget when the operator comes back: the last to have one again says when it is ready.
     async fn restart(&mut self, busy: bool) -> Result<Restart> {
+        let streams = self.kubelets.traffic().watches.min(self.clusters());
         self.operators.stop().await?;
         let places: Vec<Place> = spread(&self.fleet, (self.clusters() / 5).clamp(1, WATCHED));
         self.fleet.take_budgets(&places).await?;
@@ -242,12 +243,16 @@ impl Bench {
         self.operators = Operators::start(&self.testbed, &self.command)?;
         let seconds = self.fleet.budgets_back(&places, since, limit(self.clusters())).await?.as_secs_f64();
         print(&format!("restart: ready after {seconds:.1} s"));
+        let monitored =
+            self.until("every cluster monitored", since, || self.kubelets.traffic().watches >= streams);
+        let monitored = Some(monitored.await?.as_secs_f64()).filter(|_| streams > 0);
         tokio::time::sleep(AFTER_RESTART).await;
         // One write for each budget, and what follows from it for that cluster, is what was asked for.
         let others = self.requests(mark)?.filter(|r| !places.iter().any(|p| r.name.starts_with(&p.0)));
         let others = others.filter(|r| r.verb != "create" || r.resource != "poddisruptionbudgets");
         Ok(Restart {
             seconds,
+            monitored,
             cpu: self.operators.cpu()?,
             memory: self.operators.most("VmRSS")?,
             writes: others.writes(),
