@@ -10,6 +10,7 @@ mod downgrade;
 mod monitor;
 mod non_blocking;
 mod status;
+mod turns;
 mod users;
 
 use std::{sync::Arc, time::Duration};
@@ -17,7 +18,6 @@ use std::{sync::Arc, time::Duration};
 use etcd_operator_core::{
     action::{Basis, ClusterAction, ClusterDecision, Wait},
     cluster::{RESYNC_INTERVAL, decide},
-    etcd::Probe,
     ids::MemberName,
     kinds::defrag::DefragQueue,
     memory::{ClusterMemory, idle},
@@ -26,7 +26,7 @@ use etcd_operator_core::{
     situation::ClusterSituation,
     status::{PROVISIONAL_FOR, Report, stuck_in},
     time::Time,
-    topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing, rollout_limit::rollout},
+    topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
     view::Presence,
 };
 use etcd_operator_etcd::{MemberReader, RootAccess};
@@ -38,7 +38,6 @@ use etcd_operator_kubernetes::{
     ports::{ActionFuture, ClusterKey, Outcome},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
 use crate::{
@@ -46,7 +45,6 @@ use crate::{
     context::Context,
     messages::{GuardMsg, SupervisorMsg},
     requeue::{LastSuccess, REQUEUE_WHILE_FAILING, RequeueTimer},
-    rollout_limit::RolloutTurn,
     shared_memory::SharedMemory,
     tasks::{Tasks, bounded},
     wake::{Waker, WakerSlot},
@@ -55,15 +53,13 @@ use defrag::DefragState;
 use monitor::{Monitor, RELEASE_DELAY};
 use non_blocking::NonBlockingActions;
 use status::LABEL_WAIT;
+use turns::Turns;
 
 /// How long a stopping supervisor waits for its guard to finish a reconcile.
 const GUARD_STOP: Duration = Duration::from_secs(21);
 
 /// Interval of live reads for an EtcdCluster that is missing from the cache.
 const DELETION_CHECK: Duration = Duration::from_secs(5);
-
-/// How long a cluster counts as starting at most. Silent members must not hold up other clusters.
-const LONGEST_START: Duration = Duration::from_secs(1);
 
 pub(crate) struct ClusterSupervisor;
 
@@ -99,8 +95,7 @@ pub(crate) struct SupervisorState {
     monitor: Monitor,
     /// Whether the next tick frees the idle cluster's memory, and reconciles nothing.
     releases: bool,
-    /// Held until the members' first probes are in, with the time at which it was granted.
-    starting: Option<(OwnedSemaphorePermit, Time)>,
+    turns: Turns,
     shared: Arc<SharedMemory>,
     me: Waker<SupervisorMsg>,
     children: Children,
@@ -128,7 +123,6 @@ pub(crate) struct SupervisorState {
     label_awaited_since: Option<Time>,
     /// Until when a provisional status is not written. None once a status was complete.
     provisional_until: Option<Time>,
-    rollout_turn: RolloutTurn,
 }
 
 impl Actor for ClusterSupervisor {
@@ -158,7 +152,7 @@ impl Actor for ClusterSupervisor {
             reader: context.etcd.reader(&key),
             monitor: Monitor::default(),
             releases: false,
-            starting: None,
+            turns: Turns::default(),
             key,
             context,
             shared,
@@ -182,7 +176,6 @@ impl Actor for ClusterSupervisor {
             users: Default::default(),
             label_awaited_since: None,
             provisional_until: None,
-            rollout_turn: RolloutTurn::default(),
         }))
     }
 
@@ -193,7 +186,7 @@ impl Actor for ClusterSupervisor {
     ) -> Result<(), ActorProcessingErr> {
         let permit = state.context.starts.admit().await;
         let now = state.context.clock.now();
-        state.starting = permit.map(|permit| (permit, now));
+        state.turns.start = permit.map(|permit| (permit, now));
         state.provisional_until = Some(now + PROVISIONAL_FOR);
         Ok(())
     }
@@ -369,15 +362,11 @@ impl SupervisorState {
             memory.set_snapshot(defrags.snapshot.clone());
             memory.situation(&observed, now)
         });
-        let unprobed = |s: &ClusterSituation| s.voters().any(|m| matches!(m.probe, Probe::Unknown { .. }));
-        let is_loading = matches!(observed.cluster, Presence::Unknown);
-        let awaits_probes = is_loading || situation.as_deref().is_some_and(unprobed);
-        self.starting.take_if(|(_, since)| !awaits_probes || now.since(*since) >= LONGEST_START);
         if situation.is_none() {
             self.monitor.stop();
             self.set_idle(false);
         }
-        let next = match self.with_rollout_turn(situation, &observed, now) {
+        let next = match self.with_turns(situation, &observed, now) {
             Some(situation) => {
                 self.context.replacements.observe(&self.key.uid, &situation);
                 self.children.reconcile(myself, &observed, now).await?;
@@ -395,8 +384,7 @@ impl SupervisorState {
                 let failing = [self.non_blocking.delay(now), self.status_requeue.delay(now)];
                 let failing = failing.into_iter().flatten().map(|delay| delay.min(REQUEUE_WHILE_FAILING));
                 let stuck = stuck_in(&situation).map(|time| time.max(Duration::from_secs(1)));
-                let expires = self.rollout_turn.expires_in(now).map(|time| time.max(Duration::from_secs(1)));
-                let next = failing.chain(stuck).chain(expires).fold(next, Duration::min);
+                let next = failing.chain(stuck).fold(next, Duration::min);
                 let listed = situation.list.list().is_some()
                     || situation.cluster.recorded.cluster_id.is_none()
                     || is_paused(&situation);
@@ -409,7 +397,7 @@ impl SupervisorState {
                 self.children.wake_members();
                 if self.releases { RELEASE_DELAY } else { next }
             }
-            None if is_loading => REQUEUE_WHILE_FAILING,
+            None if matches!(observed.cluster, Presence::Unknown) => REQUEUE_WHILE_FAILING,
             None if observed.members.is_empty() => {
                 // The EtcdCluster and all its EtcdMembers are gone.
                 self.context.metrics.cluster_gone(&self.key);
@@ -424,34 +412,9 @@ impl SupervisorState {
                 DELETION_CHECK
             }
         };
-        let next = if self.starting.is_some() { next.min(LONGEST_START) } else { next };
+        let next = self.turns.expire_in(now).map_or(next, |time| time.min(next));
         self.requeue.after(myself, self.context.clock.jittered(next), SupervisorMsg::Tick);
         Ok(())
-    }
-
-    fn set_idle(&mut self, idle: bool) {
-        self.releases = idle;
-        self.shared.with(|memory| memory.set_idle(idle));
-    }
-
-    /// Takes or frees a place among the namespace's rollouts. Returns the situation that results.
-    fn with_rollout_turn(
-        &mut self,
-        s: Option<Arc<ClusterSituation>>,
-        observed: &Arc<ObservedCluster>,
-        now: Time,
-    ) -> Option<Arc<ClusterSituation>> {
-        let held = self.rollout_turn.is_held(s.as_deref().and_then(rollout), now, || {
-            let me = self.me.clone();
-            self.context.rollouts.join(&self.key.namespace, move || me.wake())
-        });
-        if s.as_ref()?.rollout_held == held {
-            return s;
-        }
-        self.shared.with(|memory| {
-            memory.hold_rollout(held);
-            memory.situation(observed, now)
-        })
     }
 
     /// Asks the guard for the member list: every second while there is no list or a restore is fencing the members, else at

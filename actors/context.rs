@@ -10,7 +10,7 @@ use crate::{
     clock::Clock,
     limits::{ReplacementLimit, StartRateLimit},
     metrics::Metrics,
-    rollout_limit::RolloutLimit,
+    queues::Queues,
 };
 
 /// Creates the ports to a cluster's etcd, with that cluster's certificates.
@@ -40,7 +40,12 @@ pub struct Context {
     /// Kubernetes writer has its own check.
     pub owns_for: Arc<dyn Fn(Duration) -> bool + Send + Sync>,
     pub replacements: ReplacementLimit,
-    pub rollouts: RolloutLimit,
+    /// One queue for the process.
+    pub creations: Queues,
+    /// One queue for each namespace. A new cluster passes it before it joins [`Self::creations`].
+    pub creations_in_namespace: Queues,
+    /// One queue for each namespace.
+    pub rollouts: Queues,
     pub starts: StartRateLimit,
     /// How long a member's node may be gone before the member is replaced. None means never replace it.
     pub lost_node_after: Option<Duration>,

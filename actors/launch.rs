@@ -35,9 +35,9 @@ pub struct WorkSender {
 }
 
 impl WorkSender {
-    /// Queues a reconcile, because an object of this cluster was created, changed or deleted.
-    pub fn enqueue(&self, namespace: &str, cluster: &str) {
-        self.queue.push(namespace, cluster, &self.waker);
+    /// Queues a reconcile of each cluster, by namespace and name, because one of its objects has changed.
+    pub fn enqueue(&self, clusters: impl IntoIterator<Item = (String, String)>) {
+        self.queue.extend(clusters, &self.waker);
     }
 }
 

@@ -86,7 +86,10 @@ impl Actor for Operator {
         match message {
             OperatorMsg::Wake => {
                 state.context.metrics.observe_queue_time("operator", state.me.acknowledge());
-                for (namespace, name) in state.queue.drain() {
+                let mut clusters = Vec::from_iter(state.queue.drain());
+                // Starting a large fleet takes a minute, and clusters that need the operator must not wait for that.
+                clusters.sort_by_cached_key(|(namespace, name)| state.can_wait(namespace, name));
+                for (namespace, name) in clusters {
                     state.reconcile(&myself, namespace, name).await?;
                 }
             }
@@ -127,6 +130,12 @@ impl Actor for Operator {
 }
 
 impl OperatorState {
+    fn can_wait(&self, namespace: &str, name: &str) -> bool {
+        let reads = &self.context.reads;
+        let can_wait = |key: &ClusterKey| self.supervisors.contains_key(&key.uid) || reads.looks_settled(key);
+        reads.owners(namespace, name).iter().all(can_wait)
+    }
+
     async fn reconcile(
         &mut self,
         myself: &ActorRef<OperatorMsg>,

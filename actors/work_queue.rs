@@ -20,10 +20,17 @@ pub struct WorkQueue {
 impl WorkQueue {
     /// Queues the cluster and wakes the root actor.
     pub fn push(&self, namespace: &str, cluster: &str, operator: &Waker<OperatorMsg>) {
-        let new = self.lock().insert((namespace.to_owned(), cluster.to_owned()));
-        if new {
-            operator.wake();
-        }
+        self.extend([(namespace.to_owned(), cluster.to_owned())], operator);
+    }
+
+    /// Queues the clusters at once, so that the root actor can choose their order.
+    pub(crate) fn extend(
+        &self,
+        clusters: impl IntoIterator<Item = ClusterName>,
+        operator: &Waker<OperatorMsg>,
+    ) {
+        self.lock().extend(clusters);
+        operator.wake();
     }
 
     pub fn drain(&self) -> BTreeSet<ClusterName> {

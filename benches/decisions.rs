@@ -168,6 +168,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
         now: NOW,
         held: Default::default(),
         replacement_held: false,
+        creation_held: false,
         rollout_held: false,
         pdb_refuses: false,
         pdb_awaited_since: None,

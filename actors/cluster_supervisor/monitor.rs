@@ -93,6 +93,11 @@ impl SupervisorState {
         self.requeue.changed();
     }
 
+    pub(super) fn set_idle(&mut self, idle: bool) {
+        self.releases = idle;
+        self.shared.with(|memory| memory.set_idle(idle));
+    }
+
     /// Frees what the next reconcile can get again. Returns the requeue delay.
     pub(super) fn release(&mut self) -> Duration {
         let observed = self.shared.with(ClusterMemory::release);

@@ -102,6 +102,8 @@ pub const INITIAL_CLUSTER: &str = "etcd-operator.cozystack.io/initial-cluster";
 pub const ADDITIONAL_METADATA: &str = "etcd-operator.cozystack.io/additional-metadata";
 /// On a Pod: the versions of the Secrets with its certificates. A change makes the kubelet update the files at once.
 pub const CERTIFICATE_VERSIONS: &str = "etcd-operator.cozystack.io/certificate-versions";
+/// On a PDB: the UID of an evicted Pod. A change makes Kubernetes update the status at once.
+pub const LAST_EVICTION: &str = "etcd-operator.cozystack.io/last-eviction";
 /// On a Pod: `metadata.generation` of the EtcdMember that it was created from.
 pub const MEMBER_GENERATION: &str = "etcd-operator.cozystack.io/member-generation";
 /// On a Pod: `<UID of its EtcdMember>/<hash of the spec that it was created from>`. A generation means nothing to another

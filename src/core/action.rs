@@ -67,6 +67,8 @@ pub enum Wait {
     MembersUnhealthy,
     /// A member that is being restarted.
     RollingUpdate,
+    /// The creation of other clusters.
+    CreationQueued,
     /// The rollouts of other clusters in the namespace.
     RolloutQueued,
     /// A member that is to become a voter.
@@ -93,6 +95,7 @@ impl Wait {
             Wait::InProgress => Reason::InProgress,
             Wait::MembersUnhealthy => Reason::MembersUnhealthy,
             Wait::RollingUpdate => Reason::RollingUpdate,
+            Wait::CreationQueued => Reason::CreationQueued,
             Wait::RolloutQueued => Reason::RolloutQueued,
             Wait::MemberJoining => Reason::MemberJoining,
             Wait::MemberLeaving => Reason::MemberLeaving,

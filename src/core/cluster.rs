@@ -11,6 +11,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     topics::{
         auth::{client_service, root_password},
+        creation_limit,
         halt::{self, halt_reason},
         membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up},
         recovery::{quorum_loss, restore_in_place},
@@ -27,6 +28,7 @@ type Check = fn(&ClusterSituation) -> Option<ClusterDecision>;
 const ALWAYS: &[Check] = &[
     deleted,
     adoption::hide_foreign_pods,
+    creation_limit::wait,
     // A halt or a recovery may last for weeks, and no certificate may expire meanwhile.
     rotation::renew,
     self_signed::decide,

@@ -25,6 +25,10 @@ pub trait KubeReads: Send + Sync {
     /// outlived their cluster. EtcdMembers without an owner share a placeholder UID that no EtcdCluster has.
     fn owners(&self, namespace: &str, name: &str) -> Vec<ClusterKey>;
 
+    /// Whether the cluster was Ready, and its spec, Pods and objects show no change since. It decides only the order in which
+    /// clusters start.
+    fn looks_settled(&self, key: &ClusterKey) -> bool;
+
     /// Starts the background GETs and watches for what the cluster needs beyond the cache, such as its Secrets, and stops
     /// those that it no longer needs. Never blocks, and is cheap if nothing has changed.
     ///

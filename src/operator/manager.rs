@@ -9,7 +9,7 @@ use std::{
 };
 
 use etcd_operator_actors::{
-    Clock, Context, LaunchError, Metrics, ReplacementLimit, RolloutLimit, Running, StartRateLimit, WorkSender,
+    Clock, Context, LaunchError, Metrics, Queues, ReplacementLimit, Running, StartRateLimit, WorkSender,
 };
 use etcd_operator_api::names;
 use etcd_operator_etcd::Channels;
@@ -56,7 +56,9 @@ pub(super) struct Manager {
     pub(super) clock: Clock,
     pub(super) metrics: Metrics,
     pub(super) replacements: ReplacementLimit,
-    pub(super) rollouts: RolloutLimit,
+    pub(super) creations: Queues,
+    pub(super) creations_in_namespace: Queues,
+    pub(super) rollouts: Queues,
     pub(super) channels: Arc<Channels>,
     pub(super) starts: StartRateLimit,
     pub(super) lost_node_after: Option<Duration>,
@@ -201,6 +203,8 @@ impl Manager {
             metrics: metrics.clone(),
             owns_for: Arc::new(move |needed| ownership.valid_for(needed)),
             replacements: self.replacements.clone(),
+            creations: self.creations.clone(),
+            creations_in_namespace: self.creations_in_namespace.clone(),
             rollouts: self.rollouts.clone(),
             starts: self.starts.clone(),
             lost_node_after: self.lost_node_after,
@@ -231,7 +235,7 @@ impl Manager {
         };
         // Lock first, so that every change after this replay arrives as a watch event.
         let mut all = self.workers();
-        stores.resync_events().iter().for_each(|event| self.dispatch(shard, &mut workers, event));
+        self.dispatch(shard, &mut workers, &stores.resync_events());
         all.insert(shard, workers);
         Ok(running)
     }
@@ -240,20 +244,28 @@ impl Manager {
         loop {
             let events = self.caches.process().queue().next().await;
             for (shard, workers) in self.workers().iter_mut() {
-                events.iter().for_each(|event| self.dispatch(*shard, workers, event));
+                self.dispatch(*shard, workers, &events);
             }
             // A queue that is never empty must not keep the shards from stopping.
             tokio::task::yield_now().await;
         }
     }
 
-    fn dispatch(&self, shard: u32, workers: &mut ShardWorkers, event: &WatchEvent) {
-        workers.controllers.iter_mut().for_each(|on_event| on_event(event));
-        workers.labeller.iter().for_each(|labeller| labeller.on_event(event));
-        if let Some(cluster) = &event.cluster
-            && self.shards.of(&event.namespace, cluster) == shard
-        {
-            workers.actors.enqueue(&event.namespace, cluster);
+    fn dispatch<'a>(
+        &self,
+        shard: u32,
+        workers: &mut ShardWorkers,
+        events: impl IntoIterator<Item = &'a WatchEvent>,
+    ) {
+        let mut clusters = Vec::new();
+        for event in events {
+            workers.controllers.iter_mut().for_each(|on_event| on_event(event));
+            workers.labeller.iter().for_each(|labeller| labeller.on_event(event));
+            let own = event.cluster.as_ref().filter(|name| self.shards.of(&event.namespace, name) == shard);
+            clusters.extend(own.map(|name| (event.namespace.clone(), name.clone())));
+        }
+        if !clusters.is_empty() {
+            workers.actors.enqueue(clusters);
         }
     }
 

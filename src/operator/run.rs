@@ -2,10 +2,14 @@
 
 use std::sync::{Arc, Mutex};
 
-use etcd_operator_actors::{
-    Clock, LaunchError, Metrics, ReplacementLimit, RolloutLimit, Series, StartRateLimit,
+use etcd_operator_actors::{Clock, LaunchError, Metrics, Queues, ReplacementLimit, Series, StartRateLimit};
+use etcd_operator_core::{
+    reason::Reason,
+    topics::{
+        creation_limit::{CREATION_TIMEOUT, MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE},
+        rollout_limit::{MAX_ROLLOUTS, ROLLOUT_TIMEOUT},
+    },
 };
-use etcd_operator_core::reason::Reason;
 use etcd_operator_etcd::Channels;
 use etcd_operator_kubernetes::{
     access::reader::Reader,
@@ -192,7 +196,9 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         clock,
         metrics,
         replacements: ReplacementLimit::new(max_concurrent_replacements),
-        rollouts: RolloutLimit::default(),
+        creations: Queues::new(MAX_CREATIONS, CREATION_TIMEOUT),
+        creations_in_namespace: Queues::new(MAX_CREATIONS_IN_NAMESPACE, CREATION_TIMEOUT),
+        rollouts: Queues::new(MAX_ROLLOUTS, ROLLOUT_TIMEOUT),
         lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
         channels,
         starts: StartRateLimit::new(max_starts_per_second),

@@ -4,6 +4,7 @@ mod actor_panics;
 mod api_calls;
 mod chaos;
 mod crash_loop;
+mod creations;
 mod defrag;
 mod intent_before_effect;
 mod isolation;

@@ -67,6 +67,21 @@ async fn the_work_on_a_fleet_begins_at_the_allowed_rate_however_often_it_is_touc
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_restart_a_cluster_that_needs_work_does_not_wait_for_the_settled_ones() {
+    let mut world = World::new(1);
+    let names: Vec<String> = (0..45).map(|n| format!("c{n}")).collect();
+    names.iter().for_each(|name| world.create_cluster(name, 1));
+    world.start_operator().await;
+    world.run_for(secs(20)).await;
+    world.stop_operator().await;
+    world.create_cluster("z", 1);
+    world.run_for(secs(1)).await;
+    world.start_operator().await;
+    world.run_for(millis(500)).await;
+    assert!(world.at(|s| s.journal.begun.iter().any(|done| done.cluster == "z")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replacement_that_waits_for_others_shows_in_a_metric() {
     let mut world = World::new(3);
     let names: Vec<String> = (0..6).map(|n| format!("c{n}")).collect();

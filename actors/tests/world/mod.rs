@@ -16,7 +16,7 @@ mod writes;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, ReplacementLimit, RolloutLimit, Series,
+    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, Queues, ReplacementLimit, Series,
     StartRateLimit, WakerSlot, WorkQueue,
 };
 use etcd_operator_core::{
@@ -25,6 +25,10 @@ use etcd_operator_core::{
     record::ClusterRecord,
     status::Report,
     time::Time,
+    topics::{
+        creation_limit::{CREATION_TIMEOUT, MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE},
+        rollout_limit::ROLLOUT_TIMEOUT,
+    },
     view::ClusterView,
 };
 use etcd_operator_kubernetes::ports::ClusterKey;
@@ -51,6 +55,8 @@ pub(crate) struct World {
     registry: Registry,
     /// See [`Context::lost_node_after`]; for the operator that is started next.
     pub(crate) lost_node_after: Option<Duration>,
+    /// In the process, and in a namespace.
+    pub(crate) max_creations: (usize, usize),
     /// The metrics of the operator that is started next.
     pub(crate) series: Series,
 }
@@ -79,7 +85,16 @@ impl World {
         let (owned, registry) = (Arc::new(|_: &ClusterKey| true), Registry::default());
         let lost_node_after = None;
         let series = Series { per_cluster: true, deprecated: false };
-        World { seed, shared, operator: None, owned, registry, lost_node_after, series }
+        World {
+            seed,
+            shared,
+            operator: None,
+            owned,
+            registry,
+            lost_node_after,
+            max_creations: (MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE),
+            series,
+        }
     }
 
     /// A world with an operator and one cluster `c` that wants so many members.
@@ -132,7 +147,9 @@ impl World {
             clock: self.shared.clock.clone(),
             metrics,
             replacements: ReplacementLimit::new(5),
-            rollouts: RolloutLimit::new(2),
+            creations: Queues::new(self.max_creations.0, CREATION_TIMEOUT),
+            creations_in_namespace: Queues::new(self.max_creations.1, CREATION_TIMEOUT),
+            rollouts: Queues::new(2, ROLLOUT_TIMEOUT),
             starts: StartRateLimit::new(20.try_into().unwrap()),
             lost_node_after: self.lost_node_after,
             names,

@@ -148,6 +148,10 @@ impl KubeReads for FakeApi {
         keys
     }
 
+    fn looks_settled(&self, key: &ClusterKey) -> bool {
+        self.0.lock().stores.objects.budgets.contains_key(&key.uid)
+    }
+
     // This world caches every object.
     fn subscribe(&self, _: &ClusterKey) {}
 

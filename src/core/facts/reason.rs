@@ -124,6 +124,8 @@ reasons! {
     Reserved InitialSnapshot,
     /// The operator is applying a changed spec. The message shows the progress.
     Normal SpecChanged,
+    /// The new cluster [waits for the creation of others](fleets.md#rate-limits), and starts by itself.
+    Normal CreationQueued,
     /// The first member has not formed the cluster yet. If that lasts, run `kubectl describe pod <member>`.
     Normal WaitingForSeed,
     /// The progress deadline passed, and the Go operator was retrying.

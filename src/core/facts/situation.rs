@@ -155,6 +155,8 @@ pub struct ClusterSituation {
     pub held: BTreeSet<String>,
     /// Whether a replacement must wait because of `--max-concurrent-replacements`.
     pub replacement_held: bool,
+    /// Whether a new cluster must wait, because too many others are being created.
+    pub creation_held: bool,
     /// Whether a rollout that can wait must wait, because too many run in the namespace.
     pub rollout_held: bool,
     /// The result of the operator's last login to etcd.

@@ -53,6 +53,7 @@ pub struct ClusterMemory {
     held: BTreeMap<String, Time>,
     fault: Option<String>,
     replacement_held: bool,
+    creation_held: bool,
     rollout_held: bool,
     pdb_awaited_since: Option<Time>,
     login: Login,
@@ -124,6 +125,7 @@ impl ClusterMemory {
                 .or_else(|| self.members.values().find_map(|m| m.failing_write.clone())),
             held: self.held.keys().cloned().collect(),
             replacement_held: self.replacement_held,
+            creation_held: self.creation_held,
             rollout_held: self.rollout_held,
             login: self.login,
             hashes: self.hashes.clone(),
@@ -357,9 +359,10 @@ impl ClusterMemory {
         update(&mut self.replacement_held, held, &mut self.last);
     }
 
-    /// Records whether the limit on rollouts in the namespace delays the rollout that is due.
-    pub fn hold_rollout(&mut self, held: bool) {
-        update(&mut self.rollout_held, held, &mut self.last);
+    /// Records whether the cluster's creation, and whether its rollout, waits for those of other clusters.
+    pub fn hold_in_queues(&mut self, creation: bool, rollout: bool) {
+        update(&mut self.creation_held, creation, &mut self.last);
+        update(&mut self.rollout_held, rollout, &mut self.last);
     }
 
     /// Records the result of the last login to etcd.

@@ -206,7 +206,9 @@ fn recovering(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 /// No member can be created without certificates.
 fn certificates_missing(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let waits = case.next == ClusterDecision::Wait(Wait::CertificatesUnusable);
-    (waits || case.record.cluster_id.is_none()).then(|| rotation::problem(case.s)).flatten()
+    // Nothing is issued for a cluster in the queue.
+    let forms = case.record.cluster_id.is_none() && case.next != ClusterDecision::Wait(Wait::CreationQueued);
+    (waits || forms).then(|| rotation::problem(case.s)).flatten()
 }
 
 fn clients_refused(case: &StatusInput<'_>) -> Option<ReasonMessage> {

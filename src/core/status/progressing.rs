@@ -32,6 +32,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, locked_out_before_it_formed),
     (ConditionStatus::True, adopting),
     (ConditionStatus::False, bootstrap_failed),
+    (ConditionStatus::True, creation_queued),
     (ConditionStatus::True, forming),
     (ConditionStatus::False, restore_held_back),
     (ConditionStatus::True, restoring_in_place),
@@ -57,6 +58,12 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
 
 fn halted(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     case.halt.clone()
+}
+
+fn creation_queued(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let waits = case.next == ClusterDecision::Wait(Wait::CreationQueued);
+    let message = "many other clusters are being created. This one starts when its turn comes";
+    waits.then(|| (Reason::CreationQueued, message.into()))
 }
 
 fn forming(case: &StatusInput<'_>) -> Option<ReasonMessage> {

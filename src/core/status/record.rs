@@ -78,12 +78,16 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     if record.cluster_id.is_none() {
         record.cluster_id = formed_by_seed(s);
     }
-    // The time that a rollout waits for those of other clusters does not count: its deadline starts with its first restart.
-    if record.progress_deadline.is_none() && rolling_update::is_under_way(s) {
+    // The time in a queue does not count: a rollout's deadline starts with its first restart, and a new cluster's with its turn.
+    let forms =
+        record.cluster_id.is_none() && record.target.as_ref().is_some_and(|target| target.replicas > 0);
+    if record.progress_deadline.is_none() && (forms || rolling_update::is_under_way(s)) {
         record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
     }
     let rests = matches!(next, ClusterDecision::Settled | ClusterDecision::Wait(Wait::RolloutQueued));
-    if rests && s.cluster.recorded.target == record.target {
+    if (rests && s.cluster.recorded.target == record.target)
+        || *next == ClusterDecision::Wait(Wait::CreationQueued)
+    {
         record.progress_deadline = None;
     }
     record

@@ -25,17 +25,17 @@ pub const MAX_ROLLOUTS: usize = 20;
 /// A rollout that takes longer stops counting, and continues. It may never finish. A member usually restarts within a minute.
 pub const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A cluster's rollout, as far as the limit is concerned.
+/// How far a rollout or a creation is, as far as its limit is concerned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rollout {
-    /// The rollout has not begun, and can wait.
+pub enum Phase {
+    /// It has not begun, and can wait.
     Due,
-    /// The rollout has begun. It counts, and never waits.
+    /// It has begun. It counts, and never waits.
     Running,
 }
 
 /// None if the cluster neither waits nor counts: nothing is due, the rollout is stuck, or its first restart is urgent.
-pub fn rollout(s: &ClusterSituation) -> Option<Rollout> {
+pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
     if s.restarting().is_none() && s.staying().all(|m| due(s, m).is_none()) {
         return None;
     }
@@ -46,10 +46,10 @@ pub fn rollout(s: &ClusterSituation) -> Option<Rollout> {
     // A member in memory is deleted instead of restarted.
     let has_begun = |m: &MemberFacts| s.is_restarting(m) || !m.member.stays() || due(s, m).is_none();
     if s.members.iter().any(has_begun) {
-        return Some(Rollout::Running);
+        return Some(Phase::Running);
     }
     let ClusterDecision::Act(first) = roll(s)? else { return None };
-    (!is_urgent(s, first.why())).then_some(Rollout::Due)
+    (!is_urgent(s, first.why())).then_some(Phase::Due)
 }
 
 /// Whether the restart may end or prevent an outage.
@@ -70,7 +70,7 @@ fn is_urgent(s: &ClusterSituation, why: Option<Reason>) -> bool {
 
 /// Holds back the first restart while the namespace has too many rollouts.
 pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
-    (s.rollout_held && rollout(s) == Some(Rollout::Due)).then_some(ClusterDecision::Wait(Wait::RolloutQueued))
+    (s.rollout_held && rollout(s) == Some(Phase::Due)).then_some(ClusterDecision::Wait(Wait::RolloutQueued))
 }
 
 /// The message for a cluster that waits.

@@ -247,7 +247,7 @@ impl Kubernetes {
         Ok(pvc.is_some_and(|pvc| has_uid(&pvc, pvc_uid) && pvc.metadata.deletion_timestamp.is_none()))
     }
 
-    /// Uses exactly one call, because the guard counts a member whose restart it has granted as down for the duration of one
+    /// The Pod goes with the first call, because the guard counts a member whose restart it has granted as down for the duration of one
     /// call.
     async fn delete_or_evict_pod(
         &self,
@@ -266,6 +266,9 @@ impl Kubernetes {
         if deleted == Deleted::Requested {
             let message = format!("deleted Pod {}: {why}", key.name);
             self.publish_event(&key.cluster, Reason::PodDeleted, Some(&key.name), message);
+            if evict {
+                self.resync_pdb(&key.cluster, &target).await;
+            }
         }
         Ok(Outcome::Done)
     }

@@ -12,6 +12,8 @@ mod cluster;
 mod credentials;
 mod defrag;
 mod deletion_protection;
+mod eviction;
+mod looks_settled;
 mod member;
 mod metadata_drift;
 mod owned;

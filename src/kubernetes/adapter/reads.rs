@@ -43,6 +43,10 @@ impl KubeReads for Kubernetes {
         self.0.stores.owners(namespace, name).into_iter().map(key).collect()
     }
 
+    fn looks_settled(&self, key: &ClusterKey) -> bool {
+        self.is_ready_and_whole(key)
+    }
+
     fn subscribe(&self, key: &ClusterKey) {
         if self.0.stores.is_ready() {
             let cluster = self.stored_cluster(key);

@@ -112,6 +112,7 @@ impl Watched for PodDisruptionBudget {
         self.status = self.status.take().map(|status| PodDisruptionBudgetStatus {
             observed_generation: status.observed_generation,
             disruptions_allowed: status.disruptions_allowed,
+            disrupted_pods: status.disrupted_pods,
             ..Default::default()
         });
     }

@@ -326,6 +326,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         fault: None,
         held: Default::default(),
         replacement_held: false,
+        creation_held: false,
         rollout_held: false,
         pdb_refuses: false,
         pdb_awaited_since: None,

@@ -15,6 +15,7 @@ mod client_ca_grace;
 mod client_service;
 mod cluster;
 mod corruption;
+mod creation_limit;
 mod defrag;
 mod defrag_policy;
 mod downgrade;

@@ -355,6 +355,7 @@ fn an_unchanged_situation_yields_an_unchanged_text() {
     for s in worlds {
         let mut later = s.clone();
         later.now = Time(NOW.0 + 300_000);
+        later.cluster.recorded.progress_deadline = report(&s).record.progress_deadline;
         for (n, m) in later.members.iter_mut().enumerate() {
             if let Presence::Present(pod) = &mut m.pod {
                 pod.ip = pod.ip.map(|_| [10, 9, 9, n as u8].into());

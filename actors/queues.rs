@@ -1,4 +1,4 @@
-//! The limit on concurrent rollouts in a namespace. [`Rollout`] says which clusters wait and which count.
+//! The limits on concurrent creations and rollouts. [`Phase`] says which clusters wait and which count.
 
 use std::{
     collections::HashMap,
@@ -7,44 +7,36 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::{
-    time::Time,
-    topics::rollout_limit::{MAX_ROLLOUTS, ROLLOUT_TIMEOUT, Rollout},
-};
+use etcd_operator_core::{time::Time, topics::rollout_limit::Phase};
 
 /// Wakes a cluster's supervisor. Its address identifies the cluster's place in the queue.
 type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// One queue for each namespace. The first `max` clusters of a queue may start their rollouts. Clones share the limit.
+/// Queues of clusters, by name. The first `max` clusters of a queue may go ahead. Clones share the queues.
 #[derive(Clone)]
-pub struct RolloutLimit {
+pub struct Queues {
     max: usize,
+    timeout: Duration,
     queues: Arc<Mutex<HashMap<String, Vec<Wake>>>>,
 }
 
-impl Default for RolloutLimit {
-    fn default() -> Self {
-        Self::new(MAX_ROLLOUTS)
-    }
-}
-
-impl fmt::Debug for RolloutLimit {
+impl fmt::Debug for Queues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RolloutLimit({})", self.max)
+        write!(f, "Queues({})", self.max)
     }
 }
 
-impl RolloutLimit {
-    /// At most `max` clusters of a namespace at once, and at least one.
-    pub fn new(max: usize) -> Self {
-        Self { max: max.max(1), queues: Arc::default() }
+impl Queues {
+    /// At most `max` clusters of a queue at once, and at least one. Each counts for at most `timeout`.
+    pub fn new(max: usize, timeout: Duration) -> Self {
+        Self { max: max.max(1), timeout, queues: Arc::default() }
     }
 
-    /// A place at the end of the namespace's queue. `wake` is called when its turn comes.
-    pub(crate) fn join(&self, namespace: &str, wake: impl Fn() + Send + Sync + 'static) -> Place {
+    /// A place at the end of this queue. `wake` is called when its turn comes.
+    pub(crate) fn join(&self, queue: &str, wake: impl Fn() + Send + Sync + 'static) -> Place {
         let wake: Wake = Arc::new(wake);
-        self.queues().entry(namespace.to_owned()).or_default().push(wake.clone());
-        Place { limit: self.clone(), namespace: namespace.to_owned(), wake }
+        self.queues().entry(queue.to_owned()).or_default().push(wake.clone());
+        Place { limit: self.clone(), queue: queue.to_owned(), wake }
     }
 
     // No write leaves a queue half changed, so the map stays valid after a panic under the lock.
@@ -55,8 +47,8 @@ impl RolloutLimit {
 
 /// A cluster's place in a queue. Dropping it frees the place, so a supervisor that crashes keeps none.
 pub(crate) struct Place {
-    limit: RolloutLimit,
-    namespace: String,
+    limit: Queues,
+    queue: String,
     wake: Wake,
 }
 
@@ -65,64 +57,65 @@ impl Place {
         queue.iter().position(|wake| Arc::ptr_eq(wake, &self.wake))
     }
 
-    /// Whether the cluster may go ahead. A running rollout always may, and moves ahead of the clusters that wait.
-    fn admits(&self, rollout: Rollout) -> bool {
+    /// Whether the cluster may go ahead. One that has begun always may, and moves ahead of the clusters that wait.
+    fn admits(&self, phase: Phase) -> bool {
         let mut queues = self.limit.queues();
-        let Some(queue) = queues.get_mut(&self.namespace) else { return true };
+        let Some(queue) = queues.get_mut(&self.queue) else { return true };
         let Some(index) = self.index(queue).filter(|index| *index >= self.limit.max) else { return true };
-        if rollout == Rollout::Running {
+        if phase == Phase::Running {
             let own = queue.remove(index);
             queue.insert(0, own);
         }
-        rollout == Rollout::Running
+        phase == Phase::Running
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
         let mut queues = self.limit.queues();
-        let Some(queue) = queues.get_mut(&self.namespace) else { return };
+        let Some(queue) = queues.get_mut(&self.queue) else { return };
         let Some(index) = self.index(queue) else { return };
         queue.remove(index);
         if let Some(next) = queue.get(self.limit.max - 1).filter(|_| index < self.limit.max) {
             next();
         }
         if queue.is_empty() {
-            queues.remove(&self.namespace);
+            queues.remove(&self.queue);
         }
     }
 }
 
 /// One cluster's state in the limit.
 #[derive(Default)]
-pub(crate) struct RolloutTurn {
+pub(crate) struct Turn {
     place: Option<Place>,
-    /// When the rollout stops counting. None until it is admitted.
+    /// When the cluster stops counting. None until it is admitted.
     until: Option<Time>,
 }
 
-impl RolloutTurn {
-    /// Takes or frees a place as the rollout needs it. Returns whether the rollout must wait.
-    pub(crate) fn is_held(
-        &mut self,
-        rollout: Option<Rollout>,
-        now: Time,
-        join: impl FnOnce() -> Place,
-    ) -> bool {
-        match (rollout, self.until) {
+impl Turn {
+    /// Takes or frees a place as the phase needs it. Returns whether the cluster must wait.
+    pub(crate) fn is_held(&mut self, phase: Option<Phase>, now: Time, join: impl FnOnce() -> Place) -> bool {
+        match (phase, self.until) {
             (None, _) => *self = Self::default(),
             (Some(_), Some(until)) => drop(self.place.take_if(|_| now >= until)),
-            (Some(rollout), None) => {
-                if !self.place.get_or_insert_with(join).admits(rollout) {
+            (Some(phase), None) => {
+                let place = self.place.get_or_insert_with(join);
+                if !place.admits(phase) {
                     return true;
                 }
-                self.until = Some(now + ROLLOUT_TIMEOUT);
+                self.until = Some(now + place.limit.timeout);
             }
         }
         false
     }
 
-    /// The time until the cluster must free its place. No watch event marks that moment.
+    /// Whether the cluster's turn has come.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.until.is_some()
+    }
+
+    /// The time until the cluster must free its place.
     pub(crate) fn expires_in(&self, now: Time) -> Option<Duration> {
         self.place.as_ref().and(self.until).map(|until| until.since(now))
     }
@@ -134,34 +127,29 @@ mod tests {
 
     use super::*;
 
-    const DUE: Option<Rollout> = Some(Rollout::Due);
-    const RUNNING: Option<Rollout> = Some(Rollout::Running);
+    const DUE: Option<Phase> = Some(Phase::Due);
+    const RUNNING: Option<Phase> = Some(Phase::Running);
 
     #[derive(Default)]
     struct Cluster {
-        turn: RolloutTurn,
+        turn: Turn,
         wakes: Arc<AtomicUsize>,
     }
 
     impl Cluster {
-        fn waits(
-            &mut self,
-            limit: &RolloutLimit,
-            namespace: &str,
-            rollout: Option<Rollout>,
-            ms: u64,
-        ) -> bool {
+        fn waits(&mut self, limit: &Queues, namespace: &str, phase: Option<Phase>, ms: u64) -> bool {
             let wakes = self.wakes.clone();
             let wake = move || {
                 wakes.fetch_add(1, Relaxed);
             };
-            self.turn.is_held(rollout, Time(ms), || limit.join(namespace, wake))
+            self.turn.is_held(phase, Time(ms), || limit.join(namespace, wake))
         }
     }
 
     #[test]
     fn a_free_place_wakes_the_cluster_that_has_waited_longest_and_no_other() {
-        let (limit, [mut a, mut b, mut c, mut far]) = (RolloutLimit::new(1), <[Cluster; 4]>::default());
+        let (limit, [mut a, mut b, mut c, mut far]) =
+            (Queues::new(1, Duration::from_secs(300)), <[Cluster; 4]>::default());
         assert!(!a.waits(&limit, "ns", DUE, 0) && !far.waits(&limit, "other", DUE, 0));
         assert!(b.waits(&limit, "ns", DUE, 1) && c.waits(&limit, "ns", DUE, 2));
         assert!(!a.waits(&limit, "ns", None, 3));
@@ -173,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_running_rollout_never_waits_and_counts() {
-        let (limit, [mut a, mut b, mut c]) = (RolloutLimit::new(1), <[Cluster; 3]>::default());
+        let (limit, [mut a, mut b, mut c]) =
+            (Queues::new(1, Duration::from_secs(300)), <[Cluster; 3]>::default());
         assert!(!a.waits(&limit, "ns", DUE, 0) && b.waits(&limit, "ns", DUE, 0));
         assert!(!c.waits(&limit, "ns", RUNNING, 0) && !a.waits(&limit, "ns", DUE, 0));
         drop(a);
@@ -185,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_rollout_that_takes_too_long_frees_its_place_and_goes_on() {
-        let (limit, [mut a, mut b]) = (RolloutLimit::new(1), <[Cluster; 2]>::default());
+        let (limit, [mut a, mut b]) = (Queues::new(1, Duration::from_secs(300)), <[Cluster; 2]>::default());
         assert!(!a.waits(&limit, "ns", DUE, 0) && !a.waits(&limit, "ns", RUNNING, 299_999));
         assert!(b.waits(&limit, "ns", DUE, 299_999));
         assert_eq!(a.turn.expires_in(Time(299_999)), Some(Duration::from_millis(1)));

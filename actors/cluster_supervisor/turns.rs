@@ -1,0 +1,74 @@
+//! A cluster's turns in the limits that it shares with other clusters: its first probes, its creation, its rollouts.
+
+use std::{sync::Arc, time::Duration};
+
+use etcd_operator_core::{
+    etcd::Probe,
+    observed::ObservedCluster,
+    situation::ClusterSituation,
+    time::Time,
+    topics::{creation_limit::creation, rollout_limit::rollout},
+    view::Presence,
+};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::SupervisorState;
+use crate::queues::Turn;
+
+/// How long a cluster counts as starting at most. Silent members must not hold up other clusters.
+const LONGEST_START: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Turns {
+    /// Held until the members' first probes are in, with the time at which it was granted.
+    pub(super) start: Option<(OwnedSemaphorePermit, Time)>,
+    creation_in_namespace: Turn,
+    creation: Turn,
+    rollout: Turn,
+}
+
+impl Turns {
+    /// The time until a turn runs out. No watch event marks that moment.
+    pub(super) fn expire_in(&self, now: Time) -> Option<Duration> {
+        let queued = [&self.creation_in_namespace, &self.creation, &self.rollout]
+            .into_iter()
+            .filter_map(|turn| turn.expires_in(now));
+        let start = self.start.as_ref().map(|_| LONGEST_START);
+        queued.map(|time| time.max(Duration::from_secs(1))).chain(start).min()
+    }
+}
+
+impl SupervisorState {
+    /// Takes and frees the cluster's turns. Returns the situation that results.
+    pub(super) fn with_turns(
+        &mut self,
+        s: Option<Arc<ClusterSituation>>,
+        observed: &Arc<ObservedCluster>,
+        now: Time,
+    ) -> Option<Arc<ClusterSituation>> {
+        let Self { turns, context, key, me, .. } = self;
+        let unprobed = |s: &ClusterSituation| s.voters().any(|m| matches!(m.probe, Probe::Unknown { .. }));
+        let is_loading = matches!(observed.cluster, Presence::Unknown);
+        let awaits_probes = is_loading || s.as_deref().is_some_and(unprobed);
+        turns.start.take_if(|(_, since)| !awaits_probes || now.since(*since) >= LONGEST_START);
+        // A Secret that is being read must not cost the cluster its place.
+        if is_loading {
+            return s;
+        }
+        let waker = || {
+            let me = me.clone();
+            move || me.wake()
+        };
+        let phase = s.as_deref().and_then(|s| creation(s, turns.creation.is_admitted()));
+        let join = || context.creations_in_namespace.join(&key.namespace, waker());
+        let creation = turns.creation_in_namespace.is_held(phase, now, join)
+            || turns.creation.is_held(phase, now, || context.creations.join("", waker()));
+        let phase = s.as_deref().and_then(rollout);
+        let rollout = turns.rollout.is_held(phase, now, || context.rollouts.join(&key.namespace, waker()));
+        s?;
+        self.shared.with(|memory| {
+            memory.hold_in_queues(creation, rollout);
+            memory.situation(observed, now)
+        })
+    }
+}
