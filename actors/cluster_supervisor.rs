@@ -181,13 +181,13 @@ impl Actor for ClusterSupervisor {
 
     async fn post_start(
         &self,
-        _: ActorRef<SupervisorMsg>,
+        myself: ActorRef<SupervisorMsg>,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        let permit = state.context.starts.admit().await;
-        let now = state.context.clock.now();
-        state.turns.start = permit.map(|permit| (permit, now));
-        state.provisional_until = Some(now + PROVISIONAL_FOR);
+        // In a task, because an actor cannot be stopped while it awaits.
+        let starts = state.context.starts.clone();
+        let admit = async move { starts.admit().await };
+        state.tasks.run(&myself, admit, SupervisorMsg::Admitted, SupervisorMsg::Panicked);
         Ok(())
     }
 
@@ -211,6 +211,11 @@ impl Actor for ClusterSupervisor {
                 return Ok(());
             }
             SupervisorMsg::Tick(_) | SupervisorMsg::Respawn => {}
+            SupervisorMsg::Admitted(permit) => {
+                let now = state.context.clock.now();
+                state.turns.admit(permit, now);
+                state.provisional_until = Some(now + PROVISIONAL_FOR);
+            }
             SupervisorMsg::Signal => state.on_signal(),
             SupervisorMsg::MonitorEnded(failure) => state.on_monitor_ended(&failure),
             SupervisorMsg::Read(at, result) => state.on_read(&myself, at, result),
@@ -250,6 +255,8 @@ impl Actor for ClusterSupervisor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         state.context.replacements.leave(&state.key.uid);
+        // ractor passes the state to the parent, which may be stopping too and then keeps it.
+        state.turns = Turns::default();
         // Exiting now would kill the guard in the middle of a call. Let the guard finish its reconcile first.
         myself.stop_children_and_wait(Some("the supervisor ends".into()), Some(GUARD_STOP)).await;
         Ok(())
@@ -346,6 +353,9 @@ impl SupervisorState {
     }
 
     async fn reconcile(&mut self, myself: &ActorRef<SupervisorMsg>) -> Result<(), ActorProcessingErr> {
+        if !self.turns.has_started() {
+            return Ok(());
+        }
         let now = self.context.clock.now();
         self.context.reads.subscribe(&self.key);
         let observed = self.context.reads.cluster(&self.key);

@@ -14,6 +14,7 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Messages to the root actor.
 #[derive(Debug)]
@@ -37,6 +38,8 @@ pub(crate) enum SupervisorMsg {
     Written(Result<Outcome, ApiFailure>),
     /// Result of a status write.
     StatusWritten(Result<Outcome, ApiFailure>),
+    /// Few enough other clusters are starting.
+    Admitted(Option<OwnedSemaphorePermit>),
     /// A heartbeat has shown a change in etcd.
     Signal,
     /// The standing connection has ended.

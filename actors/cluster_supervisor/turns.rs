@@ -20,14 +20,24 @@ const LONGEST_START: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Turns {
+    has_started: bool,
     /// Held until the members' first probes are in, with the time at which it was granted.
-    pub(super) start: Option<(OwnedSemaphorePermit, Time)>,
+    start: Option<(OwnedSemaphorePermit, Time)>,
     creation_in_namespace: Turn,
     creation: Turn,
     rollout: Turn,
 }
 
 impl Turns {
+    pub(super) fn admit(&mut self, permit: Option<OwnedSemaphorePermit>, now: Time) {
+        (self.has_started, self.start) = (true, permit.map(|permit| (permit, now)));
+    }
+
+    /// Whether the cluster's turn for its first reconcile has come.
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started
+    }
+
     /// The time until a turn runs out. No watch event marks that moment.
     pub(super) fn expire_in(&self, now: Time) -> Option<Duration> {
         let queued = [&self.creation_in_namespace, &self.creation, &self.rollout]

@@ -82,6 +82,23 @@ async fn after_a_restart_a_cluster_that_needs_work_does_not_wait_for_the_settled
 }
 
 #[tokio::test(start_paused = true)]
+async fn clusters_that_wait_for_their_start_do_not_delay_a_stop() {
+    let mut world = World::new(1);
+    world.starts_per_second = 1_000;
+    let names: Vec<String> = (0..40).map(|n| format!("c{n}")).collect();
+    names.iter().for_each(|name| world.create_cluster(name, 1));
+    world.start_operator().await;
+    world.run_for(secs(20)).await;
+    world.stop_operator().await;
+    // Their first probes hang, so the clusters that have started keep their turns.
+    names.iter().for_each(|name| world.cut_off(name, true));
+    world.start_operator().await;
+    world.run_for(millis(300)).await;
+    let took = world.stop_operator().await;
+    assert!(took < secs(10), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replacement_that_waits_for_others_shows_in_a_metric() {
     let mut world = World::new(3);
     let names: Vec<String> = (0..6).map(|n| format!("c{n}")).collect();

@@ -55,6 +55,7 @@ pub(crate) struct World {
     registry: Registry,
     /// See [`Context::lost_node_after`]; for the operator that is started next.
     pub(crate) lost_node_after: Option<Duration>,
+    pub(crate) starts_per_second: u32,
     /// In the process, and in a namespace.
     pub(crate) max_creations: (usize, usize),
     /// The metrics of the operator that is started next.
@@ -92,6 +93,7 @@ impl World {
             owned,
             registry,
             lost_node_after,
+            starts_per_second: 20,
             max_creations: (MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE),
             series,
         }
@@ -150,7 +152,7 @@ impl World {
             creations: Queues::new(self.max_creations.0, CREATION_TIMEOUT),
             creations_in_namespace: Queues::new(self.max_creations.1, CREATION_TIMEOUT),
             rollouts: Queues::new(2, ROLLOUT_TIMEOUT),
-            starts: StartRateLimit::new(20.try_into().unwrap()),
+            starts: StartRateLimit::new(self.starts_per_second.try_into().unwrap()),
             lost_node_after: self.lost_node_after,
             names,
         });
