@@ -223,9 +223,11 @@ fn the_sbom_names_what_the_image_is_built_from_and_nothing_that_only_tests_use()
     for name in ["kube", "ractor", "object_store"] {
         assert!(names.contains(name), "no {name} among {names:?}");
     }
-    for name in ["etcd-operator", "etcd-operator-backup", "rust-std", "glibc"] {
+    for name in ["etcd-operator", "etcd-operator-backup", "rust-std", "glibc", "jemalloc"] {
         assert!(names.remove(name), "no {name} among {names:?}");
     }
+    // Only the image's build enables them.
+    assert!(names.remove("tikv-jemallocator") && names.remove("tikv-jemalloc-sys"));
     let metadata = Metadata::read();
     let (operator, agent) = (metadata.tree(""), metadata.tree("backup"));
     names.retain(|name| !operator.contains(name) && !agent.contains(name));

@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::world::{Done, World, secs};
 
+/// An idle cluster makes up for a lost wake at its hourly resync.
+const LIMIT: std::time::Duration = secs(5_400);
+
 /// Runs a seed's world to its end. Returns all that was done in it.
 fn run(seed: u64) -> Vec<Done> {
     let runtime =
@@ -20,16 +23,16 @@ fn run(seed: u64) -> Vec<Done> {
             s.faults.etcd_per_mille = 100;
             s.faults.unheard_per_mille = 100;
         });
-        world.until_settled("c", 3, secs(1_200)).await;
+        world.until_settled("c", 3, LIMIT).await;
         world.delete_member(&world.members("c")[seed as usize % 3].clone());
         world.run_for(secs(seed % 20)).await;
         if seed.is_multiple_of(3) {
             world.kill_operator().await;
             world.start_operator().await;
         }
-        world.until("it is replaced", secs(1_200), |w| w.is_settled("c", 3)).await;
+        world.until("it is replaced", LIMIT, |w| w.is_settled("c", 3)).await;
         world.scale("c", 1 + seed as usize % 2);
-        world.until_settled("c", 1 + seed as usize % 2, secs(1_200)).await;
+        world.until_settled("c", 1 + seed as usize % 2, LIMIT).await;
         let formed = world.at(|s| s.etcd.instances.len());
         assert_eq!(formed, 1, "seed {seed}");
         world.done()

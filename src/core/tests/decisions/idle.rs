@@ -60,7 +60,7 @@ fn an_election_is_no_lost_quorum_until_it_lasts() {
     assert!(report(&s).available.keeps_previous());
     let mut one_is_probed = s.clone();
     one_is_probed.members[2] = voter(3);
-    assert!(report(&one_is_probed).available.keeps_previous());
+    assert_eq!(report(&one_is_probed).available.status, ConditionStatus::True);
     s.now = now + Duration::from_secs(4);
     assert_eq!(report(&s).available.reason, Reason::QuorumLost);
     // One voter cannot win an election.
