@@ -110,9 +110,7 @@ fn a_quorum_serves(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn electing(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let answering = || case.s.voters().filter(|m| m.probe.status().is_some());
     let recent = |m: &MemberFacts| m.no_progress_since.is_some_and(|at| case.s.now.since(at) < ELECTION);
-    // A voter's next probe may still be waiting for the election.
-    let may_elect = answering().all(|m| m.probe.serves() || recent(m));
-    (answering().count() >= quorum(case.s.voters().count()) && may_elect).then(not_probed)
+    (answering().count() >= quorum(case.s.voters().count()) && answering().all(recent)).then(not_probed)
 }
 
 /// Kubernetes calls the Pods of a dead node Ready for up to 50 s. Their silence proves nothing, but the other voters report
