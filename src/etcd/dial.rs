@@ -289,4 +289,9 @@ mod tests {
         let endpoint = Dialer::default().endpoint(&target, false).unwrap();
         assert_eq!(endpoint.uri().to_string(), "http://[fd00::7]:2379/");
     }
+
+    #[test]
+    fn pings_are_as_rare_as_etcd_requires() {
+        assert!(Deadlines::default().keep_alive >= Duration::from_secs(5));
+    }
 }
