@@ -247,8 +247,8 @@ impl Kubernetes {
         Ok(pvc.is_some_and(|pvc| has_uid(&pvc, pvc_uid) && pvc.metadata.deletion_timestamp.is_none()))
     }
 
-    /// The Pod goes with the first call, because the guard counts a member whose restart it has granted as down for the duration of one
-    /// call.
+    /// The Pod goes with the first call, because the guard counts a member whose restart it has granted as down for the duration
+    /// of one call.
     async fn delete_or_evict_pod(
         &self,
         key: &MemberKey,
