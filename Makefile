@@ -78,5 +78,5 @@ bench-life: ## Benchmark scaling, rollouts, member replacement, outage detection
 bench-data: ## Benchmark snapshots, a restore and a defragmentation of 8 GiB, or GIB=n (root, disk for three copies)
 	@GIB="$(GIB)" hack/bench data
 
-bench-fleet: ## Benchmark CLUSTERS (1000) mTLS clusters of simulated members. HEAP=1 profiles memory; more in hack/bench (root, 40 min)
+bench-fleet: ## Benchmark CLUSTERS (1000) mTLS clusters of simulated members. HEAP=1 profiles memory; more in hack/bench (root, 45 min)
 	@CLUSTERS="$(CLUSTERS)" OPERATOR="$(OPERATOR)" hack/bench fleet
