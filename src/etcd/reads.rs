@@ -100,6 +100,16 @@ impl EtcdReads for Etcd {
                     .unwrap_or_else(|_| Err(EtcdFailure::Ambiguous("no leader".into()))),
                 None => read.await,
             };
+            // An election has just ended. The guard must know the winner, or it would skip a leader transfer.
+            let (status, served) = match served {
+                Ok(by) if status.leader.is_none() => {
+                    match Box::pin(self.read(target, deadline, Rpc::status)).await {
+                        Ok(again) => (again, Ok(by)),
+                        Err(failed) => (status, Err(failed.into_failure())),
+                    }
+                }
+                served => (status, served),
+            };
             // Status and the read may have used two connections. Both answers must come from the same member.
             let expected = Responder { cluster_id: status.cluster_id, member_id: status.member_id };
             let linearizable = served.is_ok_and(|by| by.is_none_or(|by| by == expected));
