@@ -12,7 +12,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::json;
 
 use super::Kubernetes;
-use crate::{access::writer::Target, ports::ClusterKey};
+use crate::{access::writer::Target, ports::ClusterKey, resources::owners};
 
 /// Enough for a controller that keeps up, and less than a Pod takes to terminate.
 const SYNC_TIME: Duration = Duration::from_millis(250);
@@ -24,7 +24,8 @@ impl Kubernetes {
         let name = names::disruption_budget(&key.name);
         let Some(pdb) = self.0.stores.get::<PodDisruptionBudget>(&key.namespace, &name) else { return };
         let disrupted = pdb.status.as_ref().and_then(|status| status.disrupted_pods.as_ref());
-        if disrupted.is_some_and(|pods| pods.contains_key(&evicted.name)) {
+        let is_ours = owners::is_of(&pdb.metadata, &key.name, key.uid.as_str());
+        if is_ours && disrupted.is_some_and(|pods| pods.contains_key(&evicted.name)) {
             let change = json!({ "metadata": { "annotations": { labels::LAST_EVICTION: evicted.uid } } });
             let _ = self.patch(Failpoint::PatchPdb, &*pdb, change).await;
         }

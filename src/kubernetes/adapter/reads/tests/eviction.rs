@@ -7,11 +7,13 @@ use super::uncached::{object, over};
 use crate::{access::writer::Target, fake_api::FakeApi};
 
 #[tokio::test(start_paused = true)]
-async fn the_pdb_is_changed_only_while_it_lists_the_evicted_pod() {
+async fn the_pdb_is_changed_only_if_it_is_ours_and_lists_the_evicted_pod() {
     const PDB: &str = "/apis/policy/v1/namespaces/ns/poddisruptionbudgets/c";
-    for (listed, annotation) in [("m", json!("m-uid")), ("other", json!(null))] {
+    for (owner, listed, annotation) in
+        [("c", "m", json!("m-uid")), ("c", "other", json!(null)), ("foreign", "m", json!(null))]
+    {
         let api = FakeApi::default();
-        let mut pdb = object("PodDisruptionBudget", "c", ["EtcdCluster", "c"], &json!({}));
+        let mut pdb = object("PodDisruptionBudget", "c", ["EtcdCluster", owner], &json!({}));
         pdb["apiVersion"] = json!("policy/v1");
         pdb["metadata"]["labels"] = json!(labels::for_cluster("c"));
         pdb["status"] = json!({"disruptedPods": {listed: "2026-01-01T00:00:00Z"}, "disruptionsAllowed": 0,
