@@ -110,6 +110,12 @@ impl Turn {
         false
     }
 
+    /// Starts its time again, if it still has its place.
+    pub(crate) fn renew(&mut self, now: Time) {
+        self.until =
+            self.until.map(|until| self.place.as_ref().map_or(until, |place| now + place.limit.timeout));
+    }
+
     /// Whether the cluster's turn has come.
     pub(crate) fn is_admitted(&self) -> bool {
         self.until.is_some()
@@ -173,11 +179,21 @@ mod tests {
     }
 
     #[test]
+    fn a_place_that_is_renewed_outlasts_the_timeout() {
+        let (limit, [mut a, mut b]) = (Queues::new(1, Duration::from_secs(300)), <[Cluster; 2]>::default());
+        assert!(!a.waits(&limit, "ns", DUE, 0));
+        a.turn.renew(Time(300_000));
+        assert!(!a.waits(&limit, "ns", DUE, 300_000) && b.waits(&limit, "ns", DUE, 300_000));
+    }
+
+    #[test]
     fn a_rollout_that_takes_too_long_frees_its_place_and_goes_on() {
         let (limit, [mut a, mut b]) = (Queues::new(1, Duration::from_secs(300)), <[Cluster; 2]>::default());
         assert!(!a.waits(&limit, "ns", DUE, 0) && !a.waits(&limit, "ns", RUNNING, 299_999));
         assert!(b.waits(&limit, "ns", DUE, 299_999));
         assert_eq!(a.turn.expires_in(Time(299_999)), Some(Duration::from_millis(1)));
+        b.turn.renew(Time(299_999));
+        assert!(!b.turn.is_admitted());
         assert!(!a.waits(&limit, "ns", RUNNING, 300_000) && !b.waits(&limit, "ns", DUE, 300_000));
         assert!(!a.waits(&limit, "ns", RUNNING, 300_001));
         assert_eq!((a.turn.expires_in(Time(300_001)), limit.queues()["ns"].len()), (None, 1));

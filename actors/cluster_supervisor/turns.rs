@@ -70,6 +70,10 @@ impl SupervisorState {
             move || me.wake()
         };
         let phase = s.as_deref().and_then(|s| creation(s, turns.creation.is_admitted()));
+        // Waiting for the process's limit uses up none of the time, or a namespace could fill that queue.
+        if !turns.creation.is_admitted() {
+            turns.creation_in_namespace.renew(now);
+        }
         let join = || context.creations_in_namespace.join(&key.namespace, waker());
         let creation = turns.creation_in_namespace.is_held(phase, now, join)
             || turns.creation.is_held(phase, now, || context.creations.join("", waker()));
