@@ -177,6 +177,14 @@ async fn a_probe_does_not_wait_until_its_deadline_for_a_member_without_a_leader(
 }
 
 #[tokio::test]
+async fn a_member_that_serves_after_it_had_no_leader_is_asked_for_the_winner() {
+    let fake = Fake::voter(1).await;
+    *fake.state.leader.lock().unwrap() = 0;
+    assert!(etcd(None).into_reader().probe(&fake.target()).await.serves());
+    assert_eq!(fake.count("Status"), 2);
+}
+
+#[tokio::test]
 async fn a_member_that_refuses_our_credentials_is_alive_and_serves() {
     let fake = Fake::voter(1).await;
     fake.answer("Range", Answer::Fail(Code::InvalidArgument, "etcdserver: user name is empty"));
