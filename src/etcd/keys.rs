@@ -118,6 +118,10 @@ fn mentions(failure: &EtcdFailure, message: &str) -> bool {
 }
 
 impl Keys {
+    pub(crate) fn into_voter(self) -> (MemberStatus, Connection) {
+        (self.status, self.connection)
+    }
+
     async fn range(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, EtcdFailure> {
         let call = |rpc: Rpc| async move {
             let mut client = rpc.client().await?.kv_client().max_decoding_message_size(LARGEST_ENTRY);

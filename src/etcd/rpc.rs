@@ -68,9 +68,9 @@ struct MemberListResponse {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Header {
+pub(crate) struct Header {
     #[prost(uint64, tag = "1")]
-    cluster_id: u64,
+    pub(crate) cluster_id: u64,
     #[prost(uint64, tag = "2")]
     member_id: u64,
 }
@@ -133,9 +133,15 @@ impl Rpc {
         etcd_client::Client::from_channel(self.service, None).await
     }
 
-    pub(crate) async fn list(self) -> Result<(Responder, MemberList), etcd_client::Error> {
-        let mut grpc = tonic::client::Grpc::new(self.service).max_decoding_message_size(MAX_LIST_BYTES);
+    /// For messages that etcd-client does not have.
+    pub(crate) async fn grpc(self) -> Result<tonic::client::Grpc<etcd_client::Channel>, Status> {
+        let mut grpc = tonic::client::Grpc::new(self.service);
         grpc.ready().await.map_err(Status::from_error)?;
+        Ok(grpc)
+    }
+
+    pub(crate) async fn list(self) -> Result<(Responder, MemberList), etcd_client::Error> {
+        let mut grpc = self.grpc().await?.max_decoding_message_size(MAX_LIST_BYTES);
         let response: MemberListResponse = grpc
             .unary(
                 tonic::Request::new(MemberListRequest { linearizable: true }),
@@ -192,23 +198,23 @@ impl Rpc {
 
     /// The cheapest linearizable read: the count of one key. etcd reaches the read index through a quorum before it checks
     /// the key or the credentials.
-    pub(crate) async fn linearizable_read(self) -> Result<Responder, etcd_client::Error> {
+    pub(crate) async fn linearizable_revision(self) -> Result<(Responder, i64), etcd_client::Error> {
         let options = GetOptions::new().with_count_only().with_limit(1);
         let response = self.client().await?.get("health", Some(options)).await?;
-        Ok(responder_of(response.header()))
+        Ok((responder_of(response.header()), response.header().map_or(0, ResponseHeader::revision)))
     }
 
-    /// The revision that a linearizable read has reached.
+    pub(crate) async fn linearizable_read(self) -> Result<Responder, etcd_client::Error> {
+        Ok(self.linearizable_revision().await?.0)
+    }
+
     pub(crate) async fn revision(self) -> Result<i64, etcd_client::Error> {
-        let options = GetOptions::new().with_count_only().with_limit(1);
-        let response = self.client().await?.get("health", Some(options)).await?;
-        Ok(response.header().map_or(0, ResponseHeader::revision))
+        Ok(self.linearizable_revision().await?.1)
     }
 
     /// The revision of users and roles. None if authentication is off.
     pub(crate) async fn auth_revision(self) -> Result<Option<u64>, etcd_client::Error> {
-        let mut grpc = tonic::client::Grpc::new(self.service);
-        grpc.ready().await.map_err(Status::from_error)?;
+        let mut grpc = self.grpc().await?;
         let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
         let response: AuthStatusResponse =
             grpc.unary(tonic::Request::new(()), path, tonic_prost::ProstCodec::default()).await?.into_inner();

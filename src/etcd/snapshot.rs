@@ -28,7 +28,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The stream's gRPC timeout: the largest number that fits the header. [`STREAM_IDLE_TIMEOUT`] catches a stall much earlier.
-const STREAM_TIMEOUT: Duration = Duration::from_secs(99_999);
+pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(99_999);
 
 /// Endpoints and credentials of a cluster.
 pub struct Access {
@@ -115,7 +115,7 @@ impl Connection {
         Ok(connection)
     }
 
-    fn rpc(&self, limit: Duration) -> Result<Rpc, EtcdFailure> {
+    pub(crate) fn rpc(&self, limit: Duration) -> Result<Rpc, EtcdFailure> {
         Rpc::new(crate::rpc::boxed(self.channel.clone()), self.token.as_ref(), limit)
             .map_err(|status| EtcdFailure::Auth(status.message().to_owned()))
     }

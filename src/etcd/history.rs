@@ -1,0 +1,203 @@
+//! What a continuous backup reads from a cluster: all changes of keys, and what a watch does not show.
+//!
+//! The messages are written by hand, so that a key-value pair stays the bytes that etcd has stored.
+
+use bytes::Bytes;
+use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
+use futures::{StreamExt as _, stream};
+use tonic::{Streaming, metadata::MetadataValue};
+
+use crate::{
+    classify,
+    rpc::{Header, Rpc},
+    snapshot::{Access, Connection, STREAM_TIMEOUT},
+};
+
+/// `mvccpb.Event`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Event {
+    /// Whether the key was deleted. In etcd this is an enum with two values.
+    #[prost(bool, tag = "1")]
+    pub deleted: bool,
+    /// An encoded [`KeyValue`].
+    #[prost(bytes = "bytes", tag = "2")]
+    pub pair: Bytes,
+}
+
+/// `mvccpb.KeyValue`, without the creation revision and the value.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct KeyValue {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// The revision of this change.
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
+    /// 1 if this change has created the key.
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    /// 0 without a lease.
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<WatchCreateRequest>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchCreateRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    range_end: Vec<u8>,
+    #[prost(int64, tag = "3")]
+    start_revision: i64,
+    #[prost(bool, tag = "8")]
+    fragment: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+    #[prost(bool, tag = "4")]
+    canceled: bool,
+    #[prost(int64, tag = "5")]
+    compact_revision: i64,
+    #[prost(string, tag = "6")]
+    cancel_reason: String,
+    #[prost(bool, tag = "7")]
+    fragment: bool,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+/// A message of a watch.
+pub enum Changes {
+    /// Events, in order.
+    Events {
+        /// May be empty.
+        events: Vec<Event>,
+        /// Whether the last revision may continue in the next message.
+        fragment: bool,
+    },
+    /// The next revision is gone.
+    Compacted,
+}
+
+/// A watch of all keys.
+pub struct Watch {
+    stream: Streaming<WatchResponse>,
+    cluster_id: u64,
+}
+
+impl Watch {
+    /// The next message. It is safe to cancel.
+    ///
+    /// # Errors
+    /// If the watch has ended, for example because the member has lost its leader.
+    pub async fn next(&mut self) -> Result<Changes, EtcdFailure> {
+        let response = self.stream.message().await.map_err(|status| classify::classify(&status.into()))?;
+        let response = response.ok_or_else(|| EtcdFailure::Unreachable("etcd ended the watch".to_owned()))?;
+        if response.header.is_some_and(|header| header.cluster_id != self.cluster_id) {
+            return Err(another_cluster());
+        }
+        match (response.compact_revision, response.canceled) {
+            (0, false) => Ok(Changes::Events { events: response.events, fragment: response.fragment }),
+            (0, true) => {
+                Err(EtcdFailure::Unreachable(format!("etcd ended the watch: {}", response.cancel_reason)))
+            }
+            _ => Ok(Changes::Compacted),
+        }
+    }
+}
+
+/// A channel reconnects by itself, possibly to another process at the same address.
+fn another_cluster() -> EtcdFailure {
+    EtcdFailure::WrongPeer("the member's address now leads to another cluster".to_owned())
+}
+
+/// The history of a cluster, through one of its voters.
+pub struct History {
+    /// The voter's Status.
+    pub status: MemberStatus,
+    connection: Connection,
+}
+
+impl Access {
+    /// Chooses a voter that reaches a quorum, a follower if possible.
+    ///
+    /// # Errors
+    /// The last member's failure, if there is no such voter.
+    pub async fn history(&self) -> Result<History, EtcdFailure> {
+        let (status, connection) = self.keys().await?.into_voter();
+        Ok(History { status, connection })
+    }
+}
+
+impl History {
+    /// The revision that a linearizable read has reached.
+    ///
+    /// # Errors
+    /// If the member does not answer, or has no quorum.
+    pub async fn revision(&self) -> Result<i64, EtcdFailure> {
+        let (responder, revision) = self.connection.call(Rpc::linearizable_revision).await?;
+        if responder.cluster_id == self.status.cluster_id { Ok(revision) } else { Err(another_cluster()) }
+    }
+
+    /// The revision of users and roles, or 0 if authentication is off. The call goes through raft.
+    ///
+    /// # Errors
+    /// See [`History::revision`].
+    pub async fn auth_revision(&self) -> Result<u64, EtcdFailure> {
+        Ok(self.connection.call(Rpc::auth_revision).await?.unwrap_or_default())
+    }
+
+    /// The seconds that a lease was granted for. 0 if it has ended.
+    ///
+    /// # Errors
+    /// See [`History::revision`].
+    pub async fn granted_ttl(&self, lease: i64) -> Result<i64, EtcdFailure> {
+        let call = async |rpc: Rpc| rpc.client().await?.lease_time_to_live(lease, None).await;
+        Ok(self.connection.call(call).await?.granted_ttl())
+    }
+
+    /// etcd's hash of the history up to `revision`, and the revision that was compacted last. The member reads its whole
+    /// database for it.
+    ///
+    /// # Errors
+    /// If the member does not answer, or has compacted that revision.
+    pub async fn hash(&self, revision: i64) -> Result<(u32, i64), EtcdFailure> {
+        let call = async |rpc: Rpc| rpc.client().await?.hash_kv(revision).await;
+        let answer = call(self.connection.rpc(STREAM_TIMEOUT)?).await;
+        let answer = answer.map_err(|error| classify::classify(&error))?;
+        Ok((answer.hash(), answer.compact_version()))
+    }
+
+    /// Watches all keys from `revision` on.
+    ///
+    /// # Errors
+    /// If the member does not answer, or has no leader.
+    pub async fn watch(&self, revision: i64) -> Result<Watch, EtcdFailure> {
+        let create =
+            WatchCreateRequest { key: vec![0], range_end: vec![0], start_revision: revision, fragment: true };
+        let requests = stream::iter([WatchRequest { create: Some(create) }]).chain(stream::pending());
+        let mut request = tonic::Request::new(requests);
+        // A member that is cut off would otherwise stay silent.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let started = async |rpc: Rpc| {
+            // Messages that were queued before the watch was confirmed come whole.
+            let mut grpc = rpc.grpc().await?.max_decoding_message_size(usize::MAX);
+            let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+            Ok::<_, etcd_client::Error>(
+                grpc.streaming(request, path, tonic_prost::ProstCodec::default()).await?,
+            )
+        };
+        let stream = started(self.connection.rpc(STREAM_TIMEOUT)?).await;
+        let stream = stream.map_err(|error| classify::classify(&error))?.into_inner();
+        Ok(Watch { stream, cluster_id: self.status.cluster_id.0 })
+    }
+}
