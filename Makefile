@@ -75,7 +75,7 @@ bench-bringup: ## Benchmark cluster creation: time, requests, CPU, memory (root,
 bench-life: ## Benchmark scaling, rollouts, member replacement, outage detection and ten idle minutes (root, 40 min)
 	@hack/bench life
 
-bench-data: ## Benchmark snapshots, a restore and a defragmentation of 8 GiB, or GIB=n (root, disk for three copies)
+bench-data: ## Benchmark a continuous backup, and snapshots, a restore and a defragmentation of 8 GiB, or GIB=n (root, disk for three copies)
 	@GIB="$(GIB)" hack/bench data
 
 bench-fleet: ## Benchmark CLUSTERS (1000) mTLS clusters of simulated members. HEAP=1 profiles memory; more in hack/bench (root, 45 min)

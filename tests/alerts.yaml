@@ -133,6 +133,25 @@ tests:
         eval_time: 31m
         exp_samples: [{labels: '{schedule="broken"}', value: 1}]
 
+  - name: a continuous backup that lags or has a new gap raises an alert, one that begins or catches up does not
+    interval: 1m
+    input_series:
+      - series: etcd_operator_schedule_lag_seconds{namespace="a", etcd_cluster="c", schedule="broken"}
+        values: 5+60x60
+      - series: etcd_operator_schedule_lag_seconds{namespace="a", etcd_cluster="c", schedule="healed"}
+        values: 5x8 130 190 5x50
+      - series: etcd_operator_schedule_windows{namespace="a", etcd_cluster="c", schedule="broken"}
+        values: 1x35 2x25
+      - series: etcd_operator_schedule_windows{namespace="a", etcd_cluster="c", schedule="healed"}
+        values: 0x20 1x40
+    promql_expr_test:
+      - expr: count by (schedule) (ALERTS{alertname="EtcdBackupLagging", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{schedule="broken"}', value: 1}]
+      - expr: count by (schedule) (ALERTS{alertname="EtcdBackupGap", alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{schedule="broken"}', value: 1}]
+
   - name: sample restores that keep failing raise an alert, one that passes at the second attempt does not
     interval: 1m
     input_series:

@@ -20,7 +20,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("kubernetes", &["access", "core", "api", "pki", "failpoints"]),
     ("backup", &["core", "etcd", "pki"]),
     ("actors", &["core", "etcd", "kubernetes"]),
-    ("kubectl", &["access", "core", "api", "etcd"]),
+    ("kubectl", &["access", "backup", "core", "api", "etcd"]),
     ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),
     ("testbed", &[]),
     ("demo", &["api"]),

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, MutexGuard, PoisonError},
 };
 
-use etcd_operator_core::reason::Reason;
+use etcd_operator_core::{kinds::continuous::MAX_LAG, reason::Reason};
 use etcd_operator_kubernetes::controllers::snapshot_schedule::ScheduleReads;
 
 use super::{Metrics, seconds, table::FleetMetrics};
@@ -24,12 +24,20 @@ impl Metrics {
     }
 
     pub(super) fn set_schedule_gauges(&self, gauges: &FleetMetrics) {
-        for schedule in self.sources().values().flat_map(|(source, clock)| source.schedules(clock.wall()())) {
+        let read = |(source, clock): &ScheduleSource| {
+            let now = clock.wall()();
+            source.schedules(now).into_iter().map(move |schedule| (schedule, now))
+        };
+        for (schedule, now) in self.sources().values().flat_map(read) {
             let (stale, failed) = (i64::from(schedule.stale), schedule.verification_failed.map(i64::from));
             gauges.schedules_in_trouble(Reason::StaleBackup.as_str()).inc_by(stale);
             gauges
                 .schedules_in_trouble(Reason::VerificationFailed.as_str())
                 .inc_by(failed.unwrap_or_default());
+            if let Some(record) = &schedule.continuous {
+                let lags = record.lag_at(now) > MAX_LAG;
+                gauges.schedules_in_trouble(Reason::BackupLagging.as_str()).inc_by(i64::from(lags));
+            }
             if !self.0.series.per_cluster {
                 continue;
             }
@@ -37,6 +45,16 @@ impl Metrics {
             gauges.schedule_stale(namespace, cluster, name).set(stale);
             if let Some(failed) = failed {
                 gauges.schedule_verification_failed(namespace, cluster, name).set(failed);
+            }
+            if let Some(record) = &schedule.continuous {
+                let lag = i64::try_from(record.lag_at(now).as_secs()).unwrap_or(i64::MAX);
+                gauges.schedule_lag_seconds(namespace, cluster, name).set(lag);
+                let windows = i64::try_from(record.windows.len()).unwrap_or(i64::MAX);
+                gauges.schedule_windows(namespace, cluster, name).set(windows);
+                if let Some(newest) = record.windows.last() {
+                    let start = seconds(newest.from.time);
+                    gauges.schedule_window_start_timestamp_seconds(namespace, cluster, name).set(start);
+                }
             }
             if let Some(time) = schedule.stored {
                 gauges.schedule_last_success_timestamp_seconds(namespace, cluster, name).set(seconds(time));
@@ -50,7 +68,7 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use etcd_operator_core::time::Time;
+    use etcd_operator_core::{kinds::continuous::ContinuousRecord, time::Time};
     use etcd_operator_kubernetes::controllers::snapshot_schedule::ScheduleMetrics;
     use prometheus_client::{encoding::text::encode, registry::Registry};
 
@@ -69,6 +87,11 @@ mod tests {
                 verified: Some(Time(7_000)),
                 stale: true,
                 verification_failed: Some(false),
+                continuous: Some(ContinuousRecord {
+                    windows: Vec::new(),
+                    lag: std::time::Duration::from_secs(4),
+                    observed: Time(u64::MAX),
+                }),
             }]
         }
     }
@@ -90,6 +113,8 @@ mod tests {
             let labels = r#"{namespace="ns",etcd_cluster="db",schedule="nightly"}"#;
             for (name, value) in [
                 ("stale", 1),
+                ("lag_seconds", 4),
+                ("windows", 0),
                 ("verification_failed", 0),
                 ("last_success_timestamp_seconds", 5),
                 ("last_verified_timestamp_seconds", 7),

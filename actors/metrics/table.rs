@@ -210,7 +210,7 @@ metrics! {
         Gauge members(role, state) 0;
         /// Members that are joining, leaving or restarting
         Gauge changes_in_flight(change) 0;
-        /// Snapshot schedules that are stale, or whose last sample restore failed
+        /// Snapshot schedules that are stale, whose last sample restore failed, or whose continuous backup lags
         Gauge schedules_in_trouble(reason) 0;
         /// 1 if a schedule has stored no snapshot for two scheduled runs. 0 while the schedule is suspended or its cluster
         /// is paused
@@ -221,6 +221,12 @@ metrics! {
         Gauge schedule_verification_failed(namespace, etcd_cluster, schedule) 1;
         /// When a snapshot of a schedule last passed a sample restore
         Gauge schedule_last_verified_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
+        /// Age of the newest state that a continuous backup can restore
+        Gauge schedule_lag_seconds(namespace, etcd_cluster, schedule) 1;
+        /// Restorable windows of a continuous backup. Each gap adds one
+        Gauge schedule_windows(namespace, etcd_cluster, schedule) 1;
+        /// When the newest of these windows begins
+        Gauge schedule_window_start_timestamp_seconds(namespace, etcd_cluster, schedule) 1;
     }
 }
 

@@ -716,13 +716,97 @@ spec:
                 description: The snapshot that is restored into the seed. Only set on a seed.
                 properties:
                   source:
-                    description: Where the snapshot is. The key or path must be that of the snapshot itself.
+                    description: Where the snapshot is. Without a target, the key or path must be that of the snapshot itself.
                     properties:
                       allowMissingHash:
                         description: |-
                           Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
                           value is not found. A file that has a hash is always verified.
                         type: boolean
+                      azure:
+                        description: Azure Blob Storage.
+                        properties:
+                          account:
+                            description: Name of the storage account.
+                            minLength: 1
+                            type: string
+                          container:
+                            description: Name of the container.
+                            minLength: 1
+                            type: string
+                          credentialsSecretRef:
+                            description: |-
+                              Secret with AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN. Absent means the workload identity of the ServiceAccount
+                              etcd-operator-backup.
+                            properties:
+                              name:
+                                default: ''
+                                type: string
+                            type: object
+                            x-kubernetes-map-type: atomic
+                          endpoint:
+                            description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
+                            type: string
+                          key:
+                            description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                            type: string
+                        required:
+                        - account
+                        - container
+                        type: object
+                      compression:
+                        description: How snapshots are compressed.
+                        enum:
+                        - None
+                        - Zstd
+                        type: string
+                      encryption:
+                        description: Encrypts new backups with age before they leave the Pod, and adds .age to the names of snapshots.
+                        properties:
+                          recipients:
+                            description: Public keys, each beginning with age1. The private key of any one decrypts. Required in a destination.
+                            items:
+                              maxLength: 4096
+                              pattern: ^\s*age1[a-z0-9]+\s*$
+                              type: string
+                            maxItems: 16
+                            type: array
+                          secretRef:
+                            description: Secret with private keys, under any names. Only restores and sample restores mount it.
+                            properties:
+                              name:
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-map-type: atomic
+                        type: object
+                      gcs:
+                        description: Google Cloud Storage.
+                        properties:
+                          bucket:
+                            description: Name of the bucket.
+                            minLength: 1
+                            type: string
+                          credentialsSecretRef:
+                            description: |-
+                              Secret with the key of a service account in credentials.json. Absent means the workload identity of the
+                              ServiceAccount etcd-operator-backup.
+                            properties:
+                              name:
+                                default: ''
+                                type: string
+                            type: object
+                            x-kubernetes-map-type: atomic
+                          key:
+                            description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                            type: string
+                        required:
+                        - bucket
+                        type: object
                       pvc:
                         description: A PersistentVolumeClaim in the same namespace.
                         properties:
@@ -773,18 +857,49 @@ spec:
                         - credentialsSecretRef
                         - endpoint
                         type: object
+                      target:
+                        description: Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
+                        properties:
+                          allowEmpty:
+                            description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
+                            type: boolean
+                          cluster:
+                            description: The EtcdCluster that was backed up, as name or namespace/name. Needed if the folder has backups of several.
+                            maxLength: 317
+                            minLength: 1
+                            type: string
+                          latest:
+                            description: The newest snapshot, with all revisions that were recorded after it.
+                            type: boolean
+                          revision:
+                            description: The state at this revision.
+                            format: int64
+                            minimum: 1.0
+                            type: integer
+                          time:
+                            description: The state at this time, or usually a second and at most five before. Needs a continuous backup.
+                            format: date-time
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'a target needs exactly one of latest: true, time and revision'
+                          rule: '(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1'
+                        - message: 'target.allowEmpty needs latest: true'
+                          rule: '!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)'
                     type: object
                     x-kubernetes-validations:
-                    - message: a snapshot location needs exactly one of s3 and pvc
-                      rule: has(self.s3) != has(self.pvc)
+                    - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
+                      rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
                 required:
                 - source
                 type: object
                 x-kubernetes-validations:
                 - message: restore.source.s3.key must be the exact key of the snapshot object, not a prefix
-                  rule: '!has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)'
+                  rule: has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)
                 - message: restore.source.pvc.subPath must be the exact path of the snapshot file in the volume
-                  rule: '!has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)'
+                  rule: has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)
+                - message: restore.source needs the key of a snapshot, or a target
+                  rule: has(self.source.target) || ((!has(self.source.azure) || has(self.source.azure.key)) && (!has(self.source.gcs) || has(self.source.gcs.key)))
               storage:
                 description: Storage for the member's data directory.
                 properties:

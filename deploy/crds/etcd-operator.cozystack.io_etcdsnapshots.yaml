@@ -55,6 +55,90 @@ spec:
               destination:
                 description: Where the snapshot is stored.
                 properties:
+                  azure:
+                    description: Azure Blob Storage.
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        minLength: 1
+                        type: string
+                      container:
+                        description: Name of the container.
+                        minLength: 1
+                        type: string
+                      credentialsSecretRef:
+                        description: |-
+                          Secret with AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN. Absent means the workload identity of the ServiceAccount
+                          etcd-operator-backup.
+                        properties:
+                          name:
+                            default: ''
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      endpoint:
+                        description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
+                        type: string
+                      key:
+                        description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                        type: string
+                    required:
+                    - account
+                    - container
+                    type: object
+                  compression:
+                    description: How snapshots are compressed.
+                    enum:
+                    - None
+                    - Zstd
+                    type: string
+                  encryption:
+                    description: Encrypts new backups with age before they leave the Pod, and adds .age to the names of snapshots.
+                    properties:
+                      recipients:
+                        description: Public keys, each beginning with age1. The private key of any one decrypts. Required in a destination.
+                        items:
+                          maxLength: 4096
+                          pattern: ^\s*age1[a-z0-9]+\s*$
+                          type: string
+                        maxItems: 16
+                        type: array
+                      secretRef:
+                        description: Secret with private keys, under any names. Only restores and sample restores mount it.
+                        properties:
+                          name:
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                        x-kubernetes-map-type: atomic
+                    type: object
+                  gcs:
+                    description: Google Cloud Storage.
+                    properties:
+                      bucket:
+                        description: Name of the bucket.
+                        minLength: 1
+                        type: string
+                      credentialsSecretRef:
+                        description: |-
+                          Secret with the key of a service account in credentials.json. Absent means the workload identity of the
+                          ServiceAccount etcd-operator-backup.
+                        properties:
+                          name:
+                            default: ''
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      key:
+                        description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                        type: string
+                    required:
+                    - bucket
+                    type: object
                   pvc:
                     description: A PersistentVolumeClaim in the same namespace.
                     properties:
@@ -107,8 +191,8 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: a snapshot location needs exactly one of s3 and pvc
-                  rule: has(self.s3) != has(self.pvc)
+                - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
+                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
               prefix:
                 description: |-
                   Saves only the keys with this prefix, which must end with a slash. An EtcdPrefixRestore restores them. Absent means
@@ -133,8 +217,12 @@ spec:
               artifact:
                 description: The file, once it is stored or restored.
                 properties:
+                  authRevision:
+                    description: The revision of users and roles. Only in snapshots of a continuous backup with authentication.
+                    format: int64
+                    type: integer
                   checksum:
-                    description: Checksum of the whole file, as `<algorithm>:<hex>`.
+                    description: Checksum of the whole file before compression and encryption, as `<algorithm>:<hex>`.
                     type: string
                   clusterID:
                     description: ID of the cluster that the snapshot was read from, 16 hex digits.
@@ -155,6 +243,10 @@ spec:
                     type: integer
                   sizeBytes:
                     description: Size in bytes.
+                    format: int64
+                    type: integer
+                  unpackedBytes:
+                    description: Size in bytes before compression and encryption. Absent without them.
                     format: int64
                     type: integer
                   uri:

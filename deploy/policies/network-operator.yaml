@@ -32,6 +32,15 @@ spec:
               app.kubernetes.io/managed-by: etcd-operator
       ports:
         - port: 2379
+    # The recorders of continuous backups.
+    - to:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: etcd-snapshot
+              app.kubernetes.io/managed-by: etcd-operator
+      ports:
+        - port: 2382
     # DNS, where Pods know the API server by a name. OpenShift's listens on 5353.
     - ports:
         - {port: 53, protocol: UDP}

@@ -52,7 +52,7 @@ spec:
         - port: 2379
         - port: 2380
 ---
-# The helper Pods, which take, verify, restore and delete snapshots.
+# The helper Pods, which take, record, verify, restore and delete backups.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -62,7 +62,18 @@ spec:
     matchLabels:
       app.kubernetes.io/name: etcd-snapshot
       app.kubernetes.io/managed-by: etcd-operator
-  policyTypes: [Egress]
+  policyTypes: [Ingress, Egress]
+  ingress:
+    # The operator reads the report of a continuous backup. Enter the operator's namespace here if it differs.
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: etcd-operator-system
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: etcd-operator
+      ports:
+        - port: 2382
   egress:
     - to:
         - podSelector:

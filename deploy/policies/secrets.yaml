@@ -27,11 +27,29 @@ spec:
           object.spec.?tls.?client.?operatorClientSecretRef.?name,
           object.spec.?tls.?peer.?secretRef.?name,
           object.spec.?bootstrap.?restore.?source.?s3.?credentialsSecretRef.?name,
+          object.spec.?bootstrap.?restore.?source.?azure.?credentialsSecretRef.?name,
+          object.spec.?bootstrap.?restore.?source.?gcs.?credentialsSecretRef.?name,
+          object.spec.?bootstrap.?restore.?source.?encryption.?secretRef.?name,
           object.spec.?updateStrategy.?snapshotBefore.?destination.?s3.?credentialsSecretRef.?name,
+          object.spec.?updateStrategy.?snapshotBefore.?destination.?azure.?credentialsSecretRef.?name,
+          object.spec.?updateStrategy.?snapshotBefore.?destination.?gcs.?credentialsSecretRef.?name,
+          object.spec.?updateStrategy.?snapshotBefore.?destination.?encryption.?secretRef.?name,
           object.spec.?restoreInPlace.?snapshotBefore.?destination.?s3.?credentialsSecretRef.?name,
+          object.spec.?restoreInPlace.?snapshotBefore.?destination.?azure.?credentialsSecretRef.?name,
+          object.spec.?restoreInPlace.?snapshotBefore.?destination.?gcs.?credentialsSecretRef.?name,
+          object.spec.?restoreInPlace.?snapshotBefore.?destination.?encryption.?secretRef.?name,
           object.spec.?restoreInPlace.?source.?s3.?credentialsSecretRef.?name,
+          object.spec.?restoreInPlace.?source.?azure.?credentialsSecretRef.?name,
+          object.spec.?restoreInPlace.?source.?gcs.?credentialsSecretRef.?name,
+          object.spec.?restoreInPlace.?source.?encryption.?secretRef.?name,
           object.spec.?destination.?s3.?credentialsSecretRef.?name,
-          object.spec.?source.?s3.?credentialsSecretRef.?name]
+          object.spec.?destination.?azure.?credentialsSecretRef.?name,
+          object.spec.?destination.?gcs.?credentialsSecretRef.?name,
+          object.spec.?destination.?encryption.?secretRef.?name,
+          object.spec.?source.?s3.?credentialsSecretRef.?name,
+          object.spec.?source.?azure.?credentialsSecretRef.?name,
+          object.spec.?source.?gcs.?credentialsSecretRef.?name,
+          object.spec.?source.?encryption.?secretRef.?name]
          + object.spec.?imagePullSecrets.orValue([]).map(ref, ref.?name))
         .map(name, string(name.orValue('')))
         .filter(name, name != '' && !name.startsWith(variables.prefix))

@@ -109,7 +109,7 @@ fn tuned_cluster(name: &str) -> EtcdCluster {
 
 fn on_volume(cluster: &str) -> SnapshotLocation {
     let (claim_name, sub_path) = ("etcd-snapshots".to_owned(), Some(cluster.to_owned()));
-    SnapshotLocation { s3: None, pvc: Some(PvcSnapshotLocation { claim_name, sub_path }) }
+    SnapshotLocation { pvc: Some(PvcSnapshotLocation { claim_name, sub_path }), ..Default::default() }
 }
 
 fn snapshot(cluster: &str) -> EtcdSnapshot {
@@ -128,12 +128,13 @@ fn schedule(cluster: &str) -> EtcdSnapshotSchedule {
         &format!("{cluster}-nightly"),
         EtcdSnapshotScheduleSpec {
             cluster_ref: LocalObjectReference { name: cluster.to_owned() },
-            schedule: "0 3 * * *".to_owned(),
+            schedule: Some("0 3 * * *".to_owned()),
             time_zone: None,
             suspend: false,
             destination: on_volume(cluster),
             retention: Some(SnapshotRetention { keep_last: None, keep_days: Some(14) }),
             verify: None,
+            continuous: None,
         },
     )
 }

@@ -129,6 +129,13 @@ pub const SCHEDULED_NUMBER: &str = "etcd-operator.cozystack.io/scheduled-number"
 pub const CLUSTER_GENERATION: &str = "etcd-operator.cozystack.io/cluster-generation";
 /// On the Pod that checks that a snapshot's file exists: name of the EtcdSnapshot.
 pub const FINDS: &str = "etcd-operator.cozystack.io/finds";
+/// On a recorder Pod: a hash of its spec and labels, and the members whose addresses it has.
+pub const RECORDS: &str = "etcd-operator.cozystack.io/records";
+/// On an EtcdSnapshot of a schedule with a continuous backup: `verified` if a sample restore will need etcd's HashKV,
+/// else `true`.
+pub const CONTINUOUS: &str = "etcd-operator.cozystack.io/continuous";
+/// On an EtcdSnapshot that a schedule has taken outside its times: `true`.
+pub const UNSCHEDULED: &str = "etcd-operator.cozystack.io/unscheduled";
 /// On the Pod of a sample restore: name of the EtcdSnapshot.
 pub const VERIFIES: &str = "etcd-operator.cozystack.io/verifies";
 

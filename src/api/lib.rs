@@ -12,6 +12,7 @@
 mod cluster;
 mod cluster_status;
 pub mod conditions;
+mod continuous;
 mod crd;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod defrag;
@@ -60,6 +61,7 @@ pub use cluster_status::{
     RecoveryPhase, RecoveryStatus, RefusedRecovery, RejectedCertificate, StalePodStatus, TlsPass, TlsRepair,
     VolumeReplacementStatus,
 };
+pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};
 pub use crd::{CrdError, crd_file_name, crds};
 pub use defrag::{
     DefragOutcome, DefragPhase, DefragRule, EtcdDefrag, EtcdDefragSpec, EtcdDefragStatus, MemberDefragStatus,
@@ -72,7 +74,8 @@ pub use defrag_policy::{
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
 pub use helper_pods::{HelperPods, HelperProxy};
 pub use location::{
-    BootstrapSpec, PvcSnapshotLocation, RestoreSource, RestoreSpec, S3SnapshotLocation, SnapshotLocation,
+    AzureSnapshotLocation, BootstrapSpec, Compression, Encryption, GcsSnapshotLocation, PvcSnapshotLocation,
+    RestoreSource, RestoreSpec, RestoreTarget, S3SnapshotLocation, SnapshotLocation,
 };
 pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus};
 pub use options::{

@@ -2,7 +2,8 @@
 
 use std::ops::Deref;
 
-use k8s_openapi::api::core::v1::LocalObjectReference;
+use etcd_operator_core::kinds::snapshot::file_name;
+use k8s_openapi::{api::core::v1::LocalObjectReference, apimachinery::pkg::apis::meta::v1::Time};
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,17 +19,19 @@ pub struct BootstrapSpec {
 /// The snapshot that is restored into a new cluster.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[x_kube(
-    validation = Rule::new("!has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)")
+    validation = Rule::new("has(self.source.target) || !has(self.source.s3) || (has(self.source.s3.key) && size(self.source.s3.key) > 0)")
         .message("restore.source.s3.key must be the exact key of the snapshot object, not a prefix"),
-    validation = Rule::new("!has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
-        .message("restore.source.pvc.subPath must be the exact path of the snapshot file in the volume")
+    validation = Rule::new("has(self.source.target) || !has(self.source.pvc) || (has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
+        .message("restore.source.pvc.subPath must be the exact path of the snapshot file in the volume"),
+    validation = Rule::new("has(self.source.target) || ((!has(self.source.azure) || has(self.source.azure.key)) && (!has(self.source.gcs) || has(self.source.gcs.key)))")
+        .message("restore.source needs the key of a snapshot, or a target")
 )]
 pub struct RestoreSpec {
-    /// Where the snapshot is. The key or path must be that of the snapshot itself.
+    /// Where the snapshot is. Without a target, the key or path must be that of the snapshot itself.
     pub source: RestoreSource,
 }
 
-/// The file that a cluster is restored from. It may be packed with gzip, zstd, zip or tar.
+/// The file that a cluster is restored from. It may be packed with gzip, zstd, zip or tar, and encrypted with age.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreSource {
@@ -40,6 +43,43 @@ pub struct RestoreSource {
     /// value is not found. A file that has a hash is always verified.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_missing_hash: bool,
+
+    /// Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<RestoreTarget>,
+}
+
+/// The state to restore. `kubectl etcd backup list` shows what a folder has.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("(has(self.latest) && self.latest ? 1 : 0) + (has(self.time) ? 1 : 0) + (has(self.revision) ? 1 : 0) == 1")
+        .message("a target needs exactly one of latest: true, time and revision"),
+    validation = Rule::new("!has(self.allowEmpty) || !self.allowEmpty || (has(self.latest) && self.latest)")
+        .message("target.allowEmpty needs latest: true")
+)]
+pub struct RestoreTarget {
+    /// The newest snapshot, with all revisions that were recorded after it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub latest: bool,
+
+    /// The state at this time, or usually a second and at most five before. Needs a continuous backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Time>,
+
+    /// The state at this revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub revision: Option<i64>,
+
+    /// With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
+
+    /// The EtcdCluster that was backed up, as name or namespace/name. Needed if the folder has backups of several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 317))]
+    pub cluster: Option<String>,
 }
 
 impl Deref for RestoreSource {
@@ -50,18 +90,148 @@ impl Deref for RestoreSource {
     }
 }
 
-/// Location of snapshots: an S3 bucket or a PVC.
+/// Location of snapshots: an object store or a PVC.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
-#[x_kube(validation = Rule::new("has(self.s3) != has(self.pvc)")
-    .message("a snapshot location needs exactly one of s3 and pvc"))]
+#[x_kube(
+    validation = Rule::new("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1")
+        .message("a snapshot location needs exactly one of s3, azure, gcs and pvc")
+)]
 pub struct SnapshotLocation {
     /// An S3-compatible object store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3SnapshotLocation>,
 
+    /// Azure Blob Storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub azure: Option<Box<AzureSnapshotLocation>>,
+
+    /// Google Cloud Storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gcs: Option<Box<GcsSnapshotLocation>>,
+
     /// A PersistentVolumeClaim in the same namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pvc: Option<PvcSnapshotLocation>,
+
+    /// Compresses new snapshots, and adds .zst to their names. A restore recognises compression by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compression: Option<Compression>,
+
+    /// Encrypts new backups with age before they leave the Pod, and adds .age to the names of snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Box<Encryption>>,
+}
+
+impl SnapshotLocation {
+    /// The name of the file of the EtcdSnapshot `name`.
+    #[must_use]
+    pub fn file_name(&self, name: &str) -> String {
+        file_name(name, self.compression == Some(Compression::Zstd), self.encryption.is_some())
+    }
+
+    /// The variables that tell the agent of this location, without credentials and mounts.
+    #[must_use]
+    pub fn variables(&self) -> Vec<(&'static str, String)> {
+        let text = |value: &Option<String>| value.clone().unwrap_or_default();
+        let (kind, mut all) = if let Some(s3) = &self.s3 {
+            let all = vec![
+                ("S3_ENDPOINT", s3.endpoint.clone()),
+                ("S3_BUCKET", s3.bucket.clone()),
+                ("S3_KEY", text(&s3.key)),
+                ("S3_REGION", text(&s3.region)),
+                ("S3_FORCE_PATH_STYLE", s3.force_path_style.to_string()),
+            ];
+            ("s3", all)
+        } else if let Some(azure) = &self.azure {
+            let all = vec![
+                ("AZURE_ACCOUNT", azure.account.clone()),
+                ("AZURE_CONTAINER", azure.container.clone()),
+                ("AZURE_ENDPOINT", text(&azure.endpoint)),
+                ("OBJECT_KEY", text(&azure.key)),
+            ];
+            ("azure", all)
+        } else if let Some(gcs) = &self.gcs {
+            ("gcs", vec![("GCS_BUCKET", gcs.bucket.clone()), ("OBJECT_KEY", text(&gcs.key))])
+        } else {
+            ("pvc", self.pvc.iter().map(|pvc| ("PVC_SUBPATH", text(&pvc.sub_path))).collect())
+        };
+        // An older agent refuses such a kind. It would ignore the recipients, and store the data in clear.
+        let age = if self.encryption.is_some() { "+age" } else { "" };
+        all.push(("SNAPSHOT_DEST_KIND", format!("{kind}{age}")));
+        all.extend(self.encryption.iter().map(|age| ("AGE_RECIPIENTS", age.recipients.join("\n"))));
+        all.extend((self.compression == Some(Compression::Zstd)).then(|| ("COMPRESSION", "zstd".to_owned())));
+        all
+    }
+}
+
+/// How snapshots are compressed.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    /// Not at all. The default.
+    None,
+    /// With zstd.
+    Zstd,
+}
+
+/// Keys in the format of age, as `age-keygen` makes them.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct Encryption {
+    /// Public keys, each beginning with age1. The private key of any one decrypts. Required in a destination.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 4096), regex(pattern = r"^\s*age1[a-z0-9]+\s*$")))]
+    pub recipients: Vec<String>,
+
+    /// Secret with private keys, under any names. Only restores and sample restores mount it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::named_reference")]
+    pub secret_ref: Option<LocalObjectReference>,
+}
+
+/// Location in Azure Blob Storage.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct AzureSnapshotLocation {
+    /// Name of the storage account.
+    #[schemars(length(min = 1))]
+    pub account: String,
+
+    /// Name of the container.
+    #[schemars(length(min = 1))]
+    pub container: String,
+
+    /// For a destination: the folder. For a restore: the exact name of the blob.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+
+    /// URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+
+    /// Secret with AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN. Absent means the workload identity of the ServiceAccount
+    /// etcd-operator-backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::local_object_reference")]
+    pub credentials_secret_ref: Option<LocalObjectReference>,
+}
+
+/// Location in Google Cloud Storage.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct GcsSnapshotLocation {
+    /// Name of the bucket.
+    #[schemars(length(min = 1))]
+    pub bucket: String,
+
+    /// For a destination: the folder. For a restore: the exact name of the object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+
+    /// Secret with the key of a service account in credentials.json. Absent means the workload identity of the
+    /// ServiceAccount etcd-operator-backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::local_object_reference")]
+    pub credentials_secret_ref: Option<LocalObjectReference>,
 }
 
 /// Location in an S3-compatible object store.

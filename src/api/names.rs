@@ -134,6 +134,15 @@ pub fn finding_pod(snapshot: &str, uid: &str) -> String {
     snapshot_pod(&format!("find-{snapshot}"), uid)
 }
 
+/// The port at which a recorder reports to the operator.
+pub const RECORDER_PORT: u16 = 2382;
+
+/// Name of a schedule's recorder Pod. `suffix` differs for each, because an earlier Pod may linger on a lost node.
+#[must_use]
+pub fn recorder_pod(schedule: &str, suffix: u32) -> String {
+    snapshot_pod(&format!("record-{schedule}"), &format!("{suffix:08x}"))
+}
+
 /// Name of the Pod of a snapshot's sample restore.
 #[must_use]
 pub fn verification_pod(snapshot: &str, uid: &str) -> String {

@@ -13,8 +13,10 @@ use crate::{RestoreSource, SnapshotBefore};
 #[x_kube(
     validation = Rule::new("has(self.snapshotBefore) != (has(self.skipSnapshot) && self.skipSnapshot)")
         .message("restoreInPlace needs either snapshotBefore, which saves the present data, or skipSnapshot: true"),
-    validation = Rule::new("(has(self.source.s3) && has(self.source.s3.key) && size(self.source.s3.key) > 0) || (has(self.source.pvc) && has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
-        .message("restoreInPlace.source must name the snapshot itself, in s3.key or pvc.subPath")
+    validation = Rule::new("has(self.source.target) || (has(self.source.azure) && has(self.source.azure.key)) || (has(self.source.gcs) && has(self.source.gcs.key)) || (has(self.source.s3) && has(self.source.s3.key) && size(self.source.s3.key) > 0) || (has(self.source.pvc) && has(self.source.pvc.subPath) && size(self.source.pvc.subPath) > 0)")
+        .message("restoreInPlace.source must name the snapshot itself, in s3.key or pvc.subPath, or have a target"),
+    validation = Rule::new("!has(self.source.target) || !has(self.source.target.allowEmpty) || !self.source.target.allowEmpty")
+        .message("restoreInPlace never empties a cluster. Remove source.target.allowEmpty")
 )]
 pub struct RestoreInPlace {
     /// The value of status.clusterID. Only the cluster with this ID is replaced. The restored cluster has a new ID, so the
@@ -23,7 +25,7 @@ pub struct RestoreInPlace {
     #[schemars(regex(pattern = r"^[0-9a-f]{1,16}$"))]
     pub cluster_id: String,
 
-    /// Where the snapshot is. The key or path must be that of the snapshot itself.
+    /// Where the snapshot is. Without a target, the key or path must be that of the snapshot itself.
     pub source: RestoreSource,
 
     /// Where a snapshot of the current data is stored before the members are stopped.

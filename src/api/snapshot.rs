@@ -79,7 +79,11 @@ pub struct SnapshotArtifact {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<i64>,
 
-    /// Checksum of the whole file, as `<algorithm>:<hex>`.
+    /// Size in bytes before compression and encryption. Absent without them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unpacked_bytes: Option<i64>,
+
+    /// Checksum of the whole file before compression and encryption, as `<algorithm>:<hex>`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<String>,
 
@@ -98,6 +102,10 @@ pub struct SnapshotArtifact {
     /// ID of the cluster that the snapshot was read from, 16 hex digits.
     #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+
+    /// The revision of users and roles. Only in snapshots of a continuous backup with authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth_revision: Option<i64>,
 
     /// Whether etcd had the alarm CORRUPT. Such a snapshot cannot be restored in place, and retention does not count it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -6,7 +6,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::SnapshotLocation;
+use crate::{ContinuousBackup, ContinuousStatus, SnapshotLocation};
 
 /// The cluster to back up, the schedule, the destination and the retention.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -44,23 +44,31 @@ use crate::SnapshotLocation;
     validation = Rule::new("has(self.clusterRef.name) && size(self.clusterRef.name) > 0")
         .message("clusterRef.name must name the EtcdCluster to save"),
     validation = Rule::new("self.clusterRef == oldSelf.clusterRef")
-        .message("clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule")
+        .message("clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule"),
+    validation = Rule::new("!has(self.continuous) || !has(self.destination.pvc)")
+        .message("continuous needs an object store as the destination, not a pvc"),
+    validation = Rule::new("!has(self.destination.encryption) || (has(self.destination.encryption.recipients) && size(self.destination.encryption.recipients) > 0)")
+        .message("destination.encryption needs recipients"),
+    validation = Rule::new("!has(self.verify) || !has(self.destination.encryption) || has(self.destination.encryption.secretRef)")
+        .message("verify needs the private key, in destination.encryption.secretRef")
 )]
 pub struct EtcdSnapshotScheduleSpec {
     /// The EtcdCluster, in the same namespace.
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub cluster_ref: LocalObjectReference,
 
-    /// Cron schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may begin with CRON_TZ=.
+    /// Cron schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may begin with CRON_TZ=. Absent
+    /// means at once, and then every six hours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::schedule")]
-    pub schedule: String,
+    pub schedule: Option<String>,
 
     /// Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time_zone")]
     pub time_zone: Option<String>,
 
-    /// If true, no snapshot is taken or deleted. Snapshots that are due meanwhile are skipped.
+    /// If true, no snapshot is taken or deleted, and nothing is recorded. Snapshots that are due meanwhile are skipped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspend: bool,
 
@@ -74,6 +82,10 @@ pub struct EtcdSnapshotScheduleSpec {
     /// Restores new snapshots in a separate Pod, and checks that etcd runs on them. `{}` turns this on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<SnapshotVerification>,
+
+    /// Also records every write between the snapshots, so that any moment can be restored. `{}` turns this on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<ContinuousBackup>,
 }
 
 /// Which snapshots get a sample restore. The last one that passed is kept, whatever retention says.
@@ -162,6 +174,10 @@ pub struct EtcdSnapshotScheduleStatus {
     /// The last sample restore, if it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_verification: Option<SampleRestore>,
+
+    /// What the continuous backup can restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<ContinuousStatus>,
 
     /// The generation of the spec that this status describes. -1 until the operator has seen the object.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,19 +1,25 @@
-//! Reads the size or a single value from etcd's database file (bbolt), touching only a few pages.
+//! Reads etcd's database file (bbolt), one page at a time.
 //!
 //! A database is a tree of pages. Each page begins with 16 bytes: its number (8), its kind (2), its number of entries (2)
 //! and how many more pages it spans (4). Entries are sorted by key. A bucket is a value that holds the number of its root
 //! page.
 
+mod page;
 mod put;
+mod write;
 
 use std::{
     fs::File,
-    io::{self, ErrorKind},
-    os::unix::fs::FileExt,
+    io::{self, ErrorKind, Read as _, Seek as _, SeekFrom},
 };
 
-pub(crate) use put::put;
+pub(crate) use self::{
+    put::put,
+    write::{Bucket, Writer},
+};
 
+/// The first field of a meta page.
+pub(crate) const MAGIC: u32 = 0xED0C_DAED;
 const HEADER: usize = 16;
 const BRANCH: u64 = 0x01;
 const LEAF: u64 = 0x02;
@@ -79,6 +85,29 @@ pub(crate) fn last_key(file: &File, bucket: &[u8]) -> io::Result<Option<Vec<u8>>
     Ok(tree.leaf(root, |_| true)?.pop().map(|entry| entry.key))
 }
 
+/// The names of the top-level buckets.
+pub(crate) fn buckets(file: &File) -> io::Result<Vec<Vec<u8>>> {
+    let tree = Tree::open(file)?;
+    Ok(tree.entries(tree.page(tree.meta.root)?)?.into_iter().map(|entry| entry.key).collect())
+}
+
+/// Gets a key and its value.
+type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+
+/// Visits all of a top-level `bucket`, highest key first. etcd has no buckets within buckets, and none is accepted.
+pub(crate) fn walk_back(file: &File, bucket: &[u8], visit: Visit<'_>) -> io::Result<()> {
+    let tree = Tree::open(file)?;
+    let Some(root) = tree.bucket(bucket)? else { return Ok(()) };
+    tree.walk_back(root, &mut |entry| {
+        if entry.flags == 0 { visit(&entry.key, &entry.value) } else { Err(damaged()) }
+    })
+}
+
+/// The file, to be read or written at `offset`.
+fn at(mut file: &File, offset: u64) -> io::Result<&File> {
+    file.seek(SeekFrom::Start(offset)).map(|_| file)
+}
+
 /// An entry of a page. In a branch, its value is the number of the page that begins with its key.
 struct Entry {
     flags: u64,
@@ -89,6 +118,7 @@ struct Entry {
 /// Whether the page is a leaf, and its entries.
 fn parse(page: &[u8]) -> io::Result<(bool, Vec<Entry>)> {
     let (kind, count) = (number(page, 8, 2)?, number(page, 10, 2)?);
+    let mut left = page.len();
     let entry = |n: u64| {
         let at = HEADER as u64 + n * 16;
         let field = |n: usize| number(page, at as usize + n * 4, 4);
@@ -100,6 +130,8 @@ fn parse(page: &[u8]) -> io::Result<(bool, Vec<Entry>)> {
             BRANCH => (0, slice(page, at + field(0)?, field(1)?)?, slice(page, at + 8, 8)?),
             _ => return Err(damaged()),
         };
+        // Entries that overlap must not cost memory.
+        left = left.checked_sub(key.len() + value.len()).ok_or_else(damaged)?;
         Ok(Entry { flags, key: key.to_vec(), value: value.to_vec() })
     };
     Ok((kind == LEAF, (0..count).map(entry).collect::<io::Result<_>>()?))
@@ -107,27 +139,31 @@ fn parse(page: &[u8]) -> io::Result<(bool, Vec<Entry>)> {
 
 struct Tree<'a> {
     file: &'a File,
+    length: u64,
     meta: Meta,
 }
 
 impl<'a> Tree<'a> {
     fn open(file: &'a File) -> io::Result<Self> {
-        let mut head = vec![0; file.metadata()?.len().min(HEAD as u64) as usize];
-        file.read_exact_at(&mut head, 0)?;
-        Ok(Self { file, meta: Meta::latest(&head).ok_or_else(damaged)? })
+        let length = file.metadata()?.len();
+        let mut head = vec![0; length.min(HEAD as u64) as usize];
+        at(file, 0)?.read_exact(&mut head)?;
+        let meta = Meta::latest(&head).filter(|meta| meta.page_size >= 512).ok_or_else(damaged)?;
+        Ok(Self { file, length, meta })
     }
 
     fn page(&self, id: u64) -> io::Result<Vec<u8>> {
-        let (mut header, page_size) = (vec![0; HEADER], self.meta.page_size);
-        let at = id.checked_mul(page_size).ok_or_else(damaged)?;
-        self.file.read_exact_at(&mut header, at)?;
-        let pages = number(&header, 12, 4)? + 1;
+        let (mut page, page_size) = (vec![0; HEADER], self.meta.page_size);
+        let offset = id.checked_mul(page_size).ok_or_else(damaged)?;
+        let mut file = at(self.file, offset)?;
+        file.read_exact(&mut page)?;
+        let size = (number(&page, 12, 4)? + 1) * page_size;
         // A damaged length must not cost memory.
-        if at.saturating_add(pages * page_size) > self.file.metadata()?.len() {
+        if offset.saturating_add(size) > self.length {
             return Err(damaged());
         }
-        let mut page = vec![0; usize::try_from(pages * page_size).map_err(|_| damaged())?];
-        self.file.read_exact_at(&mut page, at)?;
+        page.resize(usize::try_from(size).map_err(|_| damaged())?, 0);
+        file.read_exact(&mut page[HEADER..])?;
         Ok(page)
     }
 
@@ -163,16 +199,40 @@ impl<'a> Tree<'a> {
         Err(damaged())
     }
 
-    /// The entries of all leaves below this page.
-    fn entries(&self, page: &[u8], depth: usize) -> io::Result<Vec<Entry>> {
-        match parse(page)? {
-            (true, entries) => Ok(entries),
-            _ if depth == DEPTH => Err(damaged()),
-            (false, children) => children.iter().try_fold(Vec::new(), |mut all, child| {
-                all.extend(self.entries(&self.page(number(&child.value, 0, 8)?)?, depth + 1)?);
-                Ok(all)
-            }),
+    /// Visits the entries of all leaves below `root`, highest key first.
+    fn walk_back(&self, root: Vec<u8>, visit: &mut dyn FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
+        let (mut page, mut open, mut above) = (root, Vec::<u64>::new(), None::<Vec<u8>>);
+        // In a damaged tree, a page may be its own child.
+        let mut unread = self.length;
+        loop {
+            unread = unread.checked_sub(page.len() as u64).ok_or_else(damaged)?;
+            let (is_leaf, entries) = parse(&page)?;
+            if is_leaf {
+                for entry in entries.into_iter().rev() {
+                    if above.replace(entry.key.clone()).is_some_and(|above| above <= entry.key) {
+                        return Err(damaged());
+                    }
+                    visit(entry)?;
+                }
+            } else {
+                open.extend(
+                    entries.iter().map(|child| number(&child.value, 0, 8)).collect::<io::Result<Vec<_>>>()?,
+                );
+            }
+            let Some(next) = open.pop() else { return Ok(()) };
+            page = self.page(next)?;
         }
+    }
+
+    /// The same entries, in order.
+    fn entries(&self, root: Vec<u8>) -> io::Result<Vec<Entry>> {
+        let mut all = Vec::new();
+        self.walk_back(root, &mut |entry| {
+            all.push(entry);
+            Ok(())
+        })?;
+        all.reverse();
+        Ok(all)
     }
 }
 

@@ -1,8 +1,8 @@
-//! The agent's error type.
+//! The error type of this crate.
 
 /// Why a command failed. The text ends up in a status condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// Another attempt may succeed.
     #[error("{0}")]
     Transient(String),

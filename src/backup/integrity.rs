@@ -10,7 +10,7 @@ use crate::bolt;
 /// Every page size is a multiple of it.
 const PAGE: u64 = 512;
 /// The first four bytes of the first page's content, which follows a header of 16.
-const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+const MAGIC: [u8; 4] = bolt::MAGIC.to_le_bytes();
 /// The first 20 bytes of the file of a prefix.
 pub(crate) const PREFIX_MAGIC: &[u8] = b"etcd-prefix-keys v1\n";
 
@@ -26,7 +26,7 @@ const UNSUPPORTED: [(&[u8], IntegrityError); 13] = [
     (b"Rar!", IntegrityError::Packed("rar")),
     (b"\x78\x9c", IntegrityError::Packed("zlib")),
     (b"\xff\x06\0\0", IntegrityError::Packed("snappy")),
-    (b"age-encryption.org", IntegrityError::Encrypted),
+    (b"-----BEGIN AGE", IntegrityError::Encrypted),
     (b"Salted__", IntegrityError::Encrypted),
     (b"-----BEGIN PGP", IntegrityError::Encrypted),
 ];

@@ -6,23 +6,21 @@ use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     process::Output,
-    sync::Arc,
 };
 
 use etcd_operator_core::version::EtcdVersion;
-use futures::StreamExt;
-use tokio::{io::AsyncWriteExt, process::Command};
+use tokio::process::Command;
 
 use crate::{
     bolt,
+    catalog::Catalog,
     dry_run::dry_run,
+    export::{self, parse_target},
     failure::Failure,
-    integrity::{IntegrityCheck, IntegrityError},
-    location::Location,
-    location::volume::{check_space, free_space},
+    fetch::{Fetched, failure, fetch},
+    location,
     revision::Revisions,
-    settings::{optional, program, required},
-    unpack,
+    settings::{env, optional, program, required},
 };
 
 /// The variable with the minimum revision of the restored data. Only a restore in place sets it.
@@ -41,44 +39,67 @@ pub(crate) fn install() -> Result<String, Failure> {
     Ok(format!("installed {}", target.display()))
 }
 
-/// Restores the snapshot, unless the volume has a member's data already. `source` is only opened if there is something to
-/// restore.
-pub(crate) async fn restore_from(
-    source: impl FnOnce() -> Result<Arc<dyn Location>, Failure>,
-) -> Result<String, Failure> {
+/// Restores the source that the environment names, unless the volume has a member's data already.
+pub(crate) async fn restore() -> Result<String, Failure> {
     let data = PathBuf::from(required("ETCD_DATA_DIR")?);
     let member = data.join("member");
-    let (file, stage) = (data.join(".snapshot.db"), data.join(".restore"));
-    // Left by an earlier attempt, which may have been killed with the data already in place.
-    remove(&file)?;
-    remove(&stage)?;
-    if exists(&member)? {
-        return Ok(format!("{} exists, so nothing is restored", member.display()));
+    let had_data = exists(&member)?;
+    Ok(match restore_from(&data, obtain).await? {
+        Some(source) => format!("{source} is restored"),
+        None if had_data => format!("{} exists, so nothing is restored", member.display()),
+        None => "the folder has no backup, so the cluster starts empty".to_owned(),
+    })
+}
+
+/// Writes the source to `file`. None if the cluster is to start empty.
+async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
+    let Some(target) = optional("RESTORE_TARGET") else {
+        return fetch(&location::source(env())?, env(), optional("SNAPSHOT_CHECKSUM").as_deref(), file)
+            .await
+            .map(Some);
+    };
+    let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
+    let (target, catalog) = (parse_target(&target).ok_or_else(invalid)?, Catalog::read(env()).await?);
+    if catalog.anything.is_none() && env().is_true("RESTORE_ALLOW_EMPTY") && optional(REVISION).is_none() {
+        return Ok(None);
     }
-    let location = source()?;
+    export::write(&catalog, &catalog.plan(target).await?, env(), None, file).await.map(Some)
+}
+
+/// Restores the snapshot that `obtain` writes to a file, and returns where that is from. None if there is nothing to restore,
+/// or `data` has a member's data already.
+pub(crate) async fn restore_from(
+    data: &Path,
+    obtain: impl AsyncFnOnce(&Path) -> Result<Option<Fetched>, Failure>,
+) -> Result<Option<String>, Failure> {
+    let member = data.join("member");
+    let (file, stage) = (data.join(".snapshot.db"), data.join(".restore"));
+    let clean = || [&file, &export::scratch(&file), &stage].into_iter().try_for_each(|path| remove(path));
+    // Left by an earlier attempt, which may have been killed with the data already in place.
+    clean()?;
+    if exists(&member)? {
+        return Ok(None);
+    }
     let etcdutl = Etcdutl::find().await?;
     let restored = async {
-        let has_hash = fetch(&location, &file, &data).await?;
+        let Some(Fetched { source, has_hash }) = obtain(&file).await? else { return Ok(None) };
         if !has_hash {
-            etcdutl.check(&file, &location.uri()).await?;
+            etcdutl.check(&file, &source).await?;
         }
-        let has_auth = etcdutl.accepts(&file, &location.uri())?;
+        let has_auth = etcdutl.accepts(&file, &source)?;
         if optional(REVISION).is_some() {
             etcdutl.rebuild(&file, &stage, has_hash).await?;
-            dry_run(&stage, &location.uri(), has_auth).await?;
+            dry_run(&stage, &source, has_auth).await?;
             remove(&stage)?;
         }
         etcdutl.rebuild(&file, &stage, has_hash).await?;
-        publish(&stage, &member).map_err(|error| failure("move the restored data to", &member, &error))
+        publish(&stage, &member).map_err(|error| failure("move the restored data to", &member, &error))?;
+        Ok(Some(source))
     };
     let restored = restored.await;
     // A failed cleanup must not fail a finished restore. The next attempt cleans up too.
-    let _ = (remove(&file), remove(&stage));
-    restored.map(|()| format!("{} is restored", location.uri()))
-}
-
-fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::Transient(format!("cannot {what} {}: {error}", path.display()))
+    let _ = clean();
+    restored
 }
 
 fn exists(path: &Path) -> Result<bool, Failure> {
@@ -90,43 +111,6 @@ fn remove(path: &Path) -> Result<(), Failure> {
     match removed {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(failure("remove", path, &error)),
         _ => Ok(()),
-    }
-}
-
-/// Copies the snapshot to `file`, and fails if it is damaged. Returns whether it ends with etcd's hash.
-async fn fetch(location: &Arc<dyn Location>, file: &Path, data: &Path) -> Result<bool, Failure> {
-    let mut content = unpack::open(location).await?;
-    let (uri, free) = (location.uri(), free_space(data));
-    // The copy, and what etcdutl makes of it.
-    let fits = |size: u64| {
-        check_space(data, free, size.saturating_mul(2)).map_err(|why| {
-            let state = if content.size.is_none() { "unpacked " } else { "" };
-            let mib = size.div_ceil(1 << 20);
-            Failure::Transient(format!("a restore needs twice the {state}size of {uri}, {mib} MiB: {why}"))
-        })
-    };
-    let mut check = IntegrityCheck::default();
-    let mut copy = tokio::fs::File::create(file).await.map_err(|error| failure("create", file, &error))?;
-    while let Some(chunk) = content.chunks.next().await {
-        let chunk = chunk?;
-        check.update(&chunk);
-        fits(content.size.unwrap_or_else(|| check.least_size()))?;
-        copy.write_all(&chunk).await.map_err(|error| failure("write", file, &error))?;
-    }
-    copy.flush().await.map_err(|error| failure("write", file, &error))?;
-    match check.finish() {
-        Ok((_, checksum)) if optional("SNAPSHOT_CHECKSUM").is_some_and(|recorded| recorded != checksum) => {
-            Err(Failure::Permanent(format!(
-                "{uri} was replaced: it does not have the checksum that was recorded for it"
-            )))
-        }
-        Ok(_) => Ok(true),
-        Err(IntegrityError::NoHash)
-            if optional("RESTORE_ALLOW_MISSING_HASH").is_some_and(|on| on == "true") =>
-        {
-            Ok(false)
-        }
-        Err(damage) => Err(Failure::Transient(format!("{uri} cannot be restored: {damage}"))),
     }
 }
 

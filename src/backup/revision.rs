@@ -1,20 +1,27 @@
 //! Reads and raises the revision in etcd's database file.
 
-use std::{fs::File, io, path::Path, time::UNIX_EPOCH};
+use std::{fs::File, io, path::Path};
 
-use etcd_operator_core::{revision::above, time::Time};
+use etcd_operator_core::revision::above;
 
-use crate::bolt;
+use crate::{bolt, time};
 
 /// The compaction that etcd resumes when it starts. Its revision is then at least this one.
-const SCHEDULED: &[u8] = b"scheduledCompactRev";
-const FINISHED: &[u8] = b"finishedCompactRev";
+pub(crate) const SCHEDULED: &[u8] = b"scheduledCompactRev";
+pub(crate) const FINISHED: &[u8] = b"finishedCompactRev";
+
+/// How etcd stores a revision and the position of a change within it.
+pub(crate) fn position(revision: u64, sub: u64) -> Vec<u8> {
+    [&revision.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
+}
 
 pub(crate) struct Revisions {
     /// The revision of the last write that is still stored.
     pub(crate) written: u64,
     /// What etcd would report. It is higher if a compaction has removed the last writes.
     pub(crate) current: u64,
+    /// The lowest revision that can still be read.
+    pub(crate) compacted: u64,
 }
 
 impl Revisions {
@@ -25,13 +32,13 @@ impl Revisions {
         };
         let written = main(bolt::last_key(&file, b"key")?);
         let compacted = |key| bolt::value(&file, b"meta", key).map(main);
-        Ok(Self { written, current: written.max(compacted(SCHEDULED)?).max(compacted(FINISHED)?) })
+        let compacted = compacted(SCHEDULED)?.max(compacted(FINISHED)?);
+        Ok(Self { written, current: written.max(compacted), compacted })
     }
 
     /// A revision that no client has seen.
     pub(crate) fn next(&self) -> io::Result<u64> {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        let next = above(self.current, Time(u64::try_from(now).unwrap_or_default()));
+        let next = above(self.current, time::now());
         i64::try_from(next)
             .map(|_| next)
             .map_err(|_| io::Error::other("its revision is too high to be raised"))
@@ -41,6 +48,6 @@ impl Revisions {
 /// Raises the revision of a stopped member's database, with all below it compacted. Returns the new one.
 pub(crate) fn raise(database: &Path) -> io::Result<u64> {
     let next = Revisions::read(database)?.next()?;
-    bolt::put(database, b"meta", SCHEDULED, &[&next.to_be_bytes()[..], b"_", &[0; 8]].concat())?;
+    bolt::put(database, b"meta", SCHEDULED, &position(next, 0))?;
     Ok(next)
 }

@@ -1,19 +1,72 @@
-//! Reads the agent's settings from environment variables and the files that they name.
+//! Reads settings from environment variables and the files that they name.
 
-use std::path::Path;
+use std::{
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+    path::Path,
+    sync::LazyLock,
+};
 
 use etcd_operator_etcd::{Access, TlsConfig};
 
 use crate::failure::Failure;
 
-/// A variable that is set and not empty.
-pub(crate) fn optional(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+/// Environment variables. The plugin adds those that the operator would give to a Pod.
+#[derive(Clone, Default)]
+pub struct Settings(BTreeMap<String, OsString>);
+
+impl Settings {
+    /// The variables of this process.
+    pub fn from_env() -> Self {
+        Self(
+            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect(),
+        )
+    }
+
+    /// Sets a variable.
+    pub fn set(&mut self, name: &str, value: impl Into<OsString>) {
+        self.0.insert(name.to_owned(), value.into());
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &OsStr)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_os_str()))
+    }
+
+    /// A variable that is set and not empty.
+    pub(crate) fn optional(&self, name: &str) -> Option<String> {
+        self.0.get(name)?.to_str().filter(|value| !value.is_empty()).map(str::to_owned)
+    }
+
+    /// Like [`Settings::optional`], without surrounding whitespace.
+    pub(crate) fn trimmed(&self, name: &str) -> Option<String> {
+        self.optional(name).map(|value| trim(&value).to_owned()).filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn required(&self, name: &str) -> Result<String, Failure> {
+        self.optional(name).ok_or_else(|| Failure::Permanent(format!("the variable {name} is not set")))
+    }
+
+    pub(crate) fn is_true(&self, name: &str) -> bool {
+        self.optional(name).is_some_and(|value| value == "true")
+    }
 }
 
-/// Like [`optional`], without surrounding whitespace.
-pub(crate) fn trimmed(name: &str) -> Option<String> {
-    optional(name).map(|value| trim(&value).to_owned()).filter(|value| !value.is_empty())
+/// The agent's settings.
+pub(crate) fn env() -> &'static Settings {
+    static ENV: LazyLock<Settings> = LazyLock::new(Settings::from_env);
+    &ENV
+}
+
+pub(crate) fn optional(name: &str) -> Option<String> {
+    env().optional(name)
+}
+
+pub(crate) fn required(name: &str) -> Result<String, Failure> {
+    env().required(name)
+}
+
+pub(crate) fn number<T: std::str::FromStr>(name: &str) -> Result<T, Failure> {
+    required(name)?.parse().map_err(|_| Failure::Permanent(format!("the variable {name} is not a number")))
 }
 
 /// Removes what `echo` and editors put around a value: whitespace, and a byte order mark.
@@ -29,10 +82,6 @@ pub(crate) fn program(variable: &str, name: &str) -> String {
         let mut paths = search.split(':').map(|folder| format!("{folder}/{name}"));
         paths.find(|path| Path::new(path).is_file()).unwrap_or_else(|| name.to_owned())
     })
-}
-
-pub(crate) fn required(name: &str) -> Result<String, Failure> {
-    optional(name).ok_or_else(|| Failure::Permanent(format!("the variable {name} is not set")))
 }
 
 /// How the cluster is reached.

@@ -1,4 +1,4 @@
-//! Reads a file that may be compressed or in an archive, and streams the one snapshot in it.
+//! Reads a file that may be encrypted, compressed or in an archive, and streams the one snapshot in it.
 //!
 //! Formats are recognised by content, never by name. Nothing is written to disk. The decoders block, so they run in their
 //! own thread.
@@ -25,7 +25,9 @@ use self::{
 use crate::{
     failure::Failure,
     integrity::{IntegrityError, recognise},
+    keys::{self, Identities},
     location::{Chunks, Location},
+    settings::Settings,
 };
 
 /// Bytes needed to recognise a format: the first header of a tar archive.
@@ -44,6 +46,7 @@ pub(crate) struct Content {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
+    Age,
     Gzip,
     Zstd,
     Zip,
@@ -54,6 +57,7 @@ impl Format {
     fn of(head: &[u8]) -> Option<Self> {
         match head {
             _ if recognise(head).is_ok() => None,
+            _ if head.starts_with(keys::MAGIC) => Some(Self::Age),
             [0x1f, 0x8b, ..] => Some(Self::Gzip),
             // The second is a skippable frame, with which pzstd begins.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Self::Zstd),
@@ -66,6 +70,7 @@ impl Format {
 
     fn name(self) -> &'static str {
         match self {
+            Self::Age => "age",
             Self::Gzip => "gzip",
             Self::Zstd => "zstd",
             Self::Zip => "zip",
@@ -75,7 +80,7 @@ impl Format {
 }
 
 /// Begins to read what is at `location`. A file that is not packed is passed on as it is.
-pub(crate) async fn open(location: &Arc<dyn Location>) -> Result<Content, Failure> {
+pub(crate) async fn open(location: &Arc<dyn Location>, settings: &Settings) -> Result<Content, Failure> {
     let found = location.find().await?;
     let uri = location.uri();
     let advice = if uri.starts_with("s3:") {
@@ -97,8 +102,9 @@ pub(crate) async fn open(location: &Arc<dyn Location>) -> Result<Content, Failur
 
     let source = Source::new(location.clone(), size, chunks);
     let (out, mut unpacked) = mpsc::channel(2);
+    let identities = Identities::read(settings);
     let started = std::thread::Builder::new().spawn(move || {
-        let mut search = Search { out, found: None, skipped: Vec::new() };
+        let mut search = Search { out, identities, found: None, skipped: Vec::new() };
         if let Err(why) = search.run(format, &source) {
             let refused = Failure::Permanent(format!("{uri} cannot be restored: {why}"));
             let _ = search.out.blocking_send(Err(source.failure().unwrap_or(refused)));
@@ -125,6 +131,7 @@ fn broken(input: &mut impl BufRead, why: &str) -> io::Error {
 /// A walk through everything in a file.
 struct Search {
     out: mpsc::Sender<Result<Bytes, Failure>>,
+    identities: Identities,
     /// Name of the entry that was passed on.
     found: Option<String>,
     /// What else was there, and why it is no snapshot.
@@ -166,6 +173,7 @@ impl Search {
         reader.take(HEAD as u64).read_to_end(&mut head)?;
         let mut all = BufReader::with_capacity(64 << 10, head.as_slice().chain(reader));
         match (Format::of(&head).filter(|_| depth < DEPTH), recognise(&head)) {
+            (Some(Format::Age), _) => return self.file(name, &mut self.identities.decrypt(all)?, depth + 1),
             (Some(Format::Gzip), _) => return self.file(name, &mut Gzip::new(all), depth + 1),
             (Some(Format::Zstd), _) => {
                 return self.file(name, &mut Zstd::new(all, memory_limit()), depth + 1);

@@ -25,6 +25,9 @@ pub enum Failure {
     /// A request to etcd failed.
     #[error("{0}")]
     Etcd(#[from] EtcdFailure),
+    /// A backup cannot be read.
+    #[error("{0}")]
+    Backup(#[from] etcd_operator_backup::Failure),
     /// A local file cannot be read or written.
     #[error("{path}: {source}")]
     File {

@@ -216,14 +216,14 @@ impl Backup {
                 region: self.backup_s3_region.clone(),
                 force_path_style: self.backup_s3_force_path_style,
             };
-            return Ok(Destination::Agent(SnapshotLocation { s3: Some(s3), pvc: None }));
+            return Ok(Destination::Agent(SnapshotLocation { s3: Some(s3), ..Default::default() }));
         }
         if wants_pvc {
             let Some(claim_name) = self.backup_pvc_claim.clone() else {
                 return Err("--backup-pvc-subpath needs --backup-pvc-claim".to_owned());
             };
             let pvc = PvcSnapshotLocation { claim_name, sub_path: self.backup_pvc_subpath.clone() };
-            return Ok(Destination::Agent(SnapshotLocation { s3: None, pvc: Some(pvc) }));
+            return Ok(Destination::Agent(SnapshotLocation { pvc: Some(pvc), ..Default::default() }));
         }
         Ok(Destination::Local(self.backup_dir.clone().unwrap_or_else(|| PathBuf::from("."))))
     }

@@ -303,6 +303,10 @@ async fn the_policies_refuse_secrets_and_issuers_that_are_not_meant_for_tenants(
             ("EtcdCluster", json!({"imagePullSecrets": [own, secret]})),
             ("EtcdCluster", json!({"bootstrap": {"restore": {"source": place}}})),
             ("EtcdSnapshot", json!({"destination": place})),
+            (
+                "EtcdSnapshot",
+                json!({"destination": {"gcs": {"bucket": "b", "credentialsSecretRef": secret}}}),
+            ),
             ("EtcdSnapshotSchedule", json!({"destination": place, "schedule": "@daily"})),
         ] {
             until(message, async || answer(kind, spec.clone()).await).await;

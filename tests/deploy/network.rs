@@ -1,6 +1,6 @@
 //! The NetworkPolicies, evaluated as Kubernetes specifies them against the labels of the Pods that the operator builds.
 
-use etcd_operator_api::names::{CLIENT_PORT, METRICS_PORT, PEER_PORT};
+use etcd_operator_api::names::{CLIENT_PORT, METRICS_PORT, PEER_PORT, RECORDER_PORT};
 use k8s_openapi::{apimachinery::pkg::apis::meta::v1::LabelSelector, serde::Deserialize as _};
 use kube::core::{Selector, SelectorExt as _};
 use serde_json::{Value, json};
@@ -93,6 +93,7 @@ fn where_both_directions_are_denied_the_policies_allow_what_is_needed_and_no_mor
     }
     assert!(bare.allows(&member, &member, "TCP", PEER_PORT));
     assert!(bare.allows(&operator, &member, "TCP", CLIENT_PORT));
+    assert!(bare.allows(&operator, &pod("snapshot"), "TCP", RECORDER_PORT));
     assert!(bare.allows(&operator, &outside, "TCP", 6443));
     assert!(bare.allows(&prometheus, &member, "TCP", METRICS_PORT));
     assert!(

@@ -22,6 +22,7 @@ mod auth;
 mod backup;
 mod bootstrap;
 mod conflicts;
+mod continuous;
 mod crds;
 mod defrag;
 mod degraded;

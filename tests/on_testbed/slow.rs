@@ -6,6 +6,7 @@ mod cozystack;
 mod dashboards;
 mod kube_apiserver;
 mod operation_failpoints;
+mod point_in_time;
 mod prefix_restore;
 mod restore_in_place;
 mod snapshot_verification;

@@ -58,11 +58,11 @@ pub(crate) fn objects() -> BTreeMap<&'static str, Value> {
         ("prefix", json!(resources::prefix_restore_pod(&prefix, &cluster, &members, image).unwrap())),
         (
             "deletion",
-            json!(resources::deletion_pod(&schedule, &snapshot, &snapshot, &cluster, image).unwrap()),
+            json!(resources::deletion_pod(&schedule, &snapshot, None, &snapshot, &cluster, image).unwrap()),
         ),
         (
             "verification",
-            json!(resources::verification_pod(&schedule, &snapshot, &cluster, &settings).unwrap()),
+            json!(resources::verification_pod(&schedule, &snapshot, None, &cluster, &settings).unwrap()),
         ),
     ])
 }

@@ -169,7 +169,10 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
         // A location, a rule, a permission, TLS and a policy's clusters are one of several things; the golden object has one of each.
         let others =
             [".pvc", "certManager", "selfSigned", "rule.all", ".prefix", "skipSnapshot", "spec.clusterRef"];
-        missing.retain(|path| !others.iter().any(|other| path.contains(other)));
+        // The schedule's destination has all that any location can have beside its store.
+        let location = [".azure", ".gcs", ".target", ".compression", ".encryption"];
+        let shared = &location[..if kind == "EtcdSnapshotSchedule" { 2 } else { location.len() }];
+        missing.retain(|path| !others.iter().chain(shared).any(|other| path.contains(other)));
         assert!(missing.is_empty(), "{kind}: not in the golden object: {missing:?}");
     }
 }

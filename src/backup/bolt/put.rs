@@ -4,12 +4,16 @@
 //! replaced. So a crash leaves either the old or the new state. No freelist is written. etcd writes none either, and bbolt
 //! rebuilds it when it opens the file.
 
-use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    path::Path,
+};
 
-use super::{Entry, HEADER, LEAF, Tree, checksum, damaged};
-
-const META: u16 = 0x04;
-const NO_FREELIST: u64 = u64::MAX;
+use super::{
+    Entry, LEAF, Tree, at, damaged,
+    page::{self, NO_FREELIST},
+};
 
 /// Sets `key` in the top-level `bucket`, which must be small: it is written again as one page.
 pub(crate) fn put(path: &Path, bucket: &[u8], key: &[u8], value: &[u8]) -> io::Result<()> {
@@ -19,14 +23,14 @@ pub(crate) fn put(path: &Path, bucket: &[u8], key: &[u8], value: &[u8]) -> io::R
     let tree = Tree::open(&file)?;
     let (meta, mut end) = (&tree.meta, tree.meta.pages);
     let mut append = |entries: &[Entry]| {
-        let (id, page) = (end, leaf(end, entries, meta.page_size)?);
-        file.write_all_at(&page, id * meta.page_size)?;
+        let (id, page) = (end, page::encode(end, LEAF, entries, meta.page_size)?);
+        at(&file, id * meta.page_size)?.write_all(&page)?;
         end += page.len() as u64 / meta.page_size;
         io::Result::Ok(id)
     };
-    let mut buckets = tree.entries(&tree.page(meta.root)?, 0)?;
+    let mut buckets = tree.entries(tree.page(meta.root)?)?;
     let changed = buckets.iter_mut().find(|entry| entry.key == bucket).ok_or_else(damaged)?;
-    let mut entries = tree.entries(&tree.root(&changed.value)?, 0)?;
+    let mut entries = tree.entries(tree.root(&changed.value)?)?;
     entries.retain(|entry| entry.key != key);
     entries.push(Entry { flags: 0, key: key.to_vec(), value: value.to_vec() });
     entries.sort_by(|a, b| a.key.cmp(&b.key));
@@ -38,32 +42,10 @@ pub(crate) fn put(path: &Path, bucket: &[u8], key: &[u8], value: &[u8]) -> io::R
 
     let transaction = meta.transaction + 1;
     let mut fields = meta.fields.clone();
-    for (at, value) in [(16, root), (32, NO_FREELIST), (40, end), (48, transaction)] {
-        fields[at..at + 8].copy_from_slice(&value.to_le_bytes());
+    for (from, value) in [(16, root), (32, NO_FREELIST), (40, end), (48, transaction)] {
+        fields[from..from + 8].copy_from_slice(&value.to_le_bytes());
     }
     let id = transaction % 2;
-    let sum = checksum(&fields).to_le_bytes().to_vec();
-    file.write_all_at(&[header(id, META, 0, 0), fields, sum].concat(), id * meta.page_size)?;
+    at(&file, id * meta.page_size)?.write_all(&page::meta(id, fields))?;
     file.sync_all()
-}
-
-fn header(id: u64, kind: u16, count: u16, more_pages: u32) -> Vec<u8> {
-    [&id.to_le_bytes()[..], &kind.to_le_bytes(), &count.to_le_bytes(), &more_pages.to_le_bytes()].concat()
-}
-
-/// A leaf that spans as many pages as its entries need.
-fn leaf(id: u64, entries: &[Entry], page_size: u64) -> io::Result<Vec<u8>> {
-    let (mut index, mut data) = (Vec::new(), Vec::new());
-    for (n, entry) in entries.iter().enumerate() {
-        let distance = (entries.len() - n) * 16 + data.len();
-        for field in [entry.flags as usize, distance, entry.key.len(), entry.value.len()] {
-            index.extend(u32::try_from(field).map_err(|_| damaged())?.to_le_bytes());
-        }
-        data.extend(entry.key.iter().chain(&entry.value));
-    }
-    let pages = (HEADER + index.len() + data.len()).div_ceil(page_size as usize);
-    let count = u16::try_from(entries.len()).map_err(|_| damaged())?;
-    let mut page = [header(id, LEAF as u16, count, pages as u32 - 1), index, data].concat();
-    page.resize(pages * page_size as usize, 0);
-    Ok(page)
 }

@@ -1,5 +1,11 @@
-//! Where a snapshot is stored: an object in an S3 bucket, or a file on a volume. The environment says which.
+//! Where backups are stored: in an object store or on a volume. The settings say which.
 
+mod azure;
+mod bucket;
+mod client;
+mod gcs;
+mod objects;
+mod proxy;
 mod s3;
 pub(crate) mod volume;
 
@@ -7,13 +13,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use etcd_operator_core::time::Time;
 use futures::stream::BoxStream;
 
-use self::{s3::Bucket, volume::File};
-use crate::{
-    failure::Failure,
-    settings::{optional, required},
-};
+use self::volume::{Directory, File};
+use crate::{failure::Failure, settings::Settings};
+
+/// Requests for small files that are in flight at once.
+pub(crate) const PARALLEL: usize = 8;
 
 /// The bytes of a file, in order.
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes, Failure>>;
@@ -27,6 +34,7 @@ pub(crate) struct Metadata {
     pub(crate) checksum: Option<String>,
 }
 
+/// The place of one snapshot.
 #[async_trait]
 pub(crate) trait Location: Send + Sync {
     /// Its address, as the status shows it.
@@ -56,23 +64,99 @@ pub(crate) trait Sink: Send {
     async fn abort(self: Box<Self>);
 }
 
-/// Where the snapshot `name` is to be stored.
-pub(crate) fn destination(name: &str) -> Result<Arc<dyn Location>, Failure> {
-    let below = |folder: Option<String>| match folder.as_deref().map(|f| f.trim_matches('/')) {
-        None | Some("") => format!("{name}.db"),
-        Some(folder) => format!("{folder}/{name}.db"),
-    };
-    Ok(match required("SNAPSHOT_DEST_KIND")?.as_str() {
-        "s3" => Arc::new(Bucket::destination(&optional("S3_KEY").unwrap_or_default(), name)?),
-        "pvc" => Arc::new(File::new(&required("PVC_MOUNT_PATH")?, &below(optional("PVC_SUBPATH")))?),
-        other => return Err(Failure::Permanent(format!("SNAPSHOT_DEST_KIND is {other:?}, not s3 or pvc"))),
+/// A file in a listing.
+pub(crate) struct Listed {
+    /// From the folder that was listed.
+    pub(crate) path: String,
+    pub(crate) size: u64,
+    pub(crate) modified: Time,
+}
+
+/// A destination, with its small files. Paths have slashes.
+#[async_trait]
+pub(crate) trait Folder: Send + Sync {
+    /// Its address, with a slash at the end.
+    fn uri(&self) -> String;
+
+    /// The snapshot with this path.
+    fn file(&self, path: &str) -> Result<Arc<dyn Location>, Failure>;
+
+    /// Reports each file anywhere below the subfolder `below`. With None, only the files in this folder itself, and
+    /// its subfolders with a slash at the end.
+    async fn list(&self, below: Option<&str>, each: &mut (dyn FnMut(Listed) + Send)) -> Result<(), Failure>;
+
+    /// Reads a file, or at least its first `enough` bytes. None if there is no such file.
+    async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure>;
+
+    /// Stores a whole file, in place of an earlier one.
+    async fn put(&self, path: &str, content: Bytes) -> Result<(), Failure>;
+
+    /// Stores a whole file. False if the name is taken.
+    async fn create(&self, path: &str, content: Bytes) -> Result<bool, Failure>;
+
+    /// Deletes a file, if it exists.
+    async fn remove(&self, path: &str) -> Result<(), Failure>;
+}
+
+enum Kind {
+    S3,
+    Azure,
+    Gcs,
+    Pvc,
+}
+
+/// The Go operator's restore Pods do not name the kind.
+fn kind(settings: &Settings) -> Result<Kind, Failure> {
+    match settings.optional("SNAPSHOT_DEST_KIND").as_deref().map(|kind| kind.trim_end_matches("+age")) {
+        None if settings.optional("S3_BUCKET").is_some() => Ok(Kind::S3),
+        Some("s3") => Ok(Kind::S3),
+        Some("azure") => Ok(Kind::Azure),
+        Some("gcs") => Ok(Kind::Gcs),
+        None | Some("pvc") => Ok(Kind::Pvc),
+        Some(other) => {
+            Err(Failure::Permanent(format!("SNAPSHOT_DEST_KIND is {other:?}, not s3, azure, gcs or pvc")))
+        }
+    }
+}
+
+/// The folder of a destination.
+pub(crate) async fn folder(settings: &Settings) -> Result<Arc<dyn Folder>, Failure> {
+    let key = settings.trimmed("OBJECT_KEY").unwrap_or_default();
+    Ok(match kind(settings)? {
+        Kind::S3 => Arc::new(s3::folder(settings).await?),
+        Kind::Azure => Arc::new(azure::container(settings)?.below(&key)?),
+        Kind::Gcs => Arc::new(gcs::bucket(settings)?.below(&key)?),
+        Kind::Pvc => Arc::new(directory(settings)?),
     })
 }
 
-/// Where the snapshot to be restored is.
-pub(crate) fn source() -> Result<Arc<dyn Location>, Failure> {
-    Ok(match optional("S3_BUCKET") {
-        Some(_) => Arc::new(Bucket::source(&required("S3_KEY")?)?),
-        None => Arc::new(File::new(&required("PVC_MOUNT_PATH")?, &required("PVC_SUBPATH")?)?),
-    })
+fn directory(settings: &Settings) -> Result<Directory, Failure> {
+    Directory::new(
+        &settings.required("PVC_MOUNT_PATH")?,
+        &settings.optional("PVC_SUBPATH").unwrap_or_default(),
+    )
+}
+
+/// The file of this name in a destination.
+pub(crate) fn destination(settings: &Settings, file: &str) -> Result<Arc<dyn Location>, Failure> {
+    let key = format!("{}/{file}", settings.trimmed("OBJECT_KEY").unwrap_or_default());
+    match kind(settings)? {
+        Kind::S3 => Ok(Arc::new(s3::destination(settings, file)?)),
+        Kind::Azure => azure::container(settings)?.file(&key),
+        Kind::Gcs => gcs::bucket(settings)?.file(&key),
+        Kind::Pvc => directory(settings)?.file(file),
+    }
+}
+
+/// The file that a source names.
+pub(crate) fn source(settings: &Settings) -> Result<Arc<dyn Location>, Failure> {
+    match kind(settings)? {
+        Kind::S3 => Ok(Arc::new(s3::source(settings)?)),
+        Kind::Azure => azure::container(settings)?.file(settings.required("OBJECT_KEY")?.trim()),
+        Kind::Gcs => gcs::bucket(settings)?.file(settings.required("OBJECT_KEY")?.trim()),
+        Kind::Pvc => Ok(Arc::new(File::new(
+            &settings.required("PVC_MOUNT_PATH")?,
+            &settings.required("PVC_SUBPATH")?,
+        )?)),
+    }
 }

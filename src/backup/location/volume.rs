@@ -1,5 +1,7 @@
 //! A snapshot stored as a file on a mounted volume.
 
+mod directory;
+
 use std::{
     io::{self, ErrorKind, SeekFrom},
     path::{Component, Path, PathBuf},
@@ -9,15 +11,14 @@ use std::{
 use async_trait::async_trait;
 use bytes::BytesMut;
 use futures::StreamExt;
-use rustix::{
-    fs::{CWD, RenameFlags, renameat_with},
-    io::Errno,
-};
+#[cfg(target_os = "linux")]
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use tokio::{
     fs,
     io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
 };
 
+pub(super) use self::directory::Directory;
 use crate::{
     failure::Failure,
     location::{Chunks, Location, Metadata, Sink},
@@ -42,8 +43,11 @@ fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
 
 /// Free bytes. `u64::MAX` if the file system does not know, as with some mounted buckets.
 pub(crate) fn free_space(folder: &Path) -> u64 {
-    let space = rustix::fs::statvfs(folder).ok().filter(|space| space.f_blocks > 0);
-    space.map_or(u64::MAX, |space| space.f_bavail.saturating_mul(space.f_frsize))
+    #[cfg(unix)]
+    if let Some(space) = rustix::fs::statvfs(folder).ok().filter(|space| space.f_blocks > 0) {
+        return space.f_bavail.saturating_mul(space.f_frsize);
+    }
+    u64::MAX
 }
 
 /// Fails if fewer than `needed` bytes are free.
@@ -183,8 +187,8 @@ async fn sync(file: &mut fs::File) -> io::Result<()> {
 /// Waits until the directory entries are on disk, if the file system supports that.
 async fn sync_directory(folder: &Path) -> io::Result<()> {
     let synced = fs::File::open(folder).await?.sync_all().await;
-    match synced.as_ref().err().and_then(Errno::from_io_error) {
-        Some(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => Ok(()),
+    match synced.as_ref().err().map(io::Error::kind) {
+        Some(ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
         _ => synced,
     }
 }
@@ -199,11 +203,10 @@ async fn publish(part: &Path, path: &Path) -> io::Result<()> {
             Ok(())
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(error),
-        Err(_) => match renameat_with(CWD, part, CWD, path, RenameFlags::NOREPLACE) {
-            Ok(()) => Ok(()),
-            Err(_) if fs::try_exists(path).await? => Err(ErrorKind::AlreadyExists.into()),
-            Err(_) => fs::rename(part, path).await,
-        },
+        #[cfg(target_os = "linux")]
+        Err(_) if renameat_with(CWD, part, CWD, path, RenameFlags::NOREPLACE).is_ok() => Ok(()),
+        Err(_) if fs::try_exists(path).await? => Err(ErrorKind::AlreadyExists.into()),
+        Err(_) => fs::rename(part, path).await,
     }
 }
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use etcd_operator_etcd::{Entry, LARGEST_ENTRY};
 use futures::StreamExt;
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::{
+    catalog::entry::Artifact,
     failure::Failure,
     integrity::{IntegrityError, Kind, PREFIX_MAGIC, recognise},
     location::{Chunks, Location},
+    settings::env,
     unpack,
 };
 
@@ -67,14 +68,15 @@ impl Sum {
         self.hash.clone().finalize().to_vec()
     }
 
-    pub(super) fn checksum(&self) -> String {
-        format!("sha256:{:x}", self.hash.clone().finalize())
-    }
-
-    /// In the form of `SnapshotArtifact` in src/api/snapshot.rs.
-    pub(super) fn artifact(&self, uri: &str, head: &Head) -> Value {
-        json!({ "uri": uri, "sizeBytes": self.size, "checksum": self.checksum(), "revision": head.revision,
-            "keys": head.count })
+    pub(super) fn artifact(&self, uri: &str, head: &Head) -> Artifact {
+        Artifact {
+            uri: uri.to_owned(),
+            size_bytes: self.size,
+            checksum: format!("sha256:{:x}", self.hash.clone().finalize()),
+            revision: Some(head.revision),
+            keys: Some(head.count),
+            ..Default::default()
+        }
     }
 }
 
@@ -91,7 +93,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) async fn open(location: &Arc<dyn Location>) -> Result<Self, Failure> {
-        let content = unpack::open(location).await?;
+        let content = unpack::open(location, env()).await?;
         let mut reader = Self {
             head: Head::default(),
             uri: location.uri(),
@@ -135,8 +137,8 @@ impl Reader {
         Ok(Some(Entry { key, value, lease, ttl }))
     }
 
-    /// Reads the rest and checks the hash. Returns the file's `SnapshotArtifact`.
-    pub(super) async fn finish(&mut self) -> Result<Value, Failure> {
+    /// Reads the rest and checks the hash. Returns what the file is.
+    pub(super) async fn finish(&mut self) -> Result<Artifact, Failure> {
         while self.entry("").await?.is_some() {}
         let hash = self.sum.hash();
         if self.exactly(hash.len()).await? != hash || !self.up_to(1).await?.is_empty() {

@@ -3,11 +3,11 @@
 //! The file is read twice, once to verify it and once to write it, so the Pod needs no disk. Each attempt continues from its
 //! [`Record`].
 
-use std::{slice, str::FromStr, sync::Arc};
+use std::{slice, sync::Arc};
 
 use etcd_operator_core::kinds::prefix_restore::{Limits, Load, TOMBSTONE, unfinished};
 use etcd_operator_etcd::{Edit, Entry, Keys};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
 use crate::{
     failure::Failure,
     location::{self, Location},
-    settings::{access, optional, required},
+    settings::{access, env, number, optional, required},
 };
 
 /// Seconds of the shortest lease. It must outlast the grants of all other leases of its transaction.
@@ -44,10 +44,6 @@ struct Verified {
     rest: Load,
 }
 
-fn number<T: FromStr>(name: &str) -> Result<T, Failure> {
-    required(name)?.parse().map_err(|_| Failure::Permanent(format!("the variable {name} is not a number")))
-}
-
 fn with(load: Load, entry: &Entry) -> Load {
     load.and(entry.key.len(), entry.value.len())
 }
@@ -67,7 +63,7 @@ pub(crate) async fn restore() -> Result<Value, Failure> {
             request: number("MAX_REQUEST_BYTES")?,
             operations: number("MAX_TXN_OPS")?,
         },
-        location: location::source()?,
+        location: location::source(env())?,
     };
     let mut record =
         Record::read(&connect().await?, &restore.uid, &restore.prefix, number("RESTORE_CREATED")?).await?;
@@ -138,7 +134,7 @@ impl Restore {
                 lasting.add(encode(slice::from_ref(&entry)));
             }
         }
-        let artifact = reader.finish().await?;
+        let artifact = json!(reader.finish().await?);
         if too_large > 0 {
             return Err(Failure::Permanent(format!(
                 "a key with its value has {too_large} bytes and does not fit into a request of {} bytes. Raise \
@@ -207,7 +203,7 @@ impl Restore {
             load = with(load, &entry);
             batch.push(entry);
         }
-        if reader.finish().await? != file.artifact {
+        if json!(reader.finish().await?) != file.artifact {
             return Err(self.changed());
         }
         self.send(etcd, record, &batch, load).await

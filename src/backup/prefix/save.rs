@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_etcd::{Keys, Scan};
-use serde_json::{Value, json};
 
 use super::{
     etcd_failure,
@@ -11,27 +10,26 @@ use super::{
     key_prefix,
 };
 use crate::{
+    catalog::entry::Artifact,
     failure::Failure,
-    location::{self, Sink},
-    save::foreign_file,
-    settings::{access, required},
+    settings::access,
+    upload::{Destination, Earlier, Upload},
 };
 
 /// Leases whose TTL is remembered. Kubernetes shares one among many keys, but other clients have one for each key.
 const LEASES: usize = 10_000;
 
 /// Stores the file that the environment names. Aborts the upload when `terminated` completes.
-pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Value, Failure> {
-    let (prefix, uid) = (key_prefix()?, required("SNAPSHOT_UID")?);
-    let location = location::destination(&required("SNAPSHOT_NAME")?)?;
-    if let Some(found) = location.find().await? {
-        if found.uid != Some(uid) {
-            return Err(foreign_file(&*location));
+pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifact, Failure> {
+    let (prefix, destination) = (key_prefix()?, Destination::open()?);
+    match destination.earlier().await? {
+        Some(Earlier::Stored(artifact)) => return Ok(artifact),
+        Some(Earlier::File(checksum)) => {
+            let artifact = Reader::open(&destination.location).await?.finish().await?;
+            let ours = checksum.is_none_or(|checksum| artifact.checksum == checksum);
+            return if ours { Ok(artifact) } else { Err(destination.foreign_file()) };
         }
-        // An earlier attempt stored the file, but its result was lost.
-        let artifact = Reader::open(&location).await?.finish().await?;
-        let ours = found.checksum.is_none_or(|checksum| artifact["checksum"] == checksum);
-        return if ours { Ok(artifact) } else { Err(foreign_file(&*location)) };
+        None => {}
     }
     let etcd = access()?.keys().await.map_err(etcd_failure)?;
     let scan = etcd.scan(&prefix).await.map_err(etcd_failure)?;
@@ -42,31 +40,22 @@ pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Value, 
     }
     let head = Head { revision: scan.revision, count: scan.count, prefix: prefix.into_bytes() };
     // etcd cannot say how large a prefix is.
-    let mut sink = location.write(&uid, 0).await?;
+    let mut upload = destination.begin(0).await?;
     let copied = tokio::select! {
-        copied = copy(&etcd, scan, &head, &mut *sink) => copied,
+        copied = copy(&etcd, scan, &head, &mut upload) => copied,
         () = terminated => Err(Failure::Transient("the Pod was deleted before the keys were stored".to_owned())),
     };
-    match copied {
-        Ok(sum) => {
-            sink.finish(&sum.checksum()).await?;
-            let mut artifact = sum.artifact(&location.uri(), &head);
-            artifact["clusterID"] = json!(etcd.status.cluster_id.to_string());
-            Ok(artifact)
-        }
-        Err(failure) => {
-            sink.abort().await;
-            Err(failure)
-        }
-    }
+    let cluster_id = Some(etcd.status.cluster_id.to_string());
+    let uri = destination.location.uri();
+    upload.finish(copied.map(|sum| Artifact { cluster_id, ..sum.artifact(&uri, &head) })).await
 }
 
-async fn copy(etcd: &Keys, mut scan: Scan, head: &Head, sink: &mut dyn Sink) -> Result<Sum, Failure> {
+async fn copy(etcd: &Keys, mut scan: Scan, head: &Head, upload: &mut Upload<'_>) -> Result<Sum, Failure> {
     let broken = |failure| {
         Failure::Transient(format!("cannot read all keys at revision {}: {failure}", head.revision))
     };
     let (mut sum, mut count, mut ttls) = (Sum::default(), 0_u64, BTreeMap::<i64, i64>::new());
-    sink.write(sum.add(head.encode())).await?;
+    upload.write(&sum.add(head.encode())).await?;
     while let Some(mut page) = etcd.page(&mut scan).await.map_err(broken)? {
         for entry in page.iter_mut().filter(|entry| entry.lease != 0) {
             entry.ttl = match ttls.get(&entry.lease) {
@@ -78,12 +67,12 @@ async fn copy(etcd: &Keys, mut scan: Scan, head: &Head, sink: &mut dyn Sink) -> 
             }
         }
         count += page.len() as u64;
-        sink.write(sum.add(encode(&page))).await?;
+        upload.write(&sum.add(encode(&page))).await?;
     }
     if count != head.count {
         return Err(Failure::Transient(format!("etcd counted {} keys and sent {count}", head.count)));
     }
     let hash = sum.hash();
-    sink.write(sum.add(hash)).await?;
+    upload.write(&sum.add(hash)).await?;
     Ok(sum)
 }

@@ -3,15 +3,9 @@
 use std::io::{self, BufRead, ErrorKind, Read};
 
 use flate2::bufread::GzDecoder;
-use ruzstd::decoding::{
-    BlockDecodingStrategy, FrameDecoder,
-    errors::{FrameDecoderError, ReadFrameHeaderError},
-};
+use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, get_error_name};
 
-use super::{broken, refusal};
-
-/// Bytes that zstd decodes at once.
-const STEP: usize = 1 << 20;
+use super::refusal;
 
 /// Any number of members. What follows the last is ignored, such as the zeros that fill a block.
 pub(super) struct Gzip<R>(Option<GzDecoder<R>>);
@@ -39,76 +33,55 @@ impl<R: BufRead> Read for Gzip<R> {
 /// Any number of frames, skippable ones too, with any window that fits into memory.
 pub(super) struct Zstd<R> {
     input: R,
-    /// None between frames.
-    frame: Option<FrameDecoder>,
-    /// Bytes of the frame that were decoded before the first came out. They are its window.
-    held: u64,
+    context: DCtx<'static>,
+    /// Bytes that the current frame has produced. None between frames.
+    decoded: Option<u64>,
     memory: u64,
 }
 
 impl<R: BufRead> Zstd<R> {
     /// `memory` is the limit of this process, in bytes.
     pub(super) fn new(input: R, memory: u64) -> Self {
-        Self { input, frame: None, held: 0, memory }
-    }
-
-    fn begin_frame(&mut self) -> io::Result<()> {
-        // A decoder that is used again reserves the whole window at once. A new one grows with the data.
-        let mut frame = FrameDecoder::new();
-        frame.set_max_window_size(u64::MAX);
-        match frame.init(&mut self.input) {
-            Ok(()) => (self.frame, self.held) = (Some(frame), 0),
-            Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                length, ..
-            })) => {
-                if io::copy(&mut (&mut self.input).take(length.into()), &mut io::sink())? < length.into() {
-                    return Err(ErrorKind::UnexpectedEof.into());
-                }
-            }
-            Err(FrameDecoderError::DictNotProvided { .. }) => {
-                return Err(refusal("it was compressed with a zstd dictionary. Unpack it first".to_owned()));
-            }
-            Err(_) => return Err(broken(&mut self.input, "a frame header is not valid")),
-        }
-        Ok(())
+        let mut context = DCtx::create();
+        // The most that the format allows. Only the part of a window that data fills takes memory.
+        let _ = context.set_parameter(DParameter::WindowLogMax(31));
+        Self { input, context, decoded: None, memory }
     }
 }
 
 impl<R: BufRead> Read for Zstd<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let Some(frame) = &mut self.frame else {
-                if self.input.fill_buf()?.is_empty() {
-                    return Ok(0);
-                }
-                self.begin_frame()?;
-                continue;
-            };
-            if frame.can_collect() > 0 {
-                self.held = 0;
-                return frame.read(buffer);
+            let available = self.input.fill_buf()?;
+            if buffer.is_empty() || available.is_empty() && self.decoded.is_none() {
+                return Ok(0);
             }
-            if frame.is_finished() {
-                if frame
-                    .get_checksum_from_data()
-                    .is_some_and(|sum| Some(sum) != frame.get_calculated_checksum())
-                {
-                    return Err(io::Error::new(ErrorKind::InvalidData, "its checksum does not match"));
+            let (mut input, mut output) = (InBuffer::around(available), OutBuffer::around(&mut *buffer));
+            let step = self.context.decompress_stream(&mut output, &mut input);
+            let (read, written) = (input.pos(), output.pos());
+            self.input.consume(read);
+            let decoded = self.decoded.unwrap_or_default() + written as u64;
+            match step.map_err(get_error_name) {
+                Ok(0) => self.decoded = None,
+                Ok(_) if read + written == 0 => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(_) => self.decoded = Some(decoded),
+                Err("Dictionary mismatch") => {
+                    return Err(refusal(
+                        "it was compressed with a zstd dictionary. Unpack it first".to_owned(),
+                    ));
                 }
-                self.frame = None;
-                continue;
+                Err(why) => return Err(io::Error::new(ErrorKind::InvalidData, why)),
             }
-            // The decoder's buffer grows by a copy. After an OOM kill the status could not name the cause.
-            if self.held > self.memory / 2 {
+            // After an OOM kill the status could not name the cause.
+            if decoded.min(self.context.sizeof() as u64) > self.memory / 2 {
                 return Err(refusal(format!(
                     "its zstd window does not fit into the Pod's memory limit of {} MiB. Raise the limit, or \
                      compress the file without --long and --ultra",
                     self.memory >> 20
                 )));
             }
-            self.held += STEP as u64;
-            if frame.decode_blocks(&mut self.input, BlockDecodingStrategy::UptoBytes(STEP)).is_err() {
-                return Err(broken(&mut self.input, "a block is not valid"));
+            if written > 0 {
+                return Ok(written);
             }
         }
     }

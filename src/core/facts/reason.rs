@@ -239,6 +239,8 @@ reasons! {
     Warning UpgradeHeldBack,
     /// The snapshot in bootstrap.restore is being restored into the first member's volume.
     Normal Restoring,
+    /// A restore has filled the volume of a new member. The message says from which backup, and up to which revision.
+    Normal SnapshotRestored,
     /// The snapshot in bootstrap.restore or restoreInPlace cannot be restored, and the operator keeps retrying. Fix the
     /// cause that the message names. To use another snapshot, edit restoreInPlace, or create another EtcdCluster with
     /// bootstrap.restore.
@@ -324,6 +326,14 @@ reasons! {
     /// The sample restore of a snapshot failed. The operator retries, and keeps the last snapshot that passed. The message
     /// has the error, and the [runbook](alerts.md#etcdbackupnotverified) says what to do.
     Warning VerificationFailed,
+    /// The continuous backup waits for its Pod or for its first snapshot.
+    Normal RecorderStarting,
+    /// The continuous backup is more than two minutes behind, or its recorder does not report. The message has the cause,
+    /// and the [runbook](alerts.md#etcdbackuplagging) says what to do.
+    Warning BackupLagging,
+    /// Revisions were lost to the continuous backup, usually to a compaction while its recorder was down. The operator
+    /// takes a snapshot, with which a new window begins.
+    Warning BackupGap,
 
     // Recovery from lost quorum.
 

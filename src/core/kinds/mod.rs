@@ -1,8 +1,10 @@
 //! Layer 6: the decisions and the status of the kinds other than EtcdCluster and EtcdMember.
 
+pub mod continuous;
 pub mod defrag;
 pub mod defrag_policy;
 pub mod prefix_restore;
 pub mod snapshot;
 pub mod snapshot_schedule;
 pub mod verification;
+pub mod windows;

@@ -21,6 +21,11 @@ const MAX_ATTEMPTS: u32 = 8;
 /// already waited five minutes for the node.
 const OVERDUE: Duration = Duration::from_secs(300);
 
+/// The name of the file of the snapshot `name`. zstd and age each remove their own extension.
+pub fn file_name(name: &str, compressed: bool, encrypted: bool) -> String {
+    format!("{name}.db{}{}", if compressed { ".zst" } else { "" }, if encrypted { ".age" } else { "" })
+}
+
 /// The observed state of an EtcdSnapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotView {

@@ -52,6 +52,10 @@ pub struct ScheduleView {
     pub lookup: Option<FilePod>,
     /// Its sample restores.
     pub verification: VerificationView,
+    /// Whether a snapshot is needed outside the schedule, and how long after the last such snapshot at the earliest.
+    pub needs_extra: Option<Duration>,
+    /// What is wrong with its continuous backup.
+    pub continuous: Option<(Reason, String)>,
 }
 
 /// A snapshot that the schedule created.
@@ -71,6 +75,8 @@ pub struct ScheduledSnapshot {
     pub location: String,
     /// Whether it was taken under the alarm CORRUPT.
     pub corrupt: bool,
+    /// Whether it was taken outside the schedule.
+    pub extra: bool,
     /// Whether it has passed a sample restore.
     pub verified: bool,
     /// Current phase.
@@ -133,6 +139,8 @@ impl FilePodState {
 pub enum ScheduleDecision {
     /// Create the EtcdSnapshot that was due at this time.
     Take(Time),
+    /// Create an EtcdSnapshot outside the schedule.
+    TakeExtra,
     /// Create the Pod that deletes the file of `expired`, if the file of `newest` exists.
     DeleteFile {
         /// The snapshot that is not kept.
@@ -243,6 +251,11 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> Schedu
             return ScheduleDecision::Take(due);
         }
     }
+    if let Some(pause) = schedule.needs_extra.filter(|_| !running && schedule.serves)
+        && schedule.snapshots.iter().all(|snapshot| !snapshot.extra || snapshot.created + pause <= now)
+    {
+        return ScheduleDecision::TakeExtra;
+    }
     // Not while a snapshot runs: both may need a volume that only one node can mount.
     if !running
         && schedule.removal.is_none()
@@ -345,7 +358,9 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
     // Go by the snapshots' own status: the schedule's status is lost when the schedule is recreated.
     let verifies = schedule.verification.interval.is_some();
     let verified = stored(schedule).rfind(|snapshot| verifies && snapshot.verified);
-    let (mut newer, mut rank, mut age, mut expired) = (newest, 1, Duration::ZERO, None);
+    // Extra snapshots must not shorten the time that keepLast covers.
+    let counts = |snapshot: &ScheduledSnapshot| usize::from(!snapshot.extra);
+    let (mut newer, mut rank, mut age, mut expired) = (newest, counts(newest), Duration::ZERO, None);
     for snapshot in older {
         // Between two snapshots, at most the scheduled interval counts. So neither an outage nor a clock jump expires all of
         // them at once.
@@ -355,7 +370,7 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         let old = last.is_none_or(|last| rank >= last) && time.is_none_or(|time| own_age > time);
         // A snapshot from under the CORRUPT alarm pushes no good one out, by number or by age.
         if !snapshot.corrupt {
-            (newer, rank, age) = (snapshot, rank + 1, own_age);
+            (newer, rank, age) = (snapshot, rank + counts(snapshot), own_age);
         }
         let spared = verified == Some(snapshot) || schedule.verification.keeps(&snapshot.name);
         // A snapshot of a deleted cluster may be all that is left of it. One from before a recovery may have writes that the
@@ -400,7 +415,7 @@ fn health(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> (Reason, Strin
         );
         return (Reason::StaleBackup, message);
     }
-    if let Some(trouble) = trouble {
+    if let Some(trouble) = trouble.or_else(|| schedule.continuous.clone()) {
         return trouble;
     }
     if schedule.members_differ {

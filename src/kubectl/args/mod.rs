@@ -2,6 +2,7 @@
 //!
 //! Every command and flag of the Go operator's plugin exists here, with the same meaning.
 
+pub(crate) mod backup;
 mod cluster_names;
 
 use std::{ffi::OsString, path::PathBuf};
@@ -9,6 +10,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::ArgValueCandidates;
 
+use self::backup::BackupAction;
 use crate::connect::GlobalFlags;
 
 /// Inspect and diagnose etcd clusters, and do routine maintenance.
@@ -46,6 +48,7 @@ impl Arguments {
             | Command::Alarm { action: AlarmAction::List(arg) | AlarmAction::Disarm { arg, .. } }
             | Command::Snapshot(SnapshotArgs { action: Some(SnapshotAction::Save { arg, .. }), .. }) => arg,
             Command::Recover(_) => return refuse("recover takes no --pod. Choose the member with --from"),
+            Command::Backup { .. } => return refuse("backup takes no --pod: a backup is of a whole cluster"),
             Command::Volumes(_) => return refuse("volumes takes no --pod: retained volumes have no Pod"),
             Command::MoveLeader { .. } => {
                 return refuse("move-leader takes no --pod. Choose the new leader with --to");
@@ -82,6 +85,12 @@ pub enum Command {
     Volumes(ViewArgs),
     /// Save a snapshot to a local file, or verify a snapshot file
     Snapshot(SnapshotArgs),
+    /// Set up backups, list those in a store, or export one to a local file
+    Backup {
+        /// The subcommand.
+        #[command(subcommand)]
+        action: BackupAction,
+    },
     /// Defragment the members to reclaim disk space, one at a time, the leader last
     Defrag(ClusterArg),
     /// Compact the history of all keys. Watches and reads of old revisions fail afterwards

@@ -2,6 +2,7 @@
 
 mod add_member;
 mod alarm;
+mod backup;
 mod compact;
 pub(crate) mod completion;
 mod defrag;
@@ -64,6 +65,7 @@ pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Fa
         Command::Shell(arg) => return shell::run(&open().await?, &arg).await,
         Command::Run { arg, program } => return run::run(&open().await?, &arg, &program).await,
         Command::Snapshot(args) => return snapshot::run(&flags, args, screen).await.map(ok),
+        Command::Backup { action } => return Box::pin(backup::run(&flags, action, screen)).await.map(ok),
         Command::Defrag(arg) => return defrag::run(&open().await?, &arg, screen).await.map(ok),
         Command::Compact(arg) => return compact::run(&open().await?, &arg, screen).await.map(ok),
         Command::Alarm { action } => return alarm::run(&open().await?, &action, screen).await.map(ok),

@@ -47,7 +47,7 @@ pub(super) async fn run(
     }
 }
 
-fn render(frame: &Frame, format: Format) -> Result<String, Failure> {
+pub(super) fn render(frame: &Frame, format: Format) -> Result<String, Failure> {
     let failed = |why: &dyn std::error::Error| Failure::refused(format!("cannot format the output: {why}"));
     match format {
         Format::Table | Format::Wide => Ok(frame.text.clone()),

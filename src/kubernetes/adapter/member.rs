@@ -19,7 +19,9 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
-    convert::{adoption, observed, restore_in_place, tls::with_versions, volume_record},
+    convert::{
+        adoption, helper_pod::last_termination, observed, restore_in_place, tls::with_versions, volume_record,
+    },
     ports::{ActionResult, KubeWrites as _, MemberKey, Outcome},
     resources::{self, metadata::changed, owners},
 };
@@ -60,7 +62,14 @@ impl Kubernetes {
                 self.patch_member(&member, json!({ "spec": { "initialCluster": initial_cluster } })).await
             }
             MemberAction::RecordRestore => {
-                self.patch_member(&member, json!({ "spec": { "restore": null } })).await
+                // The Pod and its log are deleted next.
+                let pod = self.0.stores.get::<Pod>(&key.cluster.namespace, key.name.as_str());
+                let said = pod.as_deref().and_then(last_termination).and_then(|end| end.message.clone());
+                let outcome = self.patch_member(&member, json!({ "spec": { "restore": null } })).await?;
+                if let Some(message) = said {
+                    self.publish_event(&key.cluster, Reason::SnapshotRestored, Some(&key.name), message);
+                }
+                Ok(outcome)
             }
             MemberAction::CreatePod { instruction, .. } => {
                 if self.risks_split_brain(key, &member).await? {

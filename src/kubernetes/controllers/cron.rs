@@ -71,7 +71,8 @@ impl CronSchedule {
     /// # Errors
     /// The schedule or the time zone is invalid. The message is for users.
     pub fn of_snapshots(object: &EtcdSnapshotSchedule) -> Result<Self, String> {
-        Self::new(&object.spec.schedule, object.spec.time_zone.as_deref(), created(object), Dialect::Vixie)
+        let schedule = object.spec.schedule.as_deref().unwrap_or("@every 6h");
+        Self::new(schedule, object.spec.time_zone.as_deref(), created(object), Dialect::Vixie)
     }
 
     /// The schedule of an EtcdDefragPolicy. A policy without a window runs at the same times as under the Go operator.

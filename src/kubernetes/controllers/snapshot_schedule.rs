@@ -1,6 +1,7 @@
 //! The EtcdSnapshotSchedule controller. It creates EtcdSnapshots, applies retention with Pods that delete the stored files,
 //! and writes the schedule's status, as core decides.
 
+mod continuous;
 mod metrics;
 mod verification;
 
@@ -13,6 +14,7 @@ use etcd_operator_api::{
 use etcd_operator_core::{
     ids::Uid,
     kinds::{
+        continuous::ContinuousView,
         snapshot::ClusterState,
         snapshot_schedule::{
             FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot, next,
@@ -31,6 +33,7 @@ use crate::{
         runtime::{ControllerContext, Reconciler, Requeue},
     },
     convert::{
+        continuous::status as continuous_status,
         helper_pod::{agent, succeeded},
         observed::{annotated_number, cluster_state},
         restore_in_place, set_ready,
@@ -61,34 +64,40 @@ impl Reconciler for ScheduleReconciler {
             return Ok(Requeue::Backoff);
         }
         let (now, snapshots) = (self.0.now(), self.snapshots(schedule));
+        let recording = self.record(schedule, &snapshots, now).await;
+        let recording = recording.as_ref();
         let cron = match CronSchedule::of_snapshots(schedule) {
             Ok(cron) => cron,
             Err(message) => {
                 let report = ScheduleReport { due: None, reason: Reason::InvalidSpec, message };
-                return self.update_status(schedule, &snapshots, report, now).await;
+                self.update_status(schedule, &snapshots, recording, report, now).await?;
+                return Ok(Requeue::at(recording.map(|recording| recording.due(now)), now));
             }
         };
         if self.mark_verified(schedule, &snapshots).await? {
             return Ok(Requeue::Now);
         }
         let mut pods = self.pods(schedule);
-        pods.retain(|pod| verification::snapshot_of(pod).is_none());
+        pods.retain(|pod| verification::snapshot_of(pod).is_none() && !continuous::is_recorder(pod));
         let finds = |pod: &Pod| pod.annotations().contains_key(labels::FINDS);
         // A terminating lookup Pod blocks nothing, because it has only read.
         let lookup = pods.iter().rfind(|pod| finds(pod) && pod.metadata.deletion_timestamp.is_none());
         let pod = pods.iter().rfind(|pod| !finds(pod));
-        let view = self.view(schedule, &snapshots, [pod, lookup], now);
+        let view = self.view(schedule, &snapshots, [pod, lookup], recording, now);
         let decided = next(&view, now, &|time| cron.after(time));
         let named = |name: &str| {
             let found = snapshots.iter().find(|snapshot| snapshot.name_any() == name);
             found.ok_or_else(|| ApiFailure::Other(format!("EtcdSnapshot {name} was not found")))
         };
         match decided {
-            ScheduleDecision::Take(due) => self.create_snapshot(schedule, snapshots.last(), due).await,
+            ScheduleDecision::Take(due) => self.create_snapshot(schedule, snapshots.last(), due, false).await,
+            ScheduleDecision::TakeExtra => self.create_snapshot(schedule, snapshots.last(), now, true).await,
             ScheduleDecision::DeleteFile { expired, newest } => {
                 let (expired, newest) = (named(&expired)?, named(&newest)?);
+                let later = snapshots.iter().skip_while(|snapshot| !Arc::ptr_eq(snapshot, expired)).skip(1);
+                let next = later.map(Arc::as_ref).find(|snapshot| is_good(snapshot));
                 self.create_pod(schedule, |cluster, image| {
-                    resources::deletion_pod(schedule, expired, newest, cluster, image)
+                    resources::deletion_pod(schedule, expired, next, newest, cluster, image)
                 })
                 .await
             }
@@ -108,8 +117,9 @@ impl Reconciler for ScheduleReconciler {
             ScheduleDecision::SetStatus(report) => {
                 let pods = self.pods(schedule);
                 let pods = pods.iter().filter_map(|pod| agent(pod, None).due(now));
-                let due = report.due.into_iter().chain(view.verification.due(now)).chain(pods).min();
-                self.update_status(schedule, &snapshots, report, now).await?;
+                let due = report.due.into_iter().chain(view.verification.due(now)).chain(pods);
+                let due = due.chain(recording.map(|recording| recording.due(now))).min();
+                self.update_status(schedule, &snapshots, recording, report, now).await?;
                 Ok(Requeue::at(due, now))
             }
         }
@@ -148,6 +158,7 @@ impl ScheduleReconciler {
         schedule: &EtcdSnapshotSchedule,
         snapshots: &[Arc<EtcdSnapshot>],
         [pod, lookup]: [Option<&Arc<Pod>>; 2],
+        recording: Option<&ContinuousView>,
         now: etcd_operator_core::time::Time,
     ) -> ScheduleView {
         let (spec, status) = (&schedule.spec, schedule.status.as_ref());
@@ -180,6 +191,11 @@ impl ScheduleReconciler {
                 ..file_pod(pod, cluster.as_deref(), snapshots, now)
             }),
             verification: verification::view(schedule, cluster.as_deref(), &self.pods(schedule)),
+            needs_extra: match recording {
+                Some(recording) => recording.needs_snapshot(),
+                None => (spec.schedule.is_none() && snapshots.is_empty()).then_some(Duration::ZERO),
+            },
+            continuous: recording.and_then(|recording| recording.trouble(now)),
         }
     }
 
@@ -193,11 +209,12 @@ impl ScheduleReconciler {
         schedule: &EtcdSnapshotSchedule,
         newest: Option<&Arc<EtcdSnapshot>>,
         due: etcd_operator_core::time::Time,
+        extra: bool,
     ) -> Result<Requeue, ApiFailure> {
         let due = to_timestamp(due)
             .ok_or_else(|| ApiFailure::Other("the scheduled time is out of range".to_owned()))?;
         let number = newest.map_or(0, |newest| number(newest)).saturating_add(1);
-        let snapshot = resources::scheduled_snapshot(schedule, due, number).map_err(build_failure)?;
+        let snapshot = resources::scheduled_snapshot(schedule, due, number, extra).map_err(build_failure)?;
         let (namespace, name) = (schedule.namespace(), snapshot.name_any());
         match self.0.writer.create(Failpoint::CreateSnapshot, &snapshot).await? {
             Created::New(_) => {
@@ -257,14 +274,16 @@ impl ScheduleReconciler {
         &self,
         schedule: &EtcdSnapshotSchedule,
         snapshots: &[Arc<EtcdSnapshot>],
+        recording: Option<&ContinuousView>,
         report: ScheduleReport,
         now: etcd_operator_core::time::Time,
-    ) -> Result<Requeue, ApiFailure> {
-        let status = status(schedule, snapshots, &report, &to_api(now));
+    ) -> Result<(), ApiFailure> {
+        let mut status = status(schedule, snapshots, &report, &to_api(now));
+        // A status that nothing refreshes would show a lag that is not true.
+        status.continuous = recording.map(|recording| continuous_status(&recording.status(now)));
         let before = schedule.status.as_ref();
         let conditions = before.map(|before| before.conditions.as_slice()).unwrap_or_default();
-        self.0.update_status(schedule, before, &status, conditions, report.reason, report.message).await?;
-        Ok(Requeue::at(report.due, now))
+        self.0.update_status(schedule, before, &status, conditions, report.reason, report.message).await
     }
 }
 
@@ -284,6 +303,12 @@ fn due(snapshot: &EtcdSnapshot) -> Option<Timestamp> {
 
 fn phase(snapshot: &EtcdSnapshot) -> Option<SnapshotPhase> {
     snapshot.status.as_ref().and_then(|status| status.phase)
+}
+
+/// Whether the snapshot is stored, and not from under the CORRUPT alarm.
+fn is_good(snapshot: &EtcdSnapshot) -> bool {
+    let artifact = snapshot.status.as_ref().and_then(|status| status.artifact.as_ref());
+    artifact.is_some_and(|artifact| !artifact.corrupt_alarm)
 }
 
 /// When the cluster's current data began: at its creation, its last recovery from lost quorum or its last restore.
@@ -316,7 +341,8 @@ fn scheduled_snapshot(
             snapshot.creation_timestamp().is_some_and(|created| created < *data_since)
         }),
         elsewhere: snapshot.spec.destination != schedule.spec.destination,
-        location: resources::location_key(snapshot),
+        location: resources::location_key(&snapshot.spec.destination),
+        extra: snapshot.annotations().contains_key(labels::UNSCHEDULED),
         corrupt: artifact.is_some_and(|artifact| artifact.corrupt_alarm),
         verified: artifact.is_some_and(|artifact| artifact.verified_at.is_some()),
         state: progress(snapshot),

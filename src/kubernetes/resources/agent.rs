@@ -1,6 +1,8 @@
 //! Builds the helper Pods, in which the agent stores, deletes and restores snapshots.
 
 mod inherited;
+mod location;
+pub(super) mod recorder;
 pub(super) mod recovery;
 pub(super) mod retention;
 pub(super) mod sample;
@@ -12,7 +14,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, ExistingKeys, ObservedClusterSpec,
-    PvcSnapshotLocation, RestoreSpec, S3SnapshotLocation, SnapshotLocation, bytes, labels, names,
+    RestoreSpec, bytes, labels, names,
 };
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, EnvVar, EnvVarSource, KeyToPath, Pod, PodSpec, SecretKeySelector,
@@ -42,6 +44,8 @@ struct ContainerInputs {
     volumes: Vec<(Volume, VolumeMount)>,
     /// The ServiceAccount that the Pod needs.
     account: Option<String>,
+    /// The labels that it needs for the identity of that account.
+    labels: BTreeMap<String, String>,
 }
 
 impl ContainerInputs {
@@ -69,48 +73,11 @@ impl ContainerInputs {
         self.mount(volumes::secret(name, secret, Some(items.collect())), path, true);
     }
 
-    fn s3(&mut self, s3: &S3SnapshotLocation) {
-        let secret = &s3.credentials_secret_ref.name;
-        self.set("S3_ENDPOINT", &s3.endpoint);
-        self.set("S3_BUCKET", &s3.bucket);
-        self.set("S3_KEY", s3.key.clone().unwrap_or_default());
-        self.set("S3_REGION", s3.region.clone().unwrap_or_default());
-        self.set("S3_FORCE_PATH_STYLE", s3.force_path_style.to_string());
-        if secret.is_empty() {
-            // The platform's webhook adds the token and its variables.
-            self.account = Some(names::BACKUP_ACCOUNT.to_owned());
-            return;
-        }
-        self.secret("AWS_ACCESS_KEY_ID", secret, "AWS_ACCESS_KEY_ID", false);
-        self.secret("AWS_SECRET_ACCESS_KEY", secret, "AWS_SECRET_ACCESS_KEY", false);
-        self.secret("AWS_SESSION_TOKEN", secret, "AWS_SESSION_TOKEN", true);
-        self.secret("S3_CA", secret, "ca.crt", true);
-    }
-
-    fn pvc(&mut self, pvc: &PvcSnapshotLocation, path: &str, read_only: bool) {
-        self.set("PVC_MOUNT_PATH", path);
-        self.set("PVC_SUBPATH", pvc.sub_path.clone().unwrap_or_default());
-        // Unless the claim is read-only, the kubelet changes the group of every file to fsGroup, even for a read-only mount.
-        self.mount(volumes::pvc("snapshots", pvc.claim_name.clone(), read_only), path, read_only);
-    }
-
-    fn location(&mut self, location: &SnapshotLocation, path: &str, read_only: bool) {
-        // The CRD allows exactly one of the two.
-        if let Some(s3) = &location.s3 {
-            self.s3(s3);
-        }
-        if let Some(pvc) = &location.pvc {
-            self.pvc(pvc, path, read_only);
-        }
-    }
-
     /// Which snapshot, and where it is stored.
     fn snapshot(&mut self, snapshot: &EtcdSnapshot, uid: &str, read_only: bool) {
-        let destination = &snapshot.spec.destination;
         self.set("SNAPSHOT_NAME", snapshot.name_any());
         self.set("SNAPSHOT_UID", uid);
-        self.set("SNAPSHOT_DEST_KIND", if destination.s3.is_some() { "s3" } else { "pvc" });
-        self.location(destination, SNAPSHOTS, read_only);
+        self.location(&snapshot.spec.destination, SNAPSHOTS, read_only);
     }
 
     /// The size limits that every member accepts, also during a rollout.
@@ -144,6 +111,8 @@ impl ContainerInputs {
         let service = names::client_service(&name);
         urls.push(format!("{}://{service}.{namespace}.svc:{}", scheme.as_str(), names::CLIENT_PORT));
         self.set("ETCD_ENDPOINTS", urls.join(","));
+        self.set("CLUSTER_NAME", format!("{namespace}/{name}"));
+        self.set("RECOVERY", recorder::recovery(cluster).to_string());
         // An address may lead to another cluster, if one of its Pods has taken over the IP.
         let id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());
         self.set("ETCD_CLUSTER_ID", id.unwrap_or_default());
@@ -224,6 +193,9 @@ pub fn snapshot_pod(
     if let Some(prefix) = &snapshot.spec.prefix {
         inputs.set("KEY_PREFIX", prefix);
     }
+    if let Some(continuous) = snapshot.annotations().get(labels::CONTINUOUS) {
+        inputs.set("CONTINUOUS", continuous);
+    }
     // A separate command, because an older agent would ignore the variable and save the keys of all tenants.
     let command = if snapshot.spec.prefix.is_some() { "save-prefix" } else { names::SNAPSHOT_CONTAINER };
     Ok(with_helper_spec(agent_pod(&owner, name, inputs, command, cluster, image), cluster, Precedence::Spec))
@@ -244,6 +216,7 @@ pub fn prefix_restore_pod(
     inputs.etcd(cluster, members);
     inputs.limits(cluster, members);
     inputs.location(&restore.spec.source, SOURCE, true);
+    inputs.private_keys(&restore.spec.source);
     inputs.set("KEY_PREFIX", &restore.spec.prefix);
     inputs.set("RESTORE_UID", owner.uid);
     let created = restore.creation_timestamp().map_or(0, |time| time.0.as_second());
@@ -265,7 +238,7 @@ fn agent_pod(
     cluster: &EtcdCluster,
     image: &str,
 ) -> Pod {
-    let service_account_name = inputs.account.clone();
+    let (service_account_name, identity) = (inputs.account.clone(), inputs.labels.clone());
     let (container, volumes) = inputs.container(names::SNAPSHOT_CONTAINER, image, &[AGENT, command]);
     let generation = cluster.metadata.generation.unwrap_or_default().to_string();
     let annotations = BTreeMap::from([(labels::CLUSTER_GENERATION.to_owned(), generation)]);
@@ -285,6 +258,7 @@ fn agent_pod(
     };
     let mut pod = Pod { metadata, spec: Some(spec), status: None };
     inherited::inherit(&mut pod, &cluster.name_any(), &ObservedClusterSpec::from(&cluster.spec));
+    pod.labels_mut().extend(identity);
     sizing::resize(&mut pod, &sizing::default_resources(cluster));
     pod
 }
@@ -380,10 +354,12 @@ pub(super) fn restore_pod(
     inputs.secret("ETCD_USERNAME", &own, secret::USERNAME, true);
     inputs.mount(tools(), TOOLS, true);
     inputs.location(&restore.source, SOURCE, true);
+    inputs.private_keys(&restore.source);
+    restore.source.target.iter().for_each(|target| inputs.target(target));
     if restore.source.allow_missing_hash {
         inputs.set("RESTORE_ALLOW_MISSING_HASH", "true");
     }
-    let account = inputs.account.clone();
+    let (account, identity) = (inputs.account.clone(), inputs.labels.clone());
     let agent = format!("{TOOLS}/agent");
     let (mut container, volumes) =
         inputs.container(names::RESTORE_CONTAINER, "", &[agent.as_str(), "restore-agent"]);
@@ -409,6 +385,7 @@ pub(super) fn restore_pod(
         }
     }
     inherited::inherit(&mut pod, &member.spec.cluster_name, &ObservedClusterSpec::from(&member.spec));
+    pod.labels_mut().extend(identity);
     let resources = sizing::current(&pod);
     sizing::resize(&mut pod, &resources);
     Ok(pod)

@@ -36,7 +36,13 @@ use kube::Resource;
 
 pub(crate) use address::{DATA_DIR_FLAG, connects_with_tls, data_dir, data_dir_subpath, data_uid};
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
-pub(crate) use agent::{is_restore, retention::location_key, sizing::sized_as_member, with_helper_settings};
+pub(crate) use agent::{
+    is_restore,
+    recorder::{is_as_good, recorder_pod},
+    retention::location_key,
+    sizing::sized_as_member,
+    with_helper_settings,
+};
 pub use agent::{
     prefix_restore_pod,
     retention::{deletion_pod, finding_pod},

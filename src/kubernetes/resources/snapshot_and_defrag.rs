@@ -21,6 +21,7 @@ pub fn scheduled_snapshot(
     schedule: &EtcdSnapshotSchedule,
     due: Timestamp,
     number: u64,
+    extra: bool,
 ) -> Result<EtcdSnapshot, BuildError> {
     let owner = Owner::of(schedule)?;
     let spec = EtcdSnapshotSpec {
@@ -28,14 +29,20 @@ pub fn scheduled_snapshot(
         prefix: None,
         destination: schedule.spec.destination.clone(),
     };
-    let annotations =
-        [(labels::SCHEDULED_AT, due.to_string()), (labels::SCHEDULED_NUMBER, number.to_string())];
+    let continuous = if schedule.spec.verify.is_some() { "verified" } else { "true" };
+    let annotations = [
+        (labels::SCHEDULED_AT, Some(due.to_string())),
+        (labels::SCHEDULED_NUMBER, Some(number.to_string())),
+        (labels::CONTINUOUS, schedule.spec.continuous.is_some().then(|| continuous.to_owned())),
+        (labels::UNSCHEDULED, extra.then(|| "true".to_owned())),
+    ];
+    let annotations = annotations.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
     Ok(EtcdSnapshot {
         metadata: ObjectMeta {
             name: Some(names::scheduled_snapshot(owner.name, due)),
             namespace: Some(owner.namespace.to_owned()),
             labels: Some([(labels::SCHEDULE.to_owned(), owner.name.to_owned())].into()),
-            annotations: Some(annotations.map(|(key, value)| (key.to_owned(), value)).into()),
+            annotations: Some(annotations.collect()),
             ..Default::default()
         },
         spec,

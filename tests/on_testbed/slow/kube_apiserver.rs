@@ -34,7 +34,7 @@ fn entry(object: &ConfigMap) -> (u64, String) {
 }
 
 /// Gives the API server a new certificate for etcd. It reads the file at each handshake.
-fn certify(folder: &Path, ca: &Ca) {
+pub(super) fn certify(folder: &Path, ca: &Ca) {
     let pair = ca.sign(&[]);
     fs::write(folder.join("next.pem"), pair.certificate + &pair.key).unwrap();
     fs::rename(folder.join("next.pem"), folder.join("client.pem")).unwrap();

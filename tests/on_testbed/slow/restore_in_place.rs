@@ -32,7 +32,7 @@ async fn restore(scene: &Scene, store: &ObjectStore, snapshot: &str) {
     scene.edit("db", json!({"spec": {"restoreInPlace": request}})).await;
 }
 
-async fn reaches(scene: &Scene, phase: RestoreInPlacePhase) -> RestoreInPlaceStatus {
+pub(super) async fn reaches(scene: &Scene, phase: RestoreInPlacePhase) -> RestoreInPlaceStatus {
     let began = std::time::Instant::now();
     let reached = |cluster: Option<&EtcdCluster>| {
         let cluster = cluster.expect("the cluster stays");

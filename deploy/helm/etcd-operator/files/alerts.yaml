@@ -85,6 +85,27 @@ groups:
           summary: Schedule {{ $labels.schedule }} has stopped storing snapshots of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }}
           runbook: docs/alerts.md#etcdbackupstale
 
+      # A recorder on a lost node is replaced within two minutes.
+      - alert: EtcdBackupLagging
+        expr: max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_lag_seconds) > 120
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The continuous backup of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} is {{ $value | humanizeDuration }} behind
+          runbook: docs/alerts.md#etcdbackuplagging
+
+      - alert: EtcdBackupGap
+        expr: |
+          max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_windows)
+            > (max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_windows offset 30m) > 0)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The continuous backup of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has a new gap
+          runbook: docs/alerts.md#etcdbackupgap
+
       # The operator retries after an hour, so a transient fault raises no alert.
       - alert: EtcdBackupNotVerified
         expr: max by (namespace, etcd_cluster, schedule) (etcd_operator_schedule_verification_failed) == 1

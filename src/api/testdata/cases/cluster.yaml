@@ -335,15 +335,33 @@
 - case: a restore from a volume with an empty path
   spec: {version: 3.6.16, bootstrap: {restore: {source: {pvc: {claimName: c, subPath: ""}}}}}
   refused: restore.source.pvc.subPath must be the exact path
+- case: a restore of the newest backup in a folder, or of none
+  spec: {version: 3.6.16, bootstrap: {restore: {source: {gcs: {bucket: b}, target: {latest: true, allowEmpty: true}}}}}
+- case: a restore to a revision, from the root of a volume
+  spec: {version: 3.6.16, bootstrap: {restore: {source: {pvc: {claimName: c}, target: {revision: 1798000000000000}}}}}
+- case: a restore from Azure without a key or a target
+  spec: {version: 3.6.16, bootstrap: {restore: {source: {azure: {account: a, container: c}}}}}
+  refused: needs the key of a snapshot, or a target
+- case: a restore to two targets
+  spec: {version: 3.6.16, bootstrap: {restore: {source: {gcs: {bucket: b}, target: {latest: true, revision: 5}}}}}
+  refused: "exactly one of latest: true, time and revision"
+- case: a restore to a revision, or of nothing
+  spec: {version: 3.6.16, bootstrap: {restore: {source: {gcs: {bucket: b}, target: {revision: 5, allowEmpty: true}}}}}
+  refused: allowEmpty needs latest
+- case: a restore in place to a time
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, skipSnapshot: true, source: {gcs: {bucket: b}, target: {time: "2026-01-01T01:00:00+01:00"}}}}
+- case: a restore in place of nothing
+  spec: {version: 3.6.16, restoreInPlace: {clusterID: ab, skipSnapshot: true, source: {gcs: {bucket: b}, target: {latest: true, allowEmpty: true}}}}
+  refused: never empties a cluster
 - case: a restore from a copy of a member's database
   spec: {version: 3.6.16, bootstrap: {restore: {source: {allowMissingHash: true, pvc: {claimName: c, subPath: db}}}}}
   stored: {bootstrap: {restore: {source: {allowMissingHash: true, pvc: {claimName: c, subPath: db}}}}}
 - case: a restore from two places
   spec: {version: 3.6.16, bootstrap: {restore: {source: {pvc: {claimName: c, subPath: a.db}, s3: {endpoint: "https://s3.example.com", bucket: b, key: a.db, credentialsSecretRef: {name: c}}}}}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: a restore from nowhere
   spec: {version: 3.6.16, bootstrap: {restore: {source: {}}}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: a bucket has a name
   spec: {version: 3.6.16, bootstrap: {restore: {source: {s3: {endpoint: "https://s3.example.com", bucket: "", key: a.db, credentialsSecretRef: {name: c}}}}}}
   refused: s3.bucket
@@ -521,7 +539,7 @@
   stored: {updateStrategy: {type: RollingUpdate, snapshotBefore: {destination: {pvc: {claimName: c}}}}}
 - case: a snapshot before an upgrade has one place
   spec: {version: 3.6.16, updateStrategy: {snapshotBefore: {destination: {}}}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: an update strategy is one of two
   spec: {version: 3.6.16, updateStrategy: {type: Recreate}}
   refused: updateStrategy.type

@@ -17,7 +17,7 @@
   refused: must name the EtcdCluster
 - case: from nowhere
   spec: {clusterRef: {name: db}, prefix: /a/, source: {}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: a volume without a path
   spec: {clusterRef: {name: db}, prefix: /a/, source: {pvc: {claimName: c}}}
   refused: exact path

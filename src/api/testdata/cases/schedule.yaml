@@ -21,7 +21,7 @@
   refused: clusterRef.name must name
 - case: into nowhere
   spec: {clusterRef: {name: db}, schedule: "@daily", destination: {}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: keeping none
   spec: {clusterRef: {name: db}, schedule: "@daily", destination: {pvc: {claimName: c}}, retention: {keepLast: 0}}
   refused: keepLast
@@ -53,3 +53,20 @@
 - case: a name that no cluster can have
   spec: {clusterRef: {name: "?"}, schedule: "0 3 * * *", destination: {pvc: {claimName: c, subPath: a.db}}}
   refused: clusterRef.name must be a valid name
+- case: only a destination and a retention
+  spec: {clusterRef: {name: db}, destination: {gcs: {bucket: b}}, retention: {keepDays: 7}}
+  stored: {schedule: null}
+- case: continuous, compressed and encrypted, into Azure
+  spec: {clusterRef: {name: db}, continuous: {}, destination: {azure: {account: a, container: c}, compression: Zstd, encryption: {recipients: ["age1abc\n"]}}}
+- case: continuous into a volume
+  spec: {clusterRef: {name: db}, continuous: {}, destination: {pvc: {claimName: c}}}
+  refused: continuous needs an object store
+- case: encrypted for no key
+  spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}, encryption: {secretRef: {name: k}}}}
+  refused: needs recipients
+- case: a private key as a recipient
+  spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}, encryption: {recipients: [AGE-SECRET-KEY-1ABC]}}}
+  refused: recipients
+- case: sample restores without the private key
+  spec: {clusterRef: {name: db}, verify: {}, destination: {pvc: {claimName: c}, encryption: {recipients: [age1abc]}}}
+  refused: verify needs the private key

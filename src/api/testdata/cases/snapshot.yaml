@@ -30,10 +30,10 @@
   refused: prefix cannot be changed
 - case: into two places
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}, s3: {endpoint: "https://s3.example.com", bucket: b, credentialsSecretRef: {name: c}}}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: into nowhere
   spec: {clusterRef: {name: db}, destination: {}}
-  refused: exactly one of s3 and pvc
+  refused: exactly one of s3, azure, gcs and pvc
 - case: into one place and a null
   spec: {clusterRef: {name: db}, destination: {pvc: {claimName: c}, s3: null}}
 - case: without a destination

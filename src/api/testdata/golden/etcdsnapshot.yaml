@@ -19,6 +19,8 @@ status:
   artifact:
     uri: s3://backups/db/golden.db
     sizeBytes: 8589934592
+    unpackedBytes: 9589934592
+    authRevision: 7
     checksum: sha256:00
     revision: 5000
     keys: 40

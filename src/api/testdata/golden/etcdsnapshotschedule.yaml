@@ -15,6 +15,10 @@ spec:
       credentialsSecretRef: {name: s3}
       region: eu-1
       forcePathStyle: true
+    compression: Zstd
+    encryption: {recipients: [age1abc], secretRef: {name: age}}
+  continuous:
+    intervalSeconds: 1
   retention:
     keepLast: 3
     keepDays: 14
@@ -39,6 +43,11 @@ status:
     startedAt: "2026-01-01T02:00:10Z"
     finishedAt: "2026-01-01T02:01:00Z"
     message: it is empty
+  continuous:
+    lagSeconds: 4
+    observedAt: "2026-01-01T03:00:04Z"
+    windows:
+      - {clusterID: 00000000000000ab, from: "2026-01-01T02:00:09Z", to: "2026-01-01T03:00:00Z", fromRevision: 5000, toRevision: 9000}
   conditions:
     - type: Ready
       status: "True"

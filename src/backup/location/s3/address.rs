@@ -71,10 +71,25 @@ impl Target {
         }
     }
 
-    /// Where the snapshot `name` is stored under the prefix `key`.
-    pub(super) fn destination(&self, key: &str, name: &str) -> Result<Vec<Address>, Failure> {
-        let key = self.normalize(&format!("{}/{name}.db", key.trim_matches(char::is_control)))?;
+    /// Where `file` is stored under the prefix `key`.
+    pub(super) fn destination(&self, key: &str, file: &str) -> Result<Vec<Address>, Failure> {
+        let key = self.normalize(&format!("{}/{file}", key.trim_matches(char::is_control)))?;
         Ok(self.addresses(&[key]))
+    }
+
+    /// What the keys in the destination `key` begin with.
+    pub(super) fn prefix(&self, key: &str) -> Result<String, Failure> {
+        Ok(format!("{}{}", self.folder, self.normalize(&format!("{}/", key.trim_matches(char::is_control)))?))
+    }
+
+    /// URI and URL of the bucket, and of its name in lower case if that differs.
+    pub(super) fn roots(&self) -> ((String, String), Option<(String, String)>) {
+        let root = |bucket: &str| {
+            let (endpoint, path) = self.root(bucket);
+            (format!("s3://{bucket}"), format!("{endpoint}{}", utf8_percent_encode(&path, ESCAPED)))
+        };
+        let lower_case = self.bucket.to_ascii_lowercase();
+        (root(&self.bucket), (lower_case != self.bucket).then(|| root(&lower_case)))
     }
 
     /// Where the object `key` may be. The Go operator stores under a key exactly as it was typed, so that comes first.
@@ -116,14 +131,20 @@ impl Target {
         buckets.iter().flat_map(|bucket| keys.iter().map(move |key| self.address(bucket, key))).collect()
     }
 
-    fn address(&self, bucket: &str, key: &str) -> Address {
+    /// The URL of a bucket, and the rest of its path, which is not escaped.
+    fn root(&self, bucket: &str) -> (String, String) {
         let endpoint = self.endpoint.as_str().trim_end_matches('/');
-        let key = format!("{}{key}", self.folder);
-        let (endpoint, path) = if self.is_virtual_host(bucket) {
-            (endpoint.replacen("://", &format!("://{bucket}."), 1), format!("/{key}"))
+        if self.is_virtual_host(bucket) {
+            (endpoint.replacen("://", &format!("://{bucket}."), 1), String::new())
         } else {
-            (endpoint.to_owned(), format!("/{bucket}/{key}"))
-        };
+            (endpoint.to_owned(), format!("/{bucket}"))
+        }
+    }
+
+    fn address(&self, bucket: &str, key: &str) -> Address {
+        let (endpoint, root) = self.root(bucket);
+        let key = format!("{}{key}", self.folder);
+        let path = format!("{root}/{key}");
         let (folder, file) = path.rsplit_once('/').unwrap_or_default();
         Address {
             uri: format!("s3://{bucket}/{key}"),
@@ -233,13 +254,13 @@ mod tests {
             ("http://minio.store.svc:9000", "backups", "http://minio.store.svc:9000/backups"),
         ] {
             let target = Target::parse(endpoint, bucket, false).unwrap();
-            assert_eq!(urls(target.destination("", "x")), [format!("{url}/x.db")], "{endpoint} {bucket}");
+            assert_eq!(urls(target.destination("", "x.db")), [format!("{url}/x.db")], "{endpoint} {bucket}");
         }
         let forced = Target::parse("https://s3.example.com", "backups", true).unwrap();
-        assert_eq!(urls(forced.destination("", "x")), ["https://s3.example.com/backups/x.db"]);
+        assert_eq!(urls(forced.destination("", "x.db")), ["https://s3.example.com/backups/x.db"]);
         let upper = Target::parse("https://s3.example.com", "Backups", false).unwrap();
         let both = ["https://s3.example.com/Backups/x.db", "https://backups.s3.example.com/x.db"];
-        assert_eq!(urls(upper.destination("", "x")), both);
+        assert_eq!(urls(upper.destination("", "x.db")), both);
     }
 
     #[test]

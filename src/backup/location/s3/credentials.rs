@@ -1,22 +1,25 @@
-//! Reads the S3 credentials from the environment.
+//! Reads the S3 credentials from the settings.
 
 use std::collections::BTreeMap;
 
 use object_store::aws::AmazonS3Builder;
 
-use crate::{failure::Failure, settings::trim};
+use crate::{
+    failure::Failure,
+    location::proxy::CREDENTIALS_URL,
+    settings::{Settings, trim},
+};
 
 const KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const ROLES: [[&str; 2]; 2] = [
     ["AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE"],
-    [super::proxy::CREDENTIALS_URL, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+    [CREDENTIALS_URL, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 
 /// A builder with keys, session token or workload identity, which signs for `region`.
-pub(super) fn builder(region: &str) -> Result<AmazonS3Builder, Failure> {
+pub(super) fn builder(settings: &Settings, region: &str) -> Result<AmazonS3Builder, Failure> {
     let mut given = BTreeMap::new();
-    for (name, value) in std::env::vars_os() {
-        let Some(name) = name.to_str().filter(|name| name.starts_with("AWS_")) else { continue };
+    for (name, value) in settings.all().filter(|(name, _)| name.starts_with("AWS_")) {
         let value = value.to_str().map(trim).filter(|value| !value.contains(char::is_control));
         // The kubelet reads a corrected Secret for the next attempt.
         let bad = |why| {
@@ -33,8 +36,8 @@ pub(super) fn builder(region: &str) -> Result<AmazonS3Builder, Failure> {
     // object_store would otherwise take the role of the node.
     if !has(&KEYS) && !ROLES.iter().any(has) {
         return Err(Failure::Permanent(
-            "the Pod has no credentials for S3. Name a Secret in credentialsSecretRef, or give the ServiceAccount \
-             etcd-operator-backup a role. Only a new Pod gets that role"
+            "there are no credentials for S3. Provide AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (profiles are not read), or give the \
+             ServiceAccount etcd-operator-backup a role. Only a new Pod gets that role"
                 .to_owned(),
         ));
     }

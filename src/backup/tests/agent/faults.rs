@@ -207,7 +207,7 @@ async fn a_database_that_was_not_read_to_its_end_is_stored_nowhere() {
             assert!(!file.exists());
             rig.saves(&place, &name, &file);
         }
-        assert_eq!(files(&folder.0), [stored, format!("{name}.db.uid")]);
+        assert_eq!(files(&folder.0), [stored, format!("{name}.db.uid"), "catalog".to_owned()]);
     }
 }
 
@@ -232,7 +232,11 @@ async fn an_upload_has_no_checksum_header_and_no_trailer() {
     save(&rig.server, &rig.bucket(""), "one", "uid-1").unwrap();
     let heads = rig.to_store.heads();
     let methods: Vec<&str> = heads.iter().filter_map(|head| head.split(' ').next()).collect();
-    assert_eq!(methods, ["HEAD", "POST", "PUT", "POST"]);
+    assert_eq!(
+        methods,
+        ["HEAD", "POST", "HEAD", "PUT", "PUT", "POST"],
+        "the first PUT is the entry in the catalog"
+    );
     let all = heads.join("\n").to_lowercase();
     assert!(["checksum", "trailer", "chunked"].into_iter().all(|word| !all.contains(word)), "{all}");
 }

@@ -2,27 +2,28 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::TcpListener,
     sync::mpsc,
 };
 
-use crate::support::{Folder, delete};
+use crate::support::{Folder, delete, with};
 
 const SESSION: &str = r#"{"AccessKeyId": "lent-key", "SecretAccessKey": "s", "Token": "lent-token", "Expiration": "2100-01-01T00:00:00Z"}"#;
 
-#[test]
-fn without_keys_the_pods_token_buys_a_session_and_without_a_token_nothing_is_tried() {
+/// The URL of a server that has a token at `path` and nothing else, and the requests that it gets.
+fn platform(path: &'static str, token: &'static str) -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (seen, requests) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-            let head = lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n");
-            let (status, body) =
-                if head.starts_with("GET /session") { ("200 OK", SESSION) } else { ("404 Not Found", "") };
+            let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+            while reader.read_line(&mut head).unwrap() > 2 {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            reader.take(length.unwrap_or_default()).read_to_string(&mut head).unwrap();
+            let (status, body) = if head.contains(path) { ("200 OK", token) } else { ("404 Not Found", "") };
             seen.send(head).unwrap();
             let answer = format!(
                 "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
@@ -31,6 +32,12 @@ fn without_keys_the_pods_token_buys_a_session_and_without_a_token_nothing_is_tri
             stream.write_all(answer.as_bytes()).unwrap();
         }
     });
+    (url, requests)
+}
+
+#[test]
+fn without_keys_the_pods_token_buys_a_session_and_without_a_token_nothing_is_tried() {
+    let (url, requests) = platform("GET /session", SESSION);
     let mut place = vec![
         ("S3_ENDPOINT", url.clone()),
         ("S3_BUCKET", "b".to_owned()),
@@ -69,4 +76,57 @@ fn a_region_cannot_send_the_pods_token_to_another_host() {
         let said = delete(&place, "old", "uid-1", "new").unwrap_err();
         assert_eq!(said.contains("not a region of AWS"), refused, "{said}");
     }
+}
+
+const BEARER: &str = r#"{"access_token": "lent-token", "expires_in": 3600}"#;
+
+#[test]
+fn on_azure_the_pods_token_buys_a_token_that_only_azure_gets() {
+    let ((url, requests), folder) = (platform("POST /tenant/oauth2/v2.0/token", BEARER), Folder::new());
+    let place = [
+        ("SNAPSHOT_DEST_KIND", "azure"),
+        ("AZURE_ACCOUNT", "a"),
+        ("AZURE_CONTAINER", "c"),
+        ("AZURE_ENDPOINT", &url),
+    ];
+    let place = place.map(|(name, value)| (name, value.to_owned())).to_vec();
+    assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("no credentials for Azure"));
+
+    let token = folder.0.join("token").display().to_string();
+    fs::write(&token, "of-the-pod").unwrap();
+    let injected = [
+        ("AZURE_CLIENT_ID", "client"),
+        ("AZURE_TENANT_ID", "tenant"),
+        ("AZURE_FEDERATED_TOKEN_FILE", &token),
+        ("AZURE_AUTHORITY_HOST", &url),
+    ];
+    let place = injected.into_iter().fold(place, |place, (name, value)| with(place, name, value));
+    // The same server, by a name.
+    let foreign = with(place.clone(), "AZURE_ENDPOINT", &url.replace("127.0.0.1", "localhost"));
+    assert!(delete(&foreign, "old", "uid-1", "new").unwrap_err().contains("so it gets no token"));
+    assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("azure://a/c/new.db, is missing"));
+    let requests: Vec<String> = requests.try_iter().collect();
+    let [platform, store] = &requests[..] else { panic!("{requests:?}") };
+    assert!(platform.contains("of-the-pod") && store.contains("Bearer lent-token"), "{requests:?}");
+}
+
+#[test]
+fn on_gke_the_metadata_server_is_asked_only_if_the_operator_says_so() {
+    let (url, requests) = platform("/service-accounts/default/token", BEARER);
+    let host = url.trim_start_matches("http://");
+    let place = [
+        ("SNAPSHOT_DEST_KIND", "gcs"),
+        ("GCS_BUCKET", "b"),
+        ("STORAGE_EMULATOR_HOST", &url),
+        // Both, so that no request goes to a real one.
+        ("GCE_METADATA_HOST", host),
+        ("GCE_METADATA_IP", host),
+    ];
+    let place = place.map(|(name, value)| (name, value.to_owned())).to_vec();
+    assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("no credentials for GCS"));
+    let said = delete(&with(place, "GCS_WORKLOAD_IDENTITY", "true"), "old", "uid-1", "new").unwrap_err();
+    assert!(said.contains("gs://b/new.db, is missing"), "{said}");
+    let requests: Vec<String> = requests.try_iter().collect();
+    let [_, store] = &requests[..] else { panic!("{requests:?}") };
+    assert!(store.contains("Bearer lent-token"), "{store}");
 }

@@ -4,7 +4,15 @@
 #[cfg(test)]
 mod bucket;
 #[cfg(test)]
+mod catalog;
+#[cfg(test)]
+mod clouds;
+#[cfg(test)]
+mod continuous;
+#[cfg(test)]
 mod damage;
+#[cfg(test)]
+mod encrypted;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]

@@ -164,7 +164,7 @@ async fn a_setting_that_cannot_work_is_named_and_no_secret_is_shown() {
         ),
         ("AWS_SESSION_TOKEN", "a\rhunter2", "AWS_SESSION_TOKEN in the S3 credentials Secret is not one line"),
         ("AWS_SECRET_ACCESS_KEY", "\n", "AWS_SECRET_ACCESS_KEY in the S3 credentials Secret is empty"),
-        ("S3_CA", "-----BEGIN CERTIFICATE-----\n!\n", "ca.crt in the S3 credentials Secret"),
+        ("S3_CA", "-----BEGIN CERTIFICATE-----\n!\n", "ca.crt in the credentials Secret"),
         ("S3_REGION", "us\neast", "s3.region"),
         ("S3_ENDPOINT", "http://", "s3.endpoint"),
         ("S3_ENDPOINT", " ", "s3.endpoint"),
@@ -257,7 +257,7 @@ async fn a_volume_without_hard_links_and_renameat2_gets_the_snapshot() {
     let first = save(&server, &place, "one", "uid-1").unwrap();
     let calls = fs::read_to_string(log).unwrap();
     assert!(calls.contains("EINVAL (Invalid argument) (INJECTED)"), "renameat2 was not refused");
-    assert_eq!(fs::read_dir(folder.0.join("prod")).unwrap().count(), 2);
+    assert_eq!(fs::read_dir(folder.0.join("prod")).unwrap().count(), 3);
     assert_eq!(save(&server, &place, "one", "uid-1").unwrap(), first);
     assert!(save(&server, &place, "one", "uid-2").unwrap_err().contains("does not belong"));
     restores(&volume(&folder.0, "prod/one.db")).unwrap();

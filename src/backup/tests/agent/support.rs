@@ -43,6 +43,26 @@ pub(crate) fn with(mut env: Env, name: &'static str, value: &str) -> Env {
     env
 }
 
+/// The file with the private key `old` or `new` of age.
+pub(crate) fn key(name: &str) -> String {
+    format!("{}/../../tests/fixtures/age/{name}.txt", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The same destination, compressed and encrypted for these keys.
+pub(crate) fn packed_for(place: Env, keys: &[&str]) -> Env {
+    let public = keys.iter().map(|name| shell(Path::new("/"), &format!("age-keygen -y {}", key(name))));
+    let kind = format!("{}+age", kind(&place));
+    with(
+        with(with(place, "SNAPSHOT_DEST_KIND", &kind), "COMPRESSION", "zstd"),
+        "AGE_RECIPIENTS",
+        &public.collect::<String>(),
+    )
+}
+
+fn kind(place: &Env) -> &'static str {
+    if place.iter().any(|(key, _)| *key == "S3_BUCKET") { "s3" } else { "pvc" }
+}
+
 /// Runs a script in `folder`, and returns what it wrote.
 pub(crate) fn shell(folder: &Path, script: &str) -> String {
     let output = Command::new("bash").args(["-euo", "pipefail", "-c", script]).current_dir(folder).output();
@@ -67,11 +87,10 @@ fn message(output: &Output) -> Result<String, String> {
 }
 
 fn snapshot(place: &Env, name: &str, uid: &str) -> Env {
-    let kind = if place.iter().any(|(key, _)| *key == "S3_BUCKET") { "s3" } else { "pvc" };
     vec![
         ("SNAPSHOT_NAME", name.to_owned()),
         ("SNAPSHOT_UID", uid.to_owned()),
-        ("SNAPSHOT_DEST_KIND", kind.to_owned()),
+        ("SNAPSHOT_DEST_KIND", kind(place).to_owned()),
     ]
 }
 

@@ -65,7 +65,7 @@ async fn no_try_touches_the_file_of_another_and_no_other_cluster_is_saved() {
     save(&server, &place, "one", "uid-1").unwrap();
     let mut left: Vec<_> = fs::read_dir(&folder.0).unwrap().map(|file| file.unwrap().file_name()).collect();
     left.sort();
-    assert_eq!(left, [".uid-2.5.part", "one.db", "one.db.uid"]);
+    assert_eq!(left, [".uid-2.5.part", "catalog", "one.db", "one.db.uid"]);
 }
 
 #[test]

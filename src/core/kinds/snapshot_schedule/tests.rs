@@ -23,6 +23,7 @@ fn taken(hour: u64, state: SnapshotState) -> ScheduledSnapshot {
         elsewhere: false,
         location: String::new(),
         corrupt: false,
+        extra: false,
         verified: false,
         state,
     }
@@ -45,6 +46,8 @@ fn view(promised: u64, snapshots: Vec<ScheduledSnapshot>) -> ScheduleView {
         keep_for: None,
         removal: None,
         lookup: None,
+        needs_extra: None,
+        continuous: None,
         verification: VerificationView::default(),
     }
 }
@@ -69,6 +72,21 @@ fn a_snapshot_is_taken_when_it_is_due_and_the_next_one_is_promised() {
     // Created, and the status does not know it yet: as after a crash.
     schedule.snapshots.push(taken(10, SnapshotState::Running(None)));
     assert_eq!(report(&schedule, Time(10 * HOUR + 1)), (Some(11), Reason::ScheduleActive));
+}
+
+#[test]
+fn extra_snapshots_keep_their_distance_and_do_not_count_towards_keep_last() {
+    let extra = |hour| ScheduledSnapshot { extra: true, ..taken(hour, SnapshotState::Stored) };
+    let mut schedule = ScheduleView { keep_last: Some(2), ..view(10, stored_at([6, 7])) };
+    schedule.snapshots.extend([extra(8), extra(9)]);
+    schedule.needs_extra = Some(Duration::from_secs(3_600));
+    assert_eq!(report(&schedule, past(9)), (Some(10), Reason::ScheduleActive));
+    schedule.needs_extra = Some(Duration::from_secs(600));
+    assert_eq!(next(&schedule, past(9), &hourly), ScheduleDecision::TakeExtra);
+    schedule.needs_extra = None;
+    schedule.snapshots.insert(0, extra(5));
+    let expired = ScheduleDecision::DeleteFile { expired: "s5".into(), newest: "s9".into() };
+    assert_eq!(next(&schedule, past(9), &hourly), expired);
 }
 
 #[test]
@@ -365,7 +383,7 @@ proptest! {
                         schedule.snapshots.retain(|s| s.name != expired);
                     }
                     ScheduleDecision::DeleteSnapshot(name, _) => schedule.snapshots.retain(|s| s.name != name),
-                    ScheduleDecision::DeletePod | ScheduleDecision::Verify(_) | ScheduleDecision::FindFile(_) | ScheduleDecision::DeleteLookupPod => prop_assert!(false, "there is none"),
+                    ScheduleDecision::TakeExtra | ScheduleDecision::DeletePod | ScheduleDecision::Verify(_) | ScheduleDecision::FindFile(_) | ScheduleDecision::DeleteLookupPod => prop_assert!(false, "there is none"),
                     ScheduleDecision::SetStatus(report) => {
                         prop_assert!(report.due > Some(now));
                         schedule.promised = report.due;

@@ -32,6 +32,7 @@ fn taken(day: u64, state: SnapshotState) -> ScheduledSnapshot {
         elsewhere: false,
         location: String::new(),
         corrupt: false,
+        extra: false,
         verified: false,
         state,
     }
@@ -51,6 +52,8 @@ fn daily(days: &[u64]) -> ScheduleView {
         keep_for: None,
         removal: None,
         lookup: None,
+        needs_extra: None,
+        continuous: None,
         verification: VerificationView { interval: Some(Duration::ZERO), ..VerificationView::default() },
     }
 }

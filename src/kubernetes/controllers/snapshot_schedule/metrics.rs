@@ -5,10 +5,17 @@
 use std::fmt::Debug;
 
 use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule};
-use etcd_operator_core::{kinds::snapshot_schedule::stale_at, time::Time};
+use etcd_operator_core::{
+    kinds::{continuous::ContinuousRecord, snapshot_schedule::stale_at},
+    time::Time,
+};
 use kube::ResourceExt;
 
-use crate::{access::scope::Scope, controllers::cron::CronSchedule, convert::time::from_timestamp};
+use crate::{
+    access::scope::Scope,
+    controllers::cron::CronSchedule,
+    convert::{continuous, time::from_timestamp},
+};
 
 /// The metrics of one schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,6 +34,8 @@ pub struct ScheduleMetrics {
     pub stale: bool,
     /// Whether the last sample restore failed. None if verification is off.
     pub verification_failed: Option<bool>,
+    /// Its continuous backup, if that should be running.
+    pub continuous: Option<ContinuousRecord>,
 }
 
 /// The source of the schedules' metrics.
@@ -71,6 +80,7 @@ fn schedule_metrics(schedule: &EtcdSnapshotSchedule, paused: bool, now: Time) ->
             .and_then(|status| Some(from_timestamp(status.last_verified.as_ref()?.finished_at.0))),
         stale: !spec.suspend && !paused && limit.is_none_or(|limit| limit <= now),
         verification_failed: spec.verify.is_some().then_some(failed),
+        continuous: status.and_then(|status| status.continuous.as_ref()).map(continuous::record),
     }
 }
 

@@ -16,7 +16,7 @@ use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1 as meta}
 use kube::ResourceExt;
 use serde_json::json;
 
-use super::{ScheduleReconciler, build_failure};
+use super::{ScheduleReconciler, build_failure, is_good, number};
 use crate::{
     access::writer::Created,
     client::error::ApiFailure,
@@ -155,8 +155,15 @@ impl ScheduleReconciler {
     async fn begin(&self, schedule: &EtcdSnapshotSchedule, snapshot: &str) -> Result<(), ApiFailure> {
         let snapshot = self.0.stores.get::<EtcdSnapshot>(&schedule.namespace().unwrap_or_default(), snapshot);
         let (Some(snapshot), Some(cluster)) = (snapshot, self.cluster(schedule)) else { return Ok(()) };
-        let pod =
-            resources::verification_pod(schedule, &snapshot, &cluster, &self.1).map_err(build_failure)?;
+        let (all, folder) = (self.snapshots(schedule), resources::location_key(&snapshot.spec.destination));
+        // Not across a snapshot that is deleted, because the segments before it are deleted too.
+        let earlier = (0..number(&snapshot)).rev().map_while(|n| all.iter().find(|other| number(other) == n));
+        let previous = earlier.map(Arc::as_ref).find(|other| is_good(other)).filter(|previous| {
+            snapshot.annotations().contains_key(labels::CONTINUOUS)
+                && resources::location_key(&previous.spec.destination) == folder
+        });
+        let pod = resources::verification_pod(schedule, &snapshot, previous, &cluster, &self.1);
+        let pod = pod.map_err(build_failure)?;
         match self.0.create_helper(pod, &cluster).await? {
             Created::New(_) => Ok(()),
             Created::Exists => Err(ApiFailure::AlreadyExists),

@@ -1,20 +1,22 @@
 //! Builds the Pods that delete a schedule's expired snapshot files.
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, SnapshotLocation, labels, names};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use super::{ContainerInputs, Precedence, agent_pod, with_helper_spec};
+use super::{ContainerInputs, Precedence, agent_pod, recorder::timeline, with_helper_spec};
 use crate::resources::{BuildError, Owner};
 
 /// The Pod that deletes the file of the expired `snapshot`, but only if the file of `newest` exists. If `newest` is stored
-/// in another location, a [`finding_pod`] must have confirmed it.
+/// in another location, a [`finding_pod`] must have confirmed it. It also deletes the segments that lead up to `next`,
+/// the snapshot with which the restorable window then begins.
 ///
 /// # Errors
 /// If one of the objects was not read from the API server.
 pub fn deletion_pod(
     schedule: &EtcdSnapshotSchedule,
     snapshot: &EtcdSnapshot,
+    next: Option<&EtcdSnapshot>,
     newest: &EtcdSnapshot,
     cluster: &EtcdCluster,
     image: &str,
@@ -22,8 +24,17 @@ pub fn deletion_pod(
     let (owner, expired) = (Owner::of(schedule)?, Owner::of(snapshot)?);
     let mut inputs = ContainerInputs::default();
     inputs.snapshot(snapshot, expired.uid, false);
-    if location_key(newest) == location_key(snapshot) {
+    if location_key(&newest.spec.destination) == location_key(&snapshot.spec.destination) {
         expect_newest(&mut inputs, newest);
+    }
+    if let Some(next) = next.and_then(|next| next.status.as_ref())
+        && snapshot.annotations().contains_key(labels::CONTINUOUS)
+        && let Some((artifact, time)) = next.artifact.as_ref().zip(next.started_at.as_ref())
+        && let Some(revision) = artifact.revision
+    {
+        inputs.set("TIMELINE", timeline(owner.name, cluster));
+        inputs.set("KEEP_FROM_REVISION", revision.to_string());
+        inputs.set("KEEP_FROM_TIME", time.0.to_string());
     }
     let name = names::snapshot_pod(expired.name, expired.uid);
     let pod = agent_pod(&owner, name, inputs, "delete-snapshot", cluster, image);
@@ -53,16 +64,18 @@ pub fn finding_pod(
 
 fn expect_newest(inputs: &mut ContainerInputs, newest: &EtcdSnapshot) {
     inputs.set("SNAPSHOT_NEWEST", newest.name_any());
+    inputs.set("SNAPSHOT_NEWEST_FILE", newest.spec.destination.file_name(&newest.name_any()));
     inputs.set("SNAPSHOT_NEWEST_UID", newest.uid().unwrap_or_default());
     if let Some(size) = newest.status.as_ref().and_then(|status| status.artifact.as_ref()?.size_bytes) {
         inputs.set("SNAPSHOT_NEWEST_SIZE", size.to_string());
     }
 }
 
-/// A comparable key for where a snapshot is stored, regardless of credentials.
-pub(crate) fn location_key(snapshot: &EtcdSnapshot) -> String {
-    let location = &snapshot.spec.destination;
+/// A comparable key for where snapshots are stored, regardless of credentials, compression and encryption.
+pub(crate) fn location_key(location: &SnapshotLocation) -> String {
     let s3 = location.s3.as_ref().map(|s3| (&s3.endpoint, &s3.bucket, &s3.key));
+    let azure = location.azure.as_ref().map(|at| (&at.endpoint, &at.account, &at.container, &at.key));
+    let gcs = location.gcs.as_ref().map(|gcs| (&gcs.bucket, &gcs.key));
     let pvc = location.pvc.as_ref().map(|pvc| (&pvc.claim_name, &pvc.sub_path));
-    format!("{s3:?} {pvc:?}")
+    format!("{s3:?} {azure:?} {gcs:?} {pvc:?}")
 }

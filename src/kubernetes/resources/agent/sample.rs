@@ -20,12 +20,14 @@ const MEMBER: &str = "sample";
 const SPARE: u64 = 256;
 
 /// The Pod that restores `snapshot` and starts etcd on it. It gets no certificate and no password of the cluster.
+/// With a continuous backup, it also applies the revisions up to `snapshot` to the `previous` one.
 ///
 /// # Errors
 /// If one of the objects was not read from the API server, or the operator's image is not known.
 pub fn verification_pod(
     schedule: &EtcdSnapshotSchedule,
     snapshot: &EtcdSnapshot,
+    previous: Option<&EtcdSnapshot>,
     cluster: &EtcdCluster,
     settings: &PodSettings,
 ) -> Result<Pod, BuildError> {
@@ -36,7 +38,7 @@ pub fn verification_pod(
     let version =
         artifact.and_then(|artifact| artifact.etcd_version.as_ref()).filter(|version| !version.is_empty());
     let image = format!("{}:v{}", settings.image_repository, version.unwrap_or(&cluster.spec.version));
-    let size = artifact.and_then(|artifact| u64::try_from(artifact.size_bytes?).ok());
+    let size = [snapshot].into_iter().chain(previous).filter_map(unpacked_size).max();
     let size = size.unwrap_or_else(|| EtcdOptions::quota(cluster.spec.options.as_ref()));
     // Room for the snapshot's copy and for the data that etcdutl restores from it.
     let mebibytes = 2 * size.div_ceil(1 << 20) + SPARE;
@@ -44,6 +46,12 @@ pub fn verification_pod(
 
     let mut inputs = ContainerInputs::default();
     inputs.snapshot(snapshot, sample.uid, true);
+    // The schedule may have got its Secret after the snapshot was taken.
+    let has_keys = schedule.spec.destination.encryption.is_some();
+    inputs.private_keys(if has_keys { &schedule.spec.destination } else { &snapshot.spec.destination });
+    if let Some(previous) = previous {
+        inputs.set("SNAPSHOT_PREVIOUS_FILE", previous.spec.destination.file_name(&previous.name_any()));
+    }
     inputs.set(
         "SNAPSHOT_CHECKSUM",
         artifact.and_then(|artifact| artifact.checksum.clone()).unwrap_or_default(),
@@ -83,4 +91,9 @@ pub fn verification_pod(
     resources.requests.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), room);
     sizing::resize(&mut pod, &resources);
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
+}
+
+fn unpacked_size(snapshot: &EtcdSnapshot) -> Option<u64> {
+    let artifact = snapshot.status.as_ref()?.artifact.as_ref()?;
+    u64::try_from(artifact.unpacked_bytes.or(artifact.size_bytes)?).ok()
 }

@@ -47,9 +47,9 @@ fn helpers_at(spec: Value, location: &Value) -> [Value; 5] {
     seed.spec.restore = serde_json::from_value(json!({"source": location})).unwrap();
     [
         snapshot_pod(&snapshot, &cluster, &[], "operator").unwrap(),
-        resources::deletion_pod(&schedule, &snapshot, &snapshot, &cluster, "operator").unwrap(),
+        resources::deletion_pod(&schedule, &snapshot, None, &snapshot, &cluster, "operator").unwrap(),
         prefix_restore_pod(&object(task), &cluster, &[], "operator").unwrap(),
-        sample::verification_pod(&schedule, &snapshot, &cluster, &settings()).unwrap(),
+        sample::verification_pod(&schedule, &snapshot, None, &cluster, &settings()).unwrap(),
         pod_of(&cluster, &seed),
     ]
     .map(|pod| json!(pod))

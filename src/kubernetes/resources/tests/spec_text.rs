@@ -38,6 +38,9 @@ const INVENTORY: &[(&str, &str)] = &[
     ("/proxy/noProxy", "env"),
     ("/prefix", "env"),
     ("~1restore-revision", "env"),
+    // The agent only compares the first, and only quotes the second.
+    ("~1continuous", "env"),
+    ("/encryption/secretRef/name", "env"),
 ];
 
 /// Every text in a value, by its JSON pointer.
@@ -99,8 +102,8 @@ fn pods(all: &Value) -> Option<Vec<Pod>> {
         restores.map(|pod| agent::with_helper_settings(pod, Some(&cluster))),
         agent::snapshot_pod(&snapshot, &cluster, &members, "operator"),
         agent::prefix_restore_pod(&typed(&all["EtcdPrefixRestore"])?, &cluster, &members, "operator"),
-        agent::retention::deletion_pod(&schedule, &snapshot, &snapshot, &cluster, "operator"),
-        agent::sample::verification_pod(&schedule, &snapshot, &cluster, &settings),
+        agent::retention::deletion_pod(&schedule, &snapshot, None, &snapshot, &cluster, "operator"),
+        agent::sample::verification_pod(&schedule, &snapshot, None, &cluster, &settings),
     ];
     Some(pods.into_iter().flatten().collect())
 }

@@ -55,9 +55,103 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-map-type: atomic
+              continuous:
+                description: Also records every write between the snapshots, so that any moment can be restored. `{}` turns this on.
+                properties:
+                  intervalSeconds:
+                    description: How long writes are collected before they are uploaded. Absent means 5.
+                    format: int32
+                    maximum: 60.0
+                    minimum: 1.0
+                    type: integer
+                type: object
               destination:
                 description: Where the snapshots are stored, each under its own name.
                 properties:
+                  azure:
+                    description: Azure Blob Storage.
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        minLength: 1
+                        type: string
+                      container:
+                        description: Name of the container.
+                        minLength: 1
+                        type: string
+                      credentialsSecretRef:
+                        description: |-
+                          Secret with AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN. Absent means the workload identity of the ServiceAccount
+                          etcd-operator-backup.
+                        properties:
+                          name:
+                            default: ''
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      endpoint:
+                        description: URL of the account's blob service. Absent means `https://<account>.blob.core.windows.net`.
+                        type: string
+                      key:
+                        description: 'For a destination: the folder. For a restore: the exact name of the blob.'
+                        type: string
+                    required:
+                    - account
+                    - container
+                    type: object
+                  compression:
+                    description: How snapshots are compressed.
+                    enum:
+                    - None
+                    - Zstd
+                    type: string
+                  encryption:
+                    description: Encrypts new backups with age before they leave the Pod, and adds .age to the names of snapshots.
+                    properties:
+                      recipients:
+                        description: Public keys, each beginning with age1. The private key of any one decrypts. Required in a destination.
+                        items:
+                          maxLength: 4096
+                          pattern: ^\s*age1[a-z0-9]+\s*$
+                          type: string
+                        maxItems: 16
+                        type: array
+                      secretRef:
+                        description: Secret with private keys, under any names. Only restores and sample restores mount it.
+                        properties:
+                          name:
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                        x-kubernetes-map-type: atomic
+                    type: object
+                  gcs:
+                    description: Google Cloud Storage.
+                    properties:
+                      bucket:
+                        description: Name of the bucket.
+                        minLength: 1
+                        type: string
+                      credentialsSecretRef:
+                        description: |-
+                          Secret with the key of a service account in credentials.json. Absent means the workload identity of the
+                          ServiceAccount etcd-operator-backup.
+                        properties:
+                          name:
+                            default: ''
+                            type: string
+                        type: object
+                        x-kubernetes-map-type: atomic
+                      key:
+                        description: 'For a destination: the folder. For a restore: the exact name of the object.'
+                        type: string
+                    required:
+                    - bucket
+                    type: object
                   pvc:
                     description: A PersistentVolumeClaim in the same namespace.
                     properties:
@@ -110,8 +204,8 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: a snapshot location needs exactly one of s3 and pvc
-                  rule: has(self.s3) != has(self.pvc)
+                - message: a snapshot location needs exactly one of s3, azure, gcs and pvc
+                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) + (has(self.pvc) ? 1 : 0) == 1'
               retention:
                 description: How long snapshots are kept. Absent means for ever.
                 properties:
@@ -127,12 +221,14 @@ spec:
                     type: integer
                 type: object
               schedule:
-                description: Cron schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may begin with CRON_TZ=.
+                description: |-
+                  Cron schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may begin with CRON_TZ=. Absent
+                  means at once, and then every six hours.
                 maxLength: 1024
                 pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
                 type: string
               suspend:
-                description: If true, no snapshot is taken or deleted. Snapshots that are due meanwhile are skipped.
+                description: If true, no snapshot is taken or deleted, and nothing is recorded. Snapshots that are due meanwhile are skipped.
                 type: boolean
               timeZone:
                 description: Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
@@ -151,13 +247,18 @@ spec:
             required:
             - clusterRef
             - destination
-            - schedule
             type: object
             x-kubernetes-validations:
             - message: clusterRef.name must name the EtcdCluster to save
               rule: has(self.clusterRef.name) && size(self.clusterRef.name) > 0
             - message: 'clusterRef cannot be changed: the snapshots so far are of that cluster. Create another schedule'
               rule: self.clusterRef == oldSelf.clusterRef
+            - message: continuous needs an object store as the destination, not a pvc
+              rule: '!has(self.continuous) || !has(self.destination.pvc)'
+            - message: destination.encryption needs recipients
+              rule: '!has(self.destination.encryption) || (has(self.destination.encryption.recipients) && size(self.destination.encryption.recipients) > 0)'
+            - message: verify needs the private key, in destination.encryption.secretRef
+              rule: '!has(self.verify) || !has(self.destination.encryption) || has(self.destination.encryption.secretRef)'
           status:
             default:
               observedGeneration: -1
@@ -207,6 +308,53 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              continuous:
+                description: What the continuous backup can restore.
+                properties:
+                  lagSeconds:
+                    description: The age of the newest state that can be restored. An upper bound while the recorder does not report.
+                    format: int64
+                    type: integer
+                  observedAt:
+                    description: When these figures were read.
+                    format: date-time
+                    type: string
+                  windows:
+                    description: What can be restored, oldest first. Nothing between two windows can.
+                    items:
+                      description: Revisions without a gap.
+                      properties:
+                        clusterID:
+                          description: ID of the cluster that wrote them.
+                          type: string
+                        from:
+                          description: The earliest time.
+                          format: date-time
+                          type: string
+                        fromRevision:
+                          description: The lowest revision.
+                          format: int64
+                          type: integer
+                        to:
+                          description: The latest time.
+                          format: date-time
+                          type: string
+                        toRevision:
+                          description: The highest revision.
+                          format: int64
+                          type: integer
+                      required:
+                      - clusterID
+                      - from
+                      - fromRevision
+                      - to
+                      - toRevision
+                      type: object
+                    type: array
+                required:
+                - lagSeconds
+                - observedAt
+                type: object
               failedVerification:
                 description: The last sample restore, if it failed.
                 properties:

@@ -1,63 +1,13 @@
-//! The HTTP client for an object store, and what it adds to object_store's requests.
-
-use std::time::Duration;
+//! What is added to object_store's requests, and changed in the answers, for stores that differ from AWS.
 
 use async_trait::async_trait;
-use etcd_operator_pki::object_store_config;
 use http::{HeaderValue, Method, StatusCode, header::IF_NONE_MATCH};
 use object_store::{
-    ClientOptions, Error, ObjectStoreExt,
+    Error, ObjectStoreExt,
     aws::AmazonS3,
-    client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService},
+    client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService},
     path::Path,
 };
-use reqwest::{Certificate, Proxy};
-
-use super::proxy::Proxies;
-use crate::{
-    failure::Failure,
-    settings::{optional, trim},
-};
-
-/// Includes the time to send one part.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
-/// object_store's default.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) fn build(proxies: Proxies) -> Result<HttpClient, Failure> {
-    let unusable = |cause: String| {
-        Failure::Transient(format!("ca.crt in the S3 credentials Secret is not usable: {cause}"))
-    };
-    let bad = |error: reqwest::Error| unusable(super::with_cause(&error));
-    // The image has no CA certificates.
-    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
-    let own = optional("S3_CA").unwrap_or_default();
-    let own: String = own.lines().flat_map(|line| [trim(line), "\n"]).collect();
-    let builder = reqwest::Client::builder();
-    let builder = if Certificate::from_pem_bundle(own.as_bytes()).map_err(bad)?.is_empty() {
-        builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
-    } else {
-        builder.tls_backend_preconfigured(object_store_config(public, own.as_bytes()).map_err(unusable)?)
-    };
-    let client = builder
-        .user_agent(concat!("etcd-operator-agent/", env!("CARGO_PKG_VERSION")))
-        .http1_only()
-        .connect_timeout(CONNECT_TIMEOUT)
-        .read_timeout(READ_TIMEOUT)
-        .proxy(Proxy::custom(move |url| proxies.choose(url)))
-        .build();
-    Ok(HttpClient::new(client.map_err(bad)?))
-}
-
-/// Hands object_store a client that is built already.
-#[derive(Debug)]
-pub(super) struct Connector(pub(super) HttpClient);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(self.0.clone())
-    }
-}
 
 /// Whether the store would give the same answer again.
 fn is_refusal(status: StatusCode) -> bool {

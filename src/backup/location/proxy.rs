@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use url::Url;
 
-use crate::{failure::Failure, settings::trimmed};
+use crate::{failure::Failure, settings::Settings};
 
 /// The variable with the URL of EKS Pod Identity. It is on the node, and gets the Pod's token unencrypted.
 pub(super) const CREDENTIALS_URL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -22,7 +22,8 @@ pub(super) struct Proxies {
 }
 
 impl Proxies {
-    pub(super) fn from_env() -> Result<Self, Failure> {
+    pub(super) fn read(settings: &Settings) -> Result<Self, Failure> {
+        let trimmed = |name: &str| settings.trimmed(name);
         let either = |name: &str| trimmed(name).or_else(|| trimmed(&name.to_ascii_lowercase()));
         let proxy = |name: &str| {
             let Some(text) = either(name).or_else(|| either("ALL_PROXY")) else { return Ok(None) };

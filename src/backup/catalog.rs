@@ -1,0 +1,168 @@
+//! What a folder of backups has, read from the folder alone.
+
+pub(crate) mod chains;
+pub(crate) mod entry;
+pub(crate) mod plan;
+
+use std::sync::Arc;
+
+use chrono::NaiveDateTime;
+use etcd_operator_core::{
+    ids::ClusterId,
+    kinds::windows::{Base, Point, Span},
+    time::Time,
+};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use self::{chains::Chains, entry::Entry};
+use crate::{
+    failure::Failure,
+    integrity::PREFIX_MAGIC,
+    location::{self, Folder, Listed, PARALLEL},
+    settings::Settings,
+    time,
+};
+
+const EXTENSIONS: [&str; 4] = [".db", ".db.zst", ".db.age", ".db.zst.age"];
+
+/// The snapshot of a whole cluster. Without an entry in the catalog, only its name, size and time are known.
+#[derive(Debug, Clone, Default)]
+pub struct StoredSnapshot {
+    /// Its name in the folder.
+    pub file: String,
+    /// Its size as stored.
+    pub bytes: u64,
+    /// When it was taken, or else the time in its name, or else when the file was written.
+    pub time: Time,
+    /// namespace/name of the EtcdCluster.
+    pub cluster: Option<String>,
+    /// etcd's ID of that cluster.
+    pub cluster_id: Option<ClusterId>,
+    /// It has every write up to this revision.
+    pub revision: Option<i64>,
+    /// The version of etcd that it is from.
+    pub etcd_version: Option<String>,
+    /// The public keys that it is encrypted for.
+    pub recipients: Vec<String>,
+    /// Whether it was taken under the CORRUPT alarm. No target chooses such a snapshot.
+    pub corrupt: bool,
+    /// None without an entry.
+    pub(crate) checksum: Option<String>,
+    recovery: u64,
+    /// Why its entry is not used.
+    doubt: Option<String>,
+}
+
+/// The schedule and the time in a name such as nightly-20261218-0300.db.
+fn scheduled(file: &str) -> Option<(&str, Time)> {
+    let mut parts = file.rsplit_once(".db")?.0.rsplitn(3, '-');
+    let (clock, day, schedule) = (parts.next()?, parts.next()?, parts.next()?);
+    let due = NaiveDateTime::parse_from_str(&format!("{day}{clock:0<6}"), "%Y%m%d%H%M%S").ok()?;
+    (day.len() == 8 && clock.len() >= 4).then(|| (schedule, time::from_date(due.and_utc())))
+}
+
+impl StoredSnapshot {
+    pub(crate) fn base(&self) -> Base {
+        let point = Point { revision: self.revision.unwrap_or_default(), time: self.time };
+        Base { cluster: self.revision.and(self.cluster_id), recovery: self.recovery, point }
+    }
+
+    /// None for the keys of a prefix.
+    async fn read(folder: &dyn Folder, listed: Listed) -> Result<Option<Self>, Failure> {
+        // A copy of the folder has other modification times.
+        let time = scheduled(&listed.path).map_or(listed.modified, |(_, due)| due);
+        let found = Self { file: listed.path, bytes: listed.size, time, ..Default::default() };
+        let entry = match Entry::read(folder, &found.file, found.bytes).await {
+            Err(Failure::Permanent(doubt)) => {
+                return Ok(Some(Self { doubt: Some(doubt), time: listed.modified, ..found }));
+            }
+            entry => entry?,
+        };
+        let Some(Entry { cluster, recovery, taken_at, recipients, artifact, .. }) = entry else {
+            let head = folder.get(&found.file, PREFIX_MAGIC.len()).await?;
+            return Ok(head.filter(|head| !head.starts_with(PREFIX_MAGIC)).map(|_| found));
+        };
+        Ok(artifact.keys.is_none().then(|| Self {
+            time: time::from_date(taken_at),
+            cluster,
+            recovery,
+            cluster_id: artifact.cluster_id.and_then(|id| id.parse().ok()),
+            revision: artifact.revision,
+            etcd_version: artifact.etcd_version,
+            recipients,
+            corrupt: artifact.corrupt_alarm,
+            checksum: Some(artifact.checksum),
+            ..found
+        }))
+    }
+}
+
+/// The backups in a folder.
+pub struct Catalog {
+    pub(crate) folder: Arc<dyn Folder>,
+    /// Oldest first.
+    pub snapshots: Vec<StoredSnapshot>,
+    pub(crate) chains: Chains,
+    /// Any file or subfolder, whatever it is.
+    pub(crate) anything: Option<String>,
+    /// Whether the backups of other clusters are left out.
+    filtered: bool,
+}
+
+impl Catalog {
+    /// Reads the folder that `settings` name. With `RESTORE_CLUSTER`, only the backups of that cluster count.
+    ///
+    /// # Errors
+    /// If the folder or one of its files cannot be read.
+    pub async fn read(settings: &Settings) -> Result<Self, Failure> {
+        let folder = location::folder(settings).await?;
+        let mut files = Vec::new();
+        folder.list(None, &mut |file| files.push(file)).await?;
+        // Markers and unfinished files on a volume.
+        files.retain(|file| {
+            !file.path.starts_with('.') && !file.path.ends_with(".uid") && file.path != "lost+found/"
+        });
+        let anything = files.iter().map(|file| file.path.clone()).min();
+        files.retain(|file| EXTENSIONS.iter().any(|extension| file.path.ends_with(extension)));
+        let reads: Vec<_> = files.into_iter().map(|file| StoredSnapshot::read(&*folder, file)).collect();
+        let read: Vec<Option<StoredSnapshot>> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
+        let mut snapshots: Vec<StoredSnapshot> = read.into_iter().flatten().collect();
+        snapshots.sort_by(|a, b| (a.time, &a.file).cmp(&(b.time, &b.file)));
+        let mut chains = Chains::read(&*folder).await?;
+        let wanted = settings.trimmed("RESTORE_CLUSTER");
+        if let Some(wanted) = &wanted {
+            let is_wanted = |cluster: &str| cluster == wanted || cluster.ends_with(&format!("/{wanted}"));
+            snapshots.retain(|found| found.cluster.as_deref().is_none_or(is_wanted));
+            chains.runs.retain(|run| is_wanted(&run.cluster));
+        }
+        Ok(Self { folder, snapshots, chains, anything, filtered: wanted.is_some() })
+    }
+
+    /// The folder's address.
+    pub fn uri(&self) -> String {
+        self.folder.uri()
+    }
+
+    fn usable(&self) -> impl DoubleEndedIterator<Item = &StoredSnapshot> {
+        self.snapshots.iter().filter(|snapshot| !snapshot.corrupt)
+    }
+
+    fn bases(&self) -> Vec<Base> {
+        self.usable().map(StoredSnapshot::base).collect()
+    }
+
+    /// The spans in which any moment can be restored, oldest first, each with the name of its cluster.
+    pub fn windows(&self) -> Vec<(&str, Span)> {
+        let bases = self.bases();
+        self.chains
+            .runs
+            .iter()
+            .filter_map(|run| Some((run.cluster.as_str(), run.span.window(&bases)?)))
+            .collect()
+    }
+
+    /// The entries that do not fit, and the segments that are missing or have a damaged header, as sentences.
+    pub fn problems(&self) -> Vec<&String> {
+        self.snapshots.iter().filter_map(|found| found.doubt.as_ref()).chain(&self.chains.breaks).collect()
+    }
+}

@@ -1,0 +1,95 @@
+//! The catalog's entry for one snapshot: a small JSON file. docs/backup-formats.md describes it.
+
+use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
+
+use crate::{failure::Failure, location::Folder, time};
+
+const VERSION: u32 = 1;
+/// Sixteen post-quantum keys take half of it.
+const LARGEST: usize = 64 << 10;
+
+/// `SnapshotArtifact` in src/api/snapshot.rs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Artifact {
+    pub(crate) uri: String,
+    pub(crate) size_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unpacked_bytes: Option<u64>,
+    pub(crate) checksum: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) etcd_version: Option<String>,
+    #[serde(rename = "clusterID", skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) auth_revision: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) corrupt_alarm: bool,
+}
+
+/// What etcd's HashKV has answered.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HashKv {
+    pub(crate) revision: i64,
+    pub(crate) compact_revision: i64,
+    pub(crate) hash: u32,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Entry {
+    version: u32,
+    /// Of the EtcdSnapshot.
+    pub(crate) uid: String,
+    /// namespace/name of the EtcdCluster.
+    pub(crate) cluster: Option<String>,
+    /// As in the header of a segment.
+    pub(crate) recovery: u64,
+    /// The cluster had reached the artifact's revision by then.
+    pub(crate) taken_at: DateTime<Utc>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) recipients: Vec<String>,
+    #[serde(rename = "hashKV", skip_serializing_if = "Option::is_none")]
+    pub(crate) hash_kv: Option<HashKv>,
+    #[serde(flatten)]
+    pub(crate) artifact: Artifact,
+}
+
+fn path(file: &str) -> String {
+    format!("catalog/{file}.json")
+}
+
+impl Entry {
+    /// For a snapshot that begins now.
+    pub(crate) fn new(uid: String, cluster: Option<String>, recipients: Vec<String>) -> Self {
+        let (taken_at, artifact) = (time::to_date(time::now()), Artifact::default());
+        Self { version: VERSION, uid, cluster, recovery: 0, taken_at, recipients, hash_kv: None, artifact }
+    }
+
+    /// The entry of `file`, which has `size` bytes. None if it has none. The failure is permanent if it does not fit.
+    pub(crate) async fn read(folder: &dyn Folder, file: &str, size: u64) -> Result<Option<Self>, Failure> {
+        let Some(content) = folder.get(&path(file), LARGEST).await? else { return Ok(None) };
+        let why = match serde_json::from_slice::<Self>(&content).ok().filter(|entry| entry.version == VERSION)
+        {
+            Some(entry) if entry.artifact.size_bytes == size => return Ok(Some(entry)),
+            Some(_) => "names another size, so the snapshot was cut short or replaced",
+            None => "is damaged, or has a newer format",
+        };
+        Err(Failure::Permanent(format!("{}{} {why}", folder.uri(), path(file))))
+    }
+
+    pub(crate) async fn write(&self, folder: &dyn Folder, file: &str) -> Result<(), Failure> {
+        let content = serde_json::to_string_pretty(self).unwrap_or_default() + "\n";
+        folder.put(&path(file), content.into()).await
+    }
+
+    pub(crate) async fn remove(folder: &dyn Folder, file: &str) -> Result<(), Failure> {
+        folder.remove(&path(file)).await
+    }
+}

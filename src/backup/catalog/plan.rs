@@ -1,0 +1,182 @@
+//! Turns a target into a snapshot, and the segments to apply to it. A target that cannot be met exactly is refused.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use etcd_operator_core::{
+    kinds::windows::{Point, Span, Target, latest},
+    time::Time,
+};
+
+use super::{
+    Catalog, StoredSnapshot,
+    chains::{self, Run},
+    scheduled,
+};
+use crate::{failure::Failure, time::show};
+
+/// How many windows a refusal names.
+const SHOWN: usize = 3;
+/// How much older than its target a state may be. Marks are a second apart, unless the recorder or the cluster was away.
+const PRECISION: Duration = Duration::from_secs(5);
+
+pub(crate) struct Plan<'a> {
+    /// The snapshots that lead to the target, the nearest first.
+    pub(crate) bases: Vec<&'a StoredSnapshot>,
+    /// None if the snapshot is restored as it is.
+    pub(crate) revision: Option<i64>,
+    pub(crate) run: Option<&'a Run>,
+    /// A time at which the cluster had that state, if one is known.
+    pub(crate) time: Option<Time>,
+}
+
+fn describe(span: &Span) -> String {
+    let (from, to) = (span.from, span.to);
+    format!("revisions {} to {} ({} to {})", from.revision, to.revision, show(from.time), show(to.time))
+}
+
+impl Catalog {
+    pub(crate) async fn plan(&self, target: Target) -> Result<Plan<'_>, Failure> {
+        let of_runs = self.chains.runs.iter().map(|run| run.cluster.as_str());
+        let clusters: BTreeSet<&str> =
+            self.usable().filter_map(|found| found.cluster.as_deref()).chain(of_runs).collect();
+        if clusters.len() > 1 {
+            return Err(self.refusal(&format!(
+                "has backups of several clusters: {}. Choose one with target.cluster, or --of for kubectl etcd",
+                Vec::from_iter(clusters).join(", ")
+            )));
+        }
+        let bases = self.bases();
+        let has_it = |run: &&Run| run.span.window(&bases).is_some_and(|window| window.contains(target));
+        match (target, self.chains.runs.iter().rfind(has_it)) {
+            (Target::Latest, _) => self.latest(),
+            (Target::Revision(revision), Some(run)) => Ok(self.through(run, revision, None)),
+            (Target::Time(time), Some(run)) => {
+                let point = self.point_at(run, time).await?;
+                Ok(self.through(run, point.revision, Some(point.time)))
+            }
+            (Target::Revision(revision), None) => {
+                let bases: Vec<_> =
+                    self.usable().rev().filter(|found| found.revision == Some(revision)).take(1).collect();
+                let time = bases.first().ok_or_else(|| self.outside(&format!("revision {revision}")))?.time;
+                Ok(Plan { bases, revision: Some(revision), run: None, time: Some(time) })
+            }
+            (Target::Time(time), None) => {
+                let taken = self
+                    .usable()
+                    .rfind(|found| found.time == time)
+                    .ok_or_else(|| self.outside(&show(time)))?;
+                Ok(Plan { bases: vec![taken], revision: None, run: None, time: Some(time) })
+            }
+        }
+    }
+
+    fn refusal(&self, why: &str) -> Failure {
+        Failure::Transient(format!("{} {why}", self.uri()))
+    }
+
+    fn outside(&self, target: &str) -> Failure {
+        let mut has: Vec<String> =
+            self.windows().iter().rev().take(SHOWN).map(|(_, window)| describe(window)).collect();
+        if has.is_empty() {
+            has.push("no continuous backup with a snapshot".to_owned());
+        }
+        let broken = self.chains.breaks.last().map(|problem| format!(". {problem}")).unwrap_or_default();
+        self.refusal(&format!(
+            "does not have {target}. It has {}{broken}. See `kubectl etcd backup list`",
+            has.join(", and ")
+        ))
+    }
+
+    fn through<'a>(&'a self, run: &'a Run, revision: i64, time: Option<Time>) -> Plan<'a> {
+        let leads =
+            |found: &&StoredSnapshot| run.span.continues(&found.base()) && found.revision <= Some(revision);
+        Plan {
+            bases: self.usable().rev().filter(leads).collect(),
+            revision: Some(revision),
+            run: Some(run),
+            time,
+        }
+    }
+
+    /// The last point that was read by `time`, by the recorder or for a snapshot.
+    async fn point_at(&self, run: &Run, time: Time) -> Result<Point, Failure> {
+        let number = run.find(&*self.folder, |end| end.time >= time).await?.min(*run.numbers.end());
+        let marks = chains::segment(&*self.folder, &run.chain, number).await?.header.marks;
+        let marks = marks.into_iter().map(|(time, revision)| Point { revision, time: Time(time) });
+        let snapshots =
+            self.bases().into_iter().filter(|base| run.span.continues(base)).map(|base| base.point);
+        let (before, after): (Vec<Point>, Vec<Point>) =
+            marks.chain(snapshots).partition(|point| point.time <= time);
+        let last = before.into_iter().max().unwrap_or_default();
+        match after.into_iter().min() {
+            Some(next) if next.revision > last.revision && time.since(last.time) > PRECISION => {
+                let unknown = describe(&Span { from: last, to: next, ..run.span });
+                Err(self.refusal(&format!(
+                    "has no times for {unknown}, when the recorder was away. Restore one of these revisions"
+                )))
+            }
+            _ => Ok(last),
+        }
+    }
+
+    /// Why the snapshot that seems to be the newest may not be, if it has no entry.
+    fn doubt(&self, newest: &StoredSnapshot) -> Option<String> {
+        let schedules: BTreeSet<&str> =
+            self.usable().filter_map(|found| Some(scheduled(&found.file)?.0)).collect();
+        let mixed =
+            self.filtered || schedules.len() > 1 || self.usable().any(|found| found.checksum.is_some());
+        let unknown = newest.checksum.is_none() && mixed;
+        newest.doubt.clone().or_else(|| {
+            unknown
+                .then(|| "it has no entry in the catalog, so its age or its cluster is not sure".to_owned())
+        })
+    }
+
+    fn latest(&self) -> Result<Plan<'_>, Failure> {
+        let runs = &self.chains.runs;
+        let spans: Vec<Span> = runs.iter().map(|run| run.span).collect();
+        let usable: Vec<&StoredSnapshot> = self.usable().collect();
+        let Some(latest) = latest(&self.bases(), &spans) else { return Err(self.nothing()) };
+        let (newest, run) = (usable[latest.base], latest.recorded.map(|at| &runs[at]));
+        if let Some(why) = self.doubt(newest) {
+            let file = &newest.file;
+            return Err(self.refusal(&format!(
+                "seems to end with {file}, but {why}. Choose a snapshot by its name, time or revision"
+            )));
+        }
+        let end = run.map_or(newest.base().point, |run| run.span.to);
+        let cut_off = latest.cut_off.map(|at| {
+            let broken = self.chains.breaks.last().map(|problem| format!(". {problem}")).unwrap_or_default();
+            format!("no snapshot precedes {}{broken}", describe(&spans[at]))
+        });
+        let hidden = cut_off.or_else(|| self.chains.damaged_end.clone());
+        if let Some(why) = hidden {
+            let instead = match newest.revision {
+                Some(_) => format!("restore revision {}", end.revision),
+                None => format!("name the file {}", newest.file),
+            };
+            return Err(self.refusal(&format!(
+                "has writes after {} that cannot be restored: {why}. To accept their loss, {instead}",
+                show(end.time)
+            )));
+        }
+        Ok(match run.filter(|_| newest.revision != Some(end.revision)) {
+            Some(run) => self.through(run, end.revision, None),
+            None => Plan { bases: vec![newest], revision: None, run: None, time: Some(newest.time) },
+        })
+    }
+
+    fn nothing(&self) -> Failure {
+        let has = match &self.anything {
+            _ if !self.snapshots.is_empty() => {
+                ", only some from under the CORRUPT alarm. To restore one, name its file".to_owned()
+            }
+            Some(_) if self.filtered => " for that cluster. Check its name".to_owned(),
+            Some(other) => {
+                format!(", but it has {other}. Check the name of the folder, or name a file without a target")
+            }
+            None => ". Check the name of the folder".to_owned(),
+        };
+        self.refusal(&format!("has no snapshot to choose{has}"))
+    }
+}

@@ -1,0 +1,62 @@
+//! Deletes an expired snapshot, and the segments that only it made restorable.
+
+use etcd_operator_core::kinds::windows::Point;
+
+use crate::{
+    catalog::{chains::prune, entry::Entry},
+    failure::Failure,
+    location,
+    settings::{env, number, optional, required},
+    time,
+    upload::Destination,
+};
+
+/// Only a foreign file makes a deletion fail for good. A wrong Secret can be corrected.
+fn passing(failure: Failure) -> Failure {
+    Failure::Transient(failure.to_string())
+}
+
+/// Fails unless the newer snapshot that the environment names is still as it was stored. The operator only knows its own
+/// objects. If the store has lost that snapshot, an expired one may be the last.
+pub(crate) async fn find_newest() -> Result<(), Failure> {
+    let Some(name) = optional("SNAPSHOT_NEWEST") else { return Ok(()) };
+    let file = optional("SNAPSHOT_NEWEST_FILE").unwrap_or_else(|| format!("{name}.db"));
+    let newest = location::destination(env(), &file).map_err(passing)?;
+    let differs = |variable, found: Option<String>| optional(variable).is_some_and(|had| Some(had) != found);
+    let fault = match newest.find().await.map_err(passing)? {
+        None => "is missing",
+        Some(found) if differs("SNAPSHOT_NEWEST_UID", found.uid.clone()) => "was replaced by another file",
+        Some(found) if differs("SNAPSHOT_NEWEST_SIZE", Some(found.size.to_string())) => {
+            "has changed its size"
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(Failure::Transient(format!(
+        "the newest snapshot, {}, {fault}, so no older one is deleted before there is another",
+        newest.uri()
+    )))
+}
+
+/// Deletes the file of the EtcdSnapshot that the environment names.
+pub(crate) async fn delete() -> Result<String, Failure> {
+    let uid = required("SNAPSHOT_UID")?;
+    find_newest().await?;
+    let Destination { location, file, .. } = Destination::open().map_err(passing)?;
+    if location.find().await?.is_some_and(|found| found.uid.as_ref() != Some(&uid)) {
+        return Err(Failure::Permanent(format!(
+            "{} does not belong to this EtcdSnapshot and was left as it is",
+            location.uri()
+        )));
+    }
+    location.delete(&uid).await?;
+    let folder = location::folder(env()).await.map_err(passing);
+    // An entry without its file is ignored, and the credentials may not allow this.
+    if let Ok(folder) = &folder {
+        let _ = Entry::remove(&**folder, &file).await;
+    }
+    let Some(timeline) = optional("TIMELINE") else { return Ok(format!("{} is deleted", location.uri())) };
+    let time = time::parse(&required("KEEP_FROM_TIME")?).unwrap_or_default();
+    let keep = Point { revision: number("KEEP_FROM_REVISION")?, time };
+    let segments = prune(&*folder?, &timeline, keep).await.map_err(passing)?;
+    Ok(format!("{} is deleted, and {segments} segments", location.uri()))
+}

@@ -1,0 +1,47 @@
+//! Stores backups and restores them. docs/backup-formats.md describes the files.
+//!
+//! The agent is a separate program, so that the operator needs no HTTP client for object stores. The plugin uses the parts
+//! that read a folder of backups: [`Catalog`] and [`export`].
+
+// Elsewhere, only those parts are built.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
+
+#[cfg(target_os = "linux")]
+pub mod agent;
+mod bolt;
+mod catalog;
+#[cfg(target_os = "linux")]
+mod dry_run;
+mod expire;
+mod export;
+mod failure;
+mod fetch;
+mod integrity;
+mod keys;
+#[cfg(target_os = "linux")]
+mod local_etcd;
+mod location;
+mod pack;
+mod prefix;
+#[cfg(target_os = "linux")]
+mod raise_revision;
+mod rebuild;
+mod recorder;
+#[cfg(target_os = "linux")]
+mod restore;
+mod revision;
+mod save;
+mod segment;
+mod settings;
+mod time;
+mod unpack;
+mod upload;
+#[cfg(target_os = "linux")]
+mod verify;
+
+pub use catalog::{Catalog, StoredSnapshot};
+pub use export::{export, parse_target};
+pub use failure::Failure;
+pub use keys::check_recipients;
+pub use settings::Settings;
+pub use time::show as show_time;

@@ -1,0 +1,126 @@
+//! The HTTP client for an object store, and the words for its failures.
+
+use std::time::Duration;
+
+use etcd_operator_pki::object_store_config;
+use object_store::{
+    ClientOptions, Error, RetryConfig,
+    client::{HttpClient, HttpConnector},
+};
+use reqwest::{Certificate, Proxy};
+use url::Url;
+
+use super::proxy::Proxies;
+use crate::{
+    failure::Failure,
+    settings::{Settings, trim},
+};
+
+/// Includes the time to send one part.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+/// object_store's default.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What differs between S3, Azure and GCS.
+pub(super) struct Service {
+    /// The metadata key for the UID of the EtcdSnapshot.
+    pub(super) uid: &'static str,
+    /// The advice if a request is forbidden.
+    pub(super) forbidden: &'static str,
+    /// The advice for errors that contain a text.
+    pub(super) hints: &'static [(&'static str, &'static str)],
+}
+
+/// A service, and how it is reached.
+#[derive(Clone)]
+pub(super) struct Provider {
+    pub(super) service: &'static Service,
+    /// For messages.
+    route: String,
+}
+
+impl Provider {
+    pub(super) fn failure(&self, what: &str, uri: &str, error: &Error) -> Failure {
+        let why = with_cause(error);
+        let hint = match error {
+            Error::PermissionDenied { .. } => self.service.forbidden,
+            _ if why.contains("UnknownIssuer") => {
+                ". Put the store's CA into ca.crt of the credentials Secret"
+            }
+            _ => self.service.hints.iter().find(|(text, _)| why.contains(text)).map_or("", |(_, hint)| hint),
+        };
+        Failure::Transient(format!("cannot {what} {uri}{}: {why}{hint}", self.route))
+    }
+}
+
+/// The error with its innermost cause. Without that, every failed connection is "error sending request".
+pub(super) fn with_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let text = error.to_string();
+    match std::iter::successors(error.source(), |error| error.source()).last().map(ToString::to_string) {
+        Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
+        _ => text,
+    }
+}
+
+/// Few: the whole run is repeated, and its error is not reported until it ends.
+pub(super) fn retries() -> RetryConfig {
+    RetryConfig { max_retries: 5, ..Default::default() }
+}
+
+/// A URL as a user has typed it into `field`. Without a scheme it is HTTPS.
+pub(super) fn endpoint(typed: &str, field: &str) -> Result<Url, Failure> {
+    let url = Url::parse(&if typed.contains("://") { typed.to_owned() } else { format!("https://{typed}") });
+    let plain = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.query().or(url.fragment()).or(url.password()).is_none()
+            && url.as_str().parse::<http::Uri>().is_ok()
+    };
+    // The text is not shown: it may hold a token.
+    let bad =
+        || Failure::Permanent(format!("{field} must be an HTTP or HTTPS URL without a query or a password"));
+    url.ok().filter(plain).ok_or_else(bad)
+}
+
+pub(super) fn build(
+    settings: &Settings,
+    endpoint: &Url,
+    service: &'static Service,
+) -> Result<(HttpClient, Provider), Failure> {
+    let proxies = Proxies::read(settings)?;
+    let proxy = proxies.choose(endpoint).map(|proxy| proxy.origin().ascii_serialization());
+    let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+    let unusable = |cause: String| {
+        Failure::Transient(format!("ca.crt in the credentials Secret is not usable: {cause}"))
+    };
+    let bad = |error: reqwest::Error| unusable(with_cause(&error));
+    // The image has no CA certificates.
+    let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
+    let own = settings.optional("STORE_CA").or_else(|| settings.optional("S3_CA")).unwrap_or_default();
+    let own: String = own.lines().flat_map(|line| [trim(line), "\n"]).collect();
+    // It fails if the program has installed one already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let builder = reqwest::Client::builder();
+    let builder = if Certificate::from_pem_bundle(own.as_bytes()).map_err(bad)?.is_empty() {
+        builder.tls_certs_only(public.iter().filter_map(|root| Certificate::from_der(root).ok()))
+    } else {
+        builder.tls_backend_preconfigured(object_store_config(public, own.as_bytes()).map_err(unusable)?)
+    };
+    let client = builder
+        .user_agent(concat!("etcd-operator-agent/", env!("CARGO_PKG_VERSION")))
+        .http1_only()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(READ_TIMEOUT)
+        .proxy(Proxy::custom(move |url| proxies.choose(url)))
+        .build();
+    Ok((HttpClient::new(client.map_err(bad)?), Provider { service, route }))
+}
+
+/// Hands object_store a client that is built already.
+#[derive(Debug)]
+pub(super) struct Connector(pub(super) HttpClient);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(self.0.clone())
+    }
+}

@@ -1,0 +1,165 @@
+//! A folder in an object store: the objects whose keys begin alike.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use etcd_operator_core::time::Time;
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, path::Path};
+
+use super::{
+    Folder, Listed, Location,
+    bucket::{Bucket, Object},
+    client::Provider,
+};
+use crate::{failure::Failure, time};
+
+pub(super) struct Objects {
+    /// Has the bucket as its root.
+    store: Arc<dyn ObjectStore>,
+    /// Of the bucket, without a slash at the end.
+    uri: String,
+    prefix: Path,
+    provider: Provider,
+    /// Whether the store has refused a conditional write, and taken the same write without its condition.
+    unconditional: AtomicBool,
+}
+
+impl Objects {
+    /// The whole bucket.
+    pub(super) fn new(store: Arc<dyn ObjectStore>, uri: String, provider: Provider) -> Self {
+        Self { store, uri, prefix: Path::ROOT, provider, unconditional: AtomicBool::new(false) }
+    }
+
+    /// The subfolder `key`.
+    pub(super) fn below(self, key: &str) -> Result<Self, Failure> {
+        Ok(Self { prefix: self.path(key)?, ..self })
+    }
+
+    /// Takes the key literally, except for extra slashes, `./` and the bucket's own URI.
+    fn path(&self, key: &str) -> Result<Path, Failure> {
+        let below = key.strip_prefix(&format!("{}/", self.uri)).unwrap_or(key);
+        let parts = self.prefix.as_ref().split('/').chain(below.split('/'));
+        let parts: Vec<&str> = parts.filter(|part| !matches!(*part, "" | ".")).collect();
+        Path::parse(parts.join("/")).map_err(|_| {
+            Failure::Permanent(format!(
+                "the key {key:?} must not have control characters, or \"..\" between slashes"
+            ))
+        })
+    }
+
+    fn failure(&self, what: &str, path: &Path, error: &Error) -> Failure {
+        self.provider.failure(what, &format!("{}/{path}", self.uri), error)
+    }
+}
+
+#[async_trait]
+impl Folder for Objects {
+    fn uri(&self) -> String {
+        format!("{}/", format!("{}/{}", self.uri, self.prefix).trim_end_matches('/'))
+    }
+
+    fn file(&self, path: &str) -> Result<Arc<dyn Location>, Failure> {
+        let file = self.path(path)?;
+        let object =
+            Object { uri: format!("{}/{file}", self.uri), file, store: self.store.clone(), uploads: None };
+        Ok(Arc::new(Bucket::new(vec![object], self.provider.clone())))
+    }
+
+    async fn list(&self, below: Option<&str>, each: &mut (dyn FnMut(Listed) + Send)) -> Result<(), Failure> {
+        let prefix = self.path(below.unwrap_or_default())?;
+        let failed = |error| self.failure("list", &prefix, &error);
+        let mut report = |object: ObjectMeta| {
+            let path = object.location.as_ref().strip_prefix(prefix.as_ref()).unwrap_or_default();
+            let (path, modified) = (path.trim_start_matches('/'), time::from_date(object.last_modified));
+            // Consoles mark a folder with an object of its name.
+            if !path.is_empty() {
+                each(Listed { path: path.to_owned(), size: object.size, modified });
+            }
+        };
+        if below.is_none() {
+            let listed = self.store.list_with_delimiter(Some(&prefix)).await.map_err(failed)?;
+            if listed.objects.is_empty() && listed.common_prefixes.is_empty() && prefix != Path::ROOT {
+                return match self.store.head(&prefix).await {
+                    Ok(object) if object.size > 0 => {
+                        Err(Failure::Permanent(format!("{}/{prefix} is a file, not a folder", self.uri)))
+                    }
+                    // Credentials for one folder do not cover its name.
+                    _ => Ok(()),
+                };
+            }
+            listed.objects.into_iter().for_each(report);
+            for name in listed.common_prefixes.iter().filter_map(Path::filename) {
+                each(Listed { path: format!("{name}/"), size: 0, modified: Time(0) });
+            }
+            return Ok(());
+        }
+        let mut objects = self.store.list(Some(&prefix));
+        while let Some(object) = objects.try_next().await.map_err(failed)? {
+            report(object);
+        }
+        Ok(())
+    }
+
+    async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure> {
+        let path = self.path(path)?;
+        let failed = |error| self.failure("read", &path, &error);
+        let mut chunks = match self.store.get(&path).await {
+            Err(Error::NotFound { .. }) => return Ok(None),
+            found => found.map_err(failed)?.into_stream(),
+        };
+        let mut content = Vec::new();
+        while content.len() < enough
+            && let Some(chunk) = chunks.next().await
+        {
+            content.extend_from_slice(&chunk.map_err(failed)?);
+        }
+        Ok(Some(content.into()))
+    }
+
+    async fn put(&self, path: &str, content: Bytes) -> Result<(), Failure> {
+        let path = self.path(path)?;
+        self.store
+            .put(&path, content.into())
+            .await
+            .map(drop)
+            .map_err(|error| self.failure("write", &path, &error))
+    }
+
+    async fn create(&self, name: &str, content: Bytes) -> Result<bool, Failure> {
+        let path = self.path(name)?;
+        if !self.unconditional.load(Ordering::Relaxed) {
+            let is_refusal = |error: &Error| {
+                let text = error.to_string();
+                ["400 Bad Request", "403 Forbidden", "501 Not Implemented"]
+                    .iter()
+                    .any(|status| text.contains(status))
+            };
+            match self.store.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
+                Ok(_) => return Ok(true),
+                Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => return Ok(false),
+                Err(error) if is_refusal(&error) => {}
+                Err(error) => return Err(self.failure("write", &path, &error)),
+            }
+        }
+        // Stores that do not support the condition refuse it in various ways. Then a last look has to do.
+        if self.get(name, 0).await?.is_some() {
+            return Ok(false);
+        }
+        self.put(name, content).await?;
+        self.unconditional.store(true, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    async fn remove(&self, path: &str) -> Result<(), Failure> {
+        let path = self.path(path)?;
+        match self.store.delete(&path).await {
+            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.failure("delete", &path, &error)),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! A folder of backups on a volume, or on the machine of the plugin's user.
+
+use std::{io::ErrorKind, path::PathBuf, sync::Arc, time::UNIX_EPOCH};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use etcd_operator_core::time::Time;
+use tokio::{
+    fs,
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+};
+
+use super::{File, failure, publish, sync, sync_directory};
+use crate::{
+    failure::Failure,
+    location::{Folder, Listed, Location},
+};
+
+pub(in crate::location) struct Directory(PathBuf);
+
+impl Directory {
+    /// The folder `path` below `mount`, and nowhere else.
+    pub(in crate::location) fn new(mount: &str, path: &str) -> Result<Self, Failure> {
+        Ok(Self(File::new(mount, path)?.path.components().collect()))
+    }
+}
+
+#[async_trait]
+impl Folder for Directory {
+    fn uri(&self) -> String {
+        format!("file://{}/", self.0.display())
+    }
+
+    fn file(&self, path: &str) -> Result<Arc<dyn Location>, Failure> {
+        Ok(Arc::new(File::new(&self.0.to_string_lossy(), path)?))
+    }
+
+    async fn list(&self, below: Option<&str>, each: &mut (dyn FnMut(Listed) + Send)) -> Result<(), Failure> {
+        let mut open = vec![String::new()];
+        while let Some(prefix) = open.pop() {
+            let folder = self.0.join(below.unwrap_or_default()).join(&prefix);
+            let failed = |error| failure("list", &folder, &error);
+            let mut files = match fs::read_dir(&folder).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                files => files.map_err(failed)?,
+            };
+            while let Some(file) = files.next_entry().await.map_err(failed)? {
+                let path = format!("{prefix}{}", file.file_name().to_string_lossy());
+                match fs::metadata(file.path()).await {
+                    Ok(meta) if meta.is_dir() && below.is_some() => open.push(format!("{path}/")),
+                    Ok(meta) if meta.is_dir() => {
+                        each(Listed { path: format!("{path}/"), size: 0, modified: Time(0) })
+                    }
+                    Ok(meta) => {
+                        let age = meta.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+                        each(Listed { path, size: meta.len(), modified: Time(0) + age.unwrap_or_default() });
+                    }
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) => return Err(failed(error)),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure> {
+        let (path, mut content) = (self.0.join(path), Vec::new());
+        let read = async { fs::File::open(&path).await?.take(enough as u64).read_to_end(&mut content).await };
+        match read.await {
+            Ok(_) => Ok(Some(content.into())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failure("read", &path, &error)),
+        }
+    }
+
+    async fn put(&self, path: &str, content: Bytes) -> Result<(), Failure> {
+        self.remove(path).await?;
+        self.create(path, content).await.map(drop)
+    }
+
+    async fn create(&self, path: &str, content: Bytes) -> Result<bool, Failure> {
+        let path = self.0.join(path);
+        let folder = path.parent().unwrap_or(&self.0);
+        let part = folder.join(format!(".{}.part", UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()));
+        fs::create_dir_all(folder).await.map_err(|error| failure("create", folder, &error))?;
+        let written = async {
+            let mut file = fs::File::create(&part).await?;
+            file.write_all(&content).await?;
+            sync(&mut file).await?;
+            publish(&part, &path).await?;
+            sync_directory(folder).await
+        };
+        let Err(error) = written.await else { return Ok(true) };
+        let _ = fs::remove_file(&part).await;
+        if error.kind() == ErrorKind::AlreadyExists {
+            Ok(false)
+        } else {
+            Err(failure("write", &path, &error))
+        }
+    }
+
+    async fn remove(&self, path: &str) -> Result<(), Failure> {
+        let path = self.0.join(path);
+        match fs::remove_file(&path).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(failure("delete", &path, &error)),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Writes the database that a cluster had at a revision, from a snapshot and the segments after it.
+//!
+//! etcd stores each change under its revision and its position in it. The history is read once, newest change first. The first
+//! change that is seen of a key is its last, and is copied unless it is a deletion. The result is what etcd would have after a
+//! compaction at that revision.
+
+mod hash;
+mod survivors;
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_etcd::KeyValue;
+use futures::{StreamExt as _, stream};
+use prost::Message as _;
+
+use self::{hash::Hash, survivors::Survivors};
+use crate::{
+    bolt::{self, Bucket, Writer},
+    catalog::{
+        chains::{self, Run},
+        entry::HashKv,
+    },
+    failure::Failure,
+    fetch::failure,
+    keys::Identities,
+    location::{Folder, PARALLEL},
+    revision::{self, Revisions},
+    segment::{Change, Lease},
+};
+
+/// The newest storage version whose layout is known here.
+const NEWEST: (u32, u32) = (3, 7);
+/// Seconds for a lease that ended before its TTL was read. Without a lease, etcd would keep its keys for ever.
+const UNKNOWN_TTL: i64 = 60;
+/// The bytes of a position in the history. A deletion has a `t` after them.
+const POSITION: usize = 17;
+
+/// Where the revisions after a snapshot are.
+pub(crate) struct Recorded<'a> {
+    pub(crate) folder: &'a Arc<dyn Folder>,
+    pub(crate) run: &'a Run,
+    pub(crate) identities: &'a Identities,
+}
+
+pub(crate) struct Rebuild {
+    base: File,
+    uri: String,
+    /// The revision to end at.
+    target: i64,
+    /// The snapshot is used up to this revision, and segments above it.
+    boundary: i64,
+    /// The position and value of the snapshot's last change.
+    last: Option<(Vec<u8>, Vec<u8>)>,
+    survivors: Survivors,
+    /// The leases of the keys so far, with their TTLs, or 0 if none is known.
+    leases: BTreeMap<i64, i64>,
+    hash: Option<Hash>,
+    path: PathBuf,
+    writer: Writer,
+    keys: Bucket,
+}
+
+impl Rebuild {
+    /// Begins to write `path` on the snapshot in `base`, which came from `uri`.
+    pub(crate) fn begin(
+        base: &Path,
+        uri: &str,
+        target: i64,
+        hash: Option<HashKv>,
+        path: &Path,
+    ) -> Result<Self, Failure> {
+        let unreadable = |error| Failure::Permanent(format!("{uri} cannot be restored: {error}"));
+        let has = Revisions::read(base).map_err(unreadable)?;
+        let file = File::open(base).map_err(unreadable)?;
+        let version = bolt::value(&file, b"meta", b"storageVersion").map_err(unreadable)?;
+        let version = version.and_then(|text| String::from_utf8(text).ok()?.parse::<EtcdVersion>().ok());
+        if let Some(version) = version.filter(|of| (of.major, of.minor) > NEWEST) {
+            return Err(Failure::Permanent(format!(
+                "{uri} is from etcd {version}, whose files this release cannot write"
+            )));
+        }
+        if has.compacted > target.unsigned_abs() {
+            return Err(Failure::Permanent(format!(
+                "{uri} was compacted beyond revision {target}. Restore revision {} or a later one",
+                has.compacted
+            )));
+        }
+        let last = bolt::last_key(&file, b"key").map_err(unreadable)?;
+        let value =
+            last.as_ref().map(|key| bolt::value(&file, b"key", key)).transpose().map_err(unreadable)?;
+        Ok(Self {
+            base: file,
+            uri: uri.to_owned(),
+            target,
+            // A new cluster is at revision 1.
+            boundary: i64::try_from(has.current).unwrap_or(target).max(1).min(target),
+            last: last.zip(value.flatten()),
+            survivors: Survivors::default(),
+            leases: BTreeMap::new(),
+            hash: hash.map(Hash::new),
+            path: path.to_owned(),
+            writer: Writer::create(path).map_err(|error| failure("create", path, &error))?,
+            keys: Bucket::default(),
+        })
+    }
+
+    /// Takes the revisions above the snapshot. Each segment must be the one whose digest its successor names.
+    pub(crate) async fn apply(
+        &mut self,
+        Recorded { folder, run, identities }: Recorded<'_>,
+    ) -> Result<(), Failure> {
+        if self.boundary == self.target {
+            return Ok(());
+        }
+        let first = run.find(&**folder, |end| end.revision >= self.boundary).await?;
+        let last = run.find(&**folder, |end| end.revision >= self.target).await?;
+        // Tasks, so that downloads go on while a segment is applied.
+        let download = |number: u64| {
+            let (folder, chain) = (folder.clone(), run.chain.clone());
+            tokio::spawn(async move { chains::segment(&*folder, &chain, number).await })
+        };
+        let mut segments = stream::iter((first..=last).rev()).map(download).buffered(PARALLEL);
+        let (mut reached, mut expected) = (self.target, None);
+        while let Some(segment) = segments.next().await {
+            let segment = segment.map_err(|error| Failure::Transient(error.to_string()))??;
+            let header = &segment.header;
+            let refused = |why: &str| chains::unusable(&**folder, &run.chain, header.number, why);
+            let follows = match &expected {
+                Some(digest) => *digest == segment.digest && header.last == reached,
+                None => header.last >= reached,
+            };
+            if !follows {
+                return Err(refused(
+                    "it is not the segment that the next one follows, so one of the two was replaced",
+                ));
+            }
+            let (changes, ttls) = segment.open(identities).map_err(|why| refused(&why))?;
+            for change in changes.iter().rev() {
+                self.take_change(change, &run.chain)?;
+            }
+            for (id, ttl) in ttls {
+                self.leases.entry(id).and_modify(|known| *known = if *known > 0 { *known } else { ttl });
+            }
+            (reached, expected) = (header.after, Some(header.previous.clone()));
+        }
+        if reached > self.boundary {
+            let why =
+                format!("it begins after revision {reached}, and {} ends at {}", self.uri, self.boundary);
+            return Err(chains::unusable(&**folder, &run.chain, first, &why));
+        }
+        Ok(())
+    }
+
+    fn take_change(&mut self, Change { event, pair, sub }: &Change, chain: &str) -> Result<(), Failure> {
+        let mut position = revision::position(pair.mod_revision.unsigned_abs(), *sub);
+        let tombstone =
+            event.deleted.then(|| KeyValue { key: pair.key.clone(), ..Default::default() }.encode_to_vec());
+        position.extend(event.deleted.then_some(b't'));
+        let value = tombstone.as_deref().unwrap_or(&event.pair);
+        if let Some((key, stored)) =
+            self.last.as_ref().filter(|(key, _)| key.get(..POSITION) == position.get(..POSITION))
+            && (*key != position || stored != value)
+        {
+            return Err(Failure::Permanent(format!(
+                "{} and the chain {chain} have different writes at revision {}, so the cluster was rolled back between them. \
+                 Name the snapshot without a target, or use a later one",
+                self.uri, pair.mod_revision
+            )));
+        }
+        if (self.boundary + 1..=self.target).contains(&pair.mod_revision) {
+            let is_last = self.survivors.is_last(&pair.key, pair.version == 1);
+            self.take(&position, value, pair, is_last)
+                .map_err(|error| failure("write", &self.path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// `is_last` says that no later change of this key was seen.
+    fn take(&mut self, position: &[u8], value: &[u8], pair: &KeyValue, is_last: bool) -> io::Result<()> {
+        let lives = is_last && position.len() == POSITION;
+        if let Some(hash) = &mut self.hash {
+            hash.prepend(position, value, lives);
+        }
+        if !lives {
+            return Ok(());
+        }
+        if pair.lease != 0 {
+            self.leases.entry(pair.lease).or_default();
+        }
+        self.writer.prepend(&mut self.keys, position, value)
+    }
+
+    /// Takes the snapshot's own keys and its other buckets, and ends the file with its hash.
+    pub(crate) async fn finish(mut self) -> Result<(), Failure> {
+        let finished = tokio::task::spawn_blocking(move || {
+            let (path, uri) = (self.path.clone(), self.uri.clone());
+            let failed =
+                |error| Failure::Transient(format!("cannot write {} from {uri}: {error}", path.display()));
+            let base = self.base.try_clone().map_err(failed)?;
+            self.take_base(&base).map_err(failed)?;
+            if self.hash.take().is_some_and(|hash| !hash.matches()) {
+                return Err(Failure::Permanent(format!(
+                    "{uri} and the segments up to revision {} do not give the hash that the cluster computed. Later \
+                     snapshots are not affected",
+                    self.target
+                )));
+            }
+            self.write_buckets(&base).map_err(failed)
+        });
+        finished.await.map_err(|error| Failure::Transient(error.to_string()))?
+    }
+
+    fn take_base(&mut self, base: &File) -> io::Result<()> {
+        let end = revision::position(self.boundary.unsigned_abs() + 1, 0);
+        bolt::walk_back(base, b"key", &mut |position, value| {
+            if position >= &end[..] {
+                return Ok(());
+            }
+            let pair =
+                KeyValue::decode(value).map_err(|_| io::Error::other("one of its records is damaged"))?;
+            // A compaction may have removed the deletion before a key was created again.
+            let is_last = self.survivors.is_last(&pair.key, false);
+            self.take(position, value, &pair, is_last)
+        })
+    }
+
+    fn write_buckets(mut self, base: &File) -> io::Result<()> {
+        let mut buckets = BTreeMap::from([(b"key".to_vec(), self.keys)]);
+        for name in bolt::buckets(base)?.into_iter().filter(|name| name != b"key") {
+            let mut entries = BTreeMap::new();
+            bolt::walk_back(base, &name, &mut |key, value| {
+                entries.insert(key.to_vec(), value.to_vec());
+                Ok(())
+            })?;
+            match &name[..] {
+                b"meta" => entries.extend(
+                    [revision::SCHEDULED, revision::FINISHED]
+                        .map(|key| (key.to_vec(), revision::position(self.target.unsigned_abs(), 0))),
+                ),
+                b"lease" => {
+                    for (&id, &known) in &self.leases {
+                        let key = id.to_be_bytes().to_vec();
+                        if known > 0 || !entries.contains_key(&key) {
+                            let ttl = if known > 0 { known } else { UNKNOWN_TTL };
+                            entries.insert(key, Lease { id, ttl }.encode_to_vec());
+                        }
+                    }
+                }
+                _ => {}
+            }
+            let bucket = buckets.entry(name).or_default();
+            entries.iter().rev().try_for_each(|(key, value)| self.writer.prepend(bucket, key, value))?;
+        }
+        self.writer.finish(buckets)
+    }
+}

@@ -1,0 +1,82 @@
+//! The recorder of a continuous backup: watches all keys, and stores their changes as segments.
+//!
+//! `follow` feeds the `writer`, which seals a segment every few seconds and puts it into the `spool` on disk. `store` uploads from
+//! there, so a store that is down costs nothing until the spool is full. A segment is only ever created, under its number. If two
+//! recorders run, the one that loses a number drops its spool and continues after the other's segments.
+
+mod follow;
+mod report;
+mod spool;
+mod store;
+mod writer;
+
+use std::{convert::Infallible, pin::pin, time::Duration};
+
+use tokio::time::{sleep, timeout};
+
+use self::{
+    report::Report,
+    spool::Spool,
+    store::Store,
+    writer::{Config, Writer},
+};
+use crate::{
+    failure::Failure,
+    location,
+    pack::Packing,
+    settings::{env, number, optional, required},
+};
+
+/// How long the last segments may take after SIGTERM. The Pod has ten seconds.
+const FLUSH: Duration = Duration::from_secs(8);
+
+/// Records until `terminated` completes.
+pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<String, Failure> {
+    let seconds = optional("SEGMENT_SECONDS").map_or(Ok(5), |_| number("SEGMENT_SECONDS"))?;
+    let config = Config {
+        cluster: required("CLUSTER_NAME")?,
+        timeline: required("TIMELINE")?,
+        recovery: number("RECOVERY").unwrap_or_default(),
+        interval: Duration::from_secs(seconds),
+        packing: Packing { compressed: true, ..Packing::read(env()) },
+    };
+    // A bad key is named now, and not at the first write.
+    config.packing.begin()?;
+    let (spool, report) = (Spool::open(required("SPOOL_DIR")?.into())?, Report::new(&config.timeline));
+    let listener = report::listen().await?;
+    let store = Store { folder: location::folder(env()).await?, spool: &spool, report: &report };
+    let mut writer = None;
+    let recording = async {
+        loop {
+            // What is in the spool continues the store's chain, unless another recorder was faster.
+            let last = match spool.last()? {
+                Some(last) => Some(last),
+                None => store.last(&config.timeline).await?,
+            };
+            writer = last.map(|last| Writer::after(&config, &spool, last.header, last.digest));
+            tokio::select! {
+                failure = follow::follow(&config, &spool, &report, &mut writer) => return Err::<Infallible, _>(failure),
+                lost = store.upload_all() => lost?,
+                never = store.list_hourly() => match never {},
+            }
+            report::log("another recorder has stored a segment first. Continuing after it");
+            writer = None;
+            spool.clear()?;
+            sleep(config.interval).await;
+        }
+    };
+    let failure = tokio::select! {
+        Err(failure) = recording => Some(failure),
+        never = report.serve(listener) => match never {},
+        () = pin!(terminated) => None,
+    };
+    writer.as_mut().map_or(Ok(()), Writer::interrupt)?;
+    let flushed = timeout(FLUSH, store.flush()).await;
+    match (failure, flushed) {
+        (Some(failure), _) | (None, Ok(Err(failure))) => Err(failure),
+        (None, Ok(Ok(()))) => Ok("all recorded revisions are stored".to_owned()),
+        (None, Err(_)) => {
+            Err(Failure::Transient("the Pod was deleted before its last segments were stored".to_owned()))
+        }
+    }
+}

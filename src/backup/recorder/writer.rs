@@ -1,0 +1,198 @@
+//! Collects events and marks, and seals them as segments that hold whole revisions.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use etcd_operator_core::{ids::ClusterId, kinds::windows::Point, time::Time};
+use etcd_operator_etcd::Event;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::spool::Spool;
+use crate::{
+    catalog::chains,
+    failure::Failure,
+    pack::{Packer, Packing},
+    segment::{self, Body, Header, Lease, MARKS},
+};
+
+/// Unpacked bytes at which a segment is sealed before its time.
+const FULL: u64 = 4 << 20;
+/// How often a segment without events is sealed. It proves that nothing was written until then.
+const IDLE: Duration = Duration::from_secs(60);
+
+pub(super) struct Config {
+    /// namespace/name of the EtcdCluster.
+    pub(super) cluster: String,
+    /// Only a chain of this timeline is continued.
+    pub(super) timeline: String,
+    pub(super) recovery: u64,
+    pub(super) interval: Duration,
+    pub(super) packing: Packing,
+}
+
+/// The open segment of a chain.
+pub(super) struct Writer<'a> {
+    config: &'a Config,
+    spool: &'a Spool,
+    /// `last` is the last revision that is complete. The only mark is the one that is repeated.
+    header: Header,
+    body: Option<Packer>,
+    /// The leases that the body describes.
+    leases: BTreeSet<i64>,
+    /// The revision of the last event.
+    newest: i64,
+    /// Marks that are in no segment yet. Each has to wait for its revision.
+    marks: VecDeque<(u64, i64)>,
+    opened: Instant,
+}
+
+impl<'a> Writer<'a> {
+    fn open(config: &'a Config, spool: &'a Spool, header: Header) -> Self {
+        let header = Header { bytes: 0, encrypted: config.packing.recipients.is_some(), ..header };
+        let (leases, marks) = Default::default();
+        Self { config, spool, newest: header.last, header, body: None, leases, marks, opened: Instant::now() }
+    }
+
+    /// Begins a chain with a segment that has no events.
+    pub(super) fn begin(
+        config: &'a Config,
+        spool: &'a Spool,
+        id: ClusterId,
+        at: Point,
+    ) -> Result<Self, Failure> {
+        let header = Header {
+            chain: chains::name(&config.timeline),
+            cluster: config.cluster.clone(),
+            cluster_id: id.to_string(),
+            recovery: config.recovery,
+            after: at.revision,
+            last: at.revision,
+            marks: vec![(at.time.0, at.revision)],
+            ..Default::default()
+        };
+        let mut writer = Self::open(config, spool, header);
+        writer.seal()?;
+        Ok(writer)
+    }
+
+    /// Continues after the segment with this header and digest.
+    pub(super) fn after(config: &'a Config, spool: &'a Spool, mut last: Header, digest: String) -> Self {
+        let marks = Vec::from_iter(last.marks.pop());
+        let cluster = config.cluster.clone();
+        Self::open(
+            config,
+            spool,
+            Header { number: last.number + 1, previous: digest, cluster, after: last.last, marks, ..last },
+        )
+    }
+
+    pub(super) fn chain(&self) -> &str {
+        &self.header.chain
+    }
+
+    /// The last revision that is complete.
+    pub(super) fn revision(&self) -> i64 {
+        self.header.last
+    }
+
+    /// The time of the last mark.
+    pub(super) fn time(&self) -> Time {
+        Time(self.marks.back().or(self.header.marks.last()).map_or(0, |(time, _)| *time))
+    }
+
+    /// Adds an event of `revision`. False if it does not follow the previous one.
+    pub(super) fn add(&mut self, event: Event, revision: i64, lease: Option<Lease>) -> Result<bool, Failure> {
+        if revision == self.newest + 1 {
+            self.complete()?;
+        } else if revision != self.newest || revision == self.header.last {
+            return Ok(false);
+        }
+        self.newest = revision;
+        let leases = Vec::from_iter(lease.filter(|lease| self.leases.insert(lease.id)));
+        let encoded = Body { leases, events: vec![event] }.encode_to_vec();
+        self.header.bytes += encoded.len() as u64;
+        match &mut self.body {
+            Some(body) => body,
+            none => none.insert(self.config.packing.begin()?),
+        }
+        .write(&encoded)?;
+        Ok(true)
+    }
+
+    /// Notes that the last event has ended its revision.
+    pub(super) fn complete(&mut self) -> Result<(), Failure> {
+        self.header.last = self.newest;
+        self.seal_if_due()
+    }
+
+    /// Of the marks of one revision, only the first and the last are kept.
+    pub(super) fn mark(&mut self, Point { revision, time }: Point) {
+        let mut earlier = self.marks.iter().rev().chain(&self.header.marks);
+        let (last, before) = (earlier.next().copied(), earlier.next().copied());
+        // A clock that was set back a little.
+        if last.is_some_and(|(last, _)| last >= time.0) {
+            return;
+        }
+        if [last, before].iter().all(|mark| mark.is_some_and(|(_, at)| at == revision))
+            || self.marks.len() == MARKS
+        {
+            self.marks.pop_back();
+        }
+        self.marks.push_back((time.0, revision));
+    }
+
+    fn has_marks(&self) -> bool {
+        self.marks.front().is_some_and(|(_, revision)| *revision <= self.header.last)
+    }
+
+    /// When the open segment is to be sealed. None while it is empty, or ends within a revision.
+    pub(super) fn due(&self) -> Option<Instant> {
+        let wait = match self.header.bytes {
+            0 => self.has_marks().then_some(IDLE)?,
+            FULL.. => Duration::ZERO,
+            _ => self.config.interval,
+        };
+        (self.newest == self.header.last).then(|| self.opened + wait)
+    }
+
+    pub(super) fn seal_if_due(&mut self) -> Result<(), Failure> {
+        if self.due().is_some_and(|due| due <= Instant::now()) { self.seal() } else { Ok(()) }
+    }
+
+    /// Seals what there is, because the watch has ended. If it ended within a revision, the open segment is dropped, and the
+    /// next watch brings its events again.
+    pub(super) fn interrupt(&mut self) -> Result<(), Failure> {
+        if self.newest != self.header.last {
+            *self = Self::open(
+                self.config,
+                self.spool,
+                Header { last: self.header.after, ..self.header.clone() },
+            );
+        }
+        if self.due().is_some() { self.seal() } else { Ok(()) }
+    }
+
+    fn seal(&mut self) -> Result<(), Failure> {
+        let mut header = self.header.clone();
+        let reached = self.marks.iter().take_while(|(_, revision)| *revision <= header.last).count();
+        header.marks.extend(self.marks.drain(..reached));
+        let packed = self.body.take().map(Packer::finish).transpose();
+        let sealed = packed.map(|packed| segment::encode(&header, &packed.unwrap_or_default()));
+        match sealed.and_then(|(file, digest)| self.spool.push(&file).map(|()| digest)) {
+            Ok(digest) => {
+                let marks = std::mem::take(&mut self.marks);
+                *self = Self { marks, ..Self::after(self.config, self.spool, header, digest) };
+                Ok(())
+            }
+            Err(failure) => {
+                // Its body is gone, so it must not be sealed again.
+                *self =
+                    Self::open(self.config, self.spool, Header { last: header.after, ..self.header.clone() });
+                Err(failure)
+            }
+        }
+    }
+}

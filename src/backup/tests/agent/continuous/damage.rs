@@ -1,0 +1,114 @@
+//! Segments that are cut, altered, missing, reordered or of another history: a clear error, and never wrong data.
+
+use std::{fs, path::PathBuf};
+
+use sha2::{Digest, Sha256};
+
+use super::*;
+use crate::{
+    server::version,
+    support::{delete, packed_for, shell, verify, volume},
+};
+
+/// A backup in which the segments 1 to 4 have the revisions 2 to 5, with the keys a to d. The snapshot `0` is before them, and
+/// `3` after c.
+async fn recorded(folder: &Folder) -> Env {
+    let (server, place) =
+        (Server::seed(version("3.6"), &[]).await, packed_for(volume(&folder.0, "prod"), &["old"]));
+    let mut recorder = Recorder::start(&[&server], &place);
+    recorder.reaches(1).await;
+    save_base(&server, &place, "0");
+    for key in ["a", "b", "c", "d"] {
+        recorder.reaches(put(&server, key, "1").await).await;
+        if key == "c" {
+            save_base(&server, &place, "3");
+        }
+    }
+    place
+}
+
+fn chain(folder: &Folder) -> PathBuf {
+    fs::read_dir(folder.0.join("prod/segments")).unwrap().next().unwrap().unwrap().path()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_damaged_segment_is_named_and_what_lies_before_it_is_still_restored() {
+    let folder = Folder::new();
+    let place = recorded(&folder).await;
+    shell(&folder.0, "rm prod/3.db.zst.age; cp -a prod good");
+    let (two, three, four) = ("000000000002", "000000000003", "000000000004");
+    for (script, segment, cause) in [
+        (format!("truncate -s -5 {three}"), three, "cut short or damaged"),
+        (format!("truncate -s 30 {three}"), three, "cut short"),
+        (format!("sed -i 's/age-encryption/age-decryption/' {three}"), three, "cut short or damaged"),
+        (format!("rm {three}"), three, "it is missing"),
+        (format!("mv {three} x; mv {four} {three}; mv x {four}"), three, "another segment under this name"),
+        (format!("echo >{four}"), four, "it is not a segment"),
+        (format!("sed -i '1s/v1/v2/' {four}"), four, "newer format"),
+    ] {
+        shell(&chain(&folder), &script);
+        let refused = keys_at(&place, "latest").await.unwrap_err();
+        assert!(
+            refused.contains(&format!("{segment} cannot be restored")) && refused.contains(cause),
+            "{script}: {refused}"
+        );
+        assert!(keys_at(&place, "5").await.is_err(), "{script}");
+        assert_eq!(keys_at(&place, "3").await.unwrap(), "a b", "{script}");
+        shell(&folder.0, "rm -r prod; cp -a good prod");
+    }
+
+    // Whole in itself, but not what its successor follows.
+    let path = chain(&folder).join(two);
+    let mut other = fs::read(&path).unwrap();
+    other.truncate(other.len() - 32);
+    other.insert(b"etcd-segment v1\n{".len(), b' ');
+    other.extend(Sha256::digest(&other));
+    fs::write(&path, other).unwrap();
+    assert!(keys_at(&place, "latest").await.unwrap_err().contains("one of the two was replaced"));
+
+    let wrong = keys_at(&with(place.clone(), "AGE_IDENTITIES", &key("new")), "2").await.unwrap_err();
+    assert!(wrong.contains("encrypted for another key"), "{wrong}");
+    let ahead = keys_at(&place, "6").await.unwrap_err();
+    assert!(ahead.contains("does not have revision 6. It has revisions 1 to 5"), "{ahead}");
+    let opened = format!("tail -n +3 {four} | head -c -32 | age -d -i {} | zstd -d | tr -cd a-z", key("old"));
+    assert_eq!(shell(&chain(&folder), &opened), "d", "standard tools open a segment");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_sample_restore_fails_if_the_segments_do_not_give_the_clusters_hash() {
+    let folder = Folder::new();
+    let place = with(recorded(&folder).await, "AGE_IDENTITIES", &key("old"));
+    let place = with(place, "SNAPSHOT_PREVIOUS_FILE", "0.db.zst.age");
+    let sample = || verify(&Server::new(version("3.6"), "sample", &[]), &place, "3", "");
+    assert!(sample().unwrap().contains("with the hash that the cluster computed"));
+    shell(&folder.0, r#"sed -i 's/"hash": [0-9]*/"hash": 1/' prod/catalog/3.db.zst.age.json"#);
+    assert!(sample().unwrap_err().contains("do not give the hash"));
+    shell(&chain(&folder), "rm 000000000002");
+    assert!(sample().unwrap_err().contains("000000000002 cannot be restored"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps_what_the_next_one_needs() {
+    let folder = Folder::new();
+    let place = recorded(&folder).await;
+    shell(&folder.0, "cp prod/3.db.zst.age good; sed -i 's/X25519/X25518/' prod/3.db.zst.age");
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
+    shell(&folder.0, "cp good prod/3.db.zst.age");
+
+    let expiry = [
+        ("SNAPSHOT_NEWEST_FILE", "3.db.zst.age"),
+        ("KEEP_FROM_REVISION", "4"),
+        ("KEEP_FROM_TIME", "2000-01-01T00:00:00Z"),
+    ];
+    let expiry = expiry.into_iter().fold(place.clone(), |place, (name, value)| with(place, name, value));
+    assert!(
+        delete(&with(expiry.clone(), "TIMELINE", "other"), "0", "0", "3").unwrap().contains("and 0 segments")
+    );
+    assert!(delete(&with(expiry, "TIMELINE", "t"), "0", "0", "3").unwrap().contains("and 3 segments"));
+    assert_eq!(keys_at(&place, "4").await.unwrap(), "a b c");
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
+    assert!(keys_at(&place, "3").await.unwrap_err().contains("It has revisions 4 to 5"));
+}

@@ -1,0 +1,208 @@
+//! The decisions for a schedule's continuous backup: its recorder Pod, the snapshots that it needs, and its status.
+
+use std::time::Duration;
+
+use crate::{
+    kinds::{
+        snapshot::{AgentView, TerminationMessage},
+        windows::{Base, Span},
+    },
+    reason::Reason,
+    time::Time,
+};
+
+/// How often the operator asks a recorder for its report. A recorder has no credentials for the API server.
+const POLL: Duration = Duration::from_secs(30);
+/// How often the status of a healthy recorder is written. Its figures change all the time.
+const REFRESH: Duration = Duration::from_secs(300);
+/// The lag above which a backup is reported. Twice the longest interval between segments.
+pub const MAX_LAG: Duration = Duration::from_secs(120);
+/// How long a new Pod may take to its first report, and by how much clocks may differ.
+const GRACE: Duration = Duration::from_secs(60);
+/// The least time between two snapshots for gaps. A cluster that causes gap after gap is busy enough.
+const AFTER_GAP: Duration = Duration::from_secs(600);
+/// The same for changes of users and roles, which some clients make for each session.
+const AFTER_AUTH: Duration = Duration::from_secs(3_600);
+
+/// A Pod that records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RecorderPod {
+    /// When it was created.
+    pub begun: Time,
+    /// Whether a new Pod would have the same spec. False if none is wanted.
+    pub current: bool,
+    /// Its state.
+    pub agent: AgentView,
+}
+
+/// What happens to the Pods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecorderStep {
+    /// Create one.
+    Create,
+    /// Delete the one with this index.
+    Delete(usize),
+}
+
+/// The index of the Pod that stays.
+pub fn recorder(pods: &[RecorderPod], now: Time) -> Option<usize> {
+    pods.iter().position(|RecorderPod { current, agent, .. }| {
+        *current && !agent.ended && agent.deleting.is_none() && !agent.needs_recreation(now)
+    })
+}
+
+/// The next step, if any.
+pub fn step(wanted: bool, pods: &[RecorderPod], now: Time) -> Option<RecorderStep> {
+    let stays = recorder(pods, now);
+    let goes = |pod: &RecorderPod| pod.agent.deleting.is_none() || pod.agent.needs_force(now);
+    if let Some((at, _)) = pods.iter().enumerate().find(|(at, pod)| Some(*at) != stays && goes(pod)) {
+        return Some(RecorderStep::Delete(at));
+    }
+    // The old Pod stores its last segment. One on a lost node is not awaited beyond its grace period.
+    let flushes = pods.iter().any(|pod| pod.agent.running && pod.agent.deleting.is_some_and(|due| now < due));
+    (wanted && stays.is_none() && !flushes).then_some(RecorderStep::Create)
+}
+
+/// What a recorder says.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RecorderReport {
+    /// The revisions in the store. The recorder adds to the last span.
+    pub recorded: Vec<Span>,
+    /// How long ago the cluster was last known to have no other writes than those.
+    pub lag: Duration,
+    /// The revision of users and roles. 0 without authentication.
+    pub auth_revision: u64,
+    /// Why it cannot read from etcd or write to the store.
+    pub problem: Option<String>,
+}
+
+/// The status of a continuous backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ContinuousRecord {
+    /// What can be restored.
+    pub windows: Vec<Span>,
+    /// The age of the newest state that can be restored. An upper bound if the recorder does not report.
+    pub lag: Duration,
+    /// When that was so.
+    pub observed: Time,
+}
+
+impl ContinuousRecord {
+    /// The lag for a metric. It grows if the status is overdue.
+    pub fn lag_at(&self, now: Time) -> Duration {
+        self.lag + now.since(self.observed + REFRESH + GRACE)
+    }
+}
+
+/// The observed state of a continuous backup that should be running.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContinuousView {
+    /// The Pod that stays.
+    pub pod: Option<RecorderPod>,
+    /// Its report, or why there is no report or no Pod. None if there is no Pod to ask yet.
+    pub report: Option<Result<RecorderReport, String>>,
+    /// The schedule's snapshots in the recorder's folder.
+    pub bases: Vec<Base>,
+    /// How many of them were created before the last recovery.
+    pub former: usize,
+    /// The revision of users and roles in the newest of them.
+    pub auth_revision: u64,
+    /// What the status says.
+    pub record: Option<ContinuousRecord>,
+}
+
+impl ContinuousView {
+    fn reported(&self) -> Option<(&RecorderReport, &Span)> {
+        let report = self.report.as_ref()?.as_ref().ok()?;
+        Some((report, report.recorded.last()?))
+    }
+
+    /// A snapshot may be ahead of the segments. The time matters only if a cluster was rolled back and reuses revisions.
+    fn has_base(&self, span: &Span) -> bool {
+        self.bases.iter().skip(self.former).any(|base| {
+            base.cluster == Some(span.cluster)
+                && base.point.revision >= span.from.revision
+                && base.point.time + GRACE >= span.from.time
+        })
+    }
+
+    /// Whether a snapshot is needed outside the schedule, and how long after the last such snapshot at the earliest.
+    pub fn needs_snapshot(&self) -> Option<Duration> {
+        let (report, span) = self.reported().filter(|(report, _)| report.lag <= MAX_LAG)?;
+        if !self.has_base(span) {
+            return Some(AFTER_GAP);
+        }
+        // A watch does not show users, and no call returns their password hashes.
+        (report.auth_revision > self.auth_revision).then_some(AFTER_AUTH)
+    }
+
+    /// Whether a new Pod is on its way.
+    fn is_starting(&self, now: Time) -> bool {
+        let fresh = |pod: &RecorderPod| now < pod.begun + GRACE && pod.agent.last_failure.is_none();
+        self.reported().is_none() && self.pod.as_ref().map_or(self.report.is_none(), fresh)
+    }
+
+    /// When to ask the recorder again.
+    pub fn due(&self, now: Time) -> Time {
+        now + if self.is_starting(now) { POLL / 10 } else { POLL }
+    }
+
+    /// The status to write.
+    pub fn status(&self, now: Time) -> ContinuousRecord {
+        let old = self.record.clone().unwrap_or(ContinuousRecord { observed: now, ..Default::default() });
+        let mut new =
+            ContinuousRecord { lag: old.lag + now.since(old.observed), observed: now, ..old.clone() };
+        if let Some((report, span)) = self.reported() {
+            new.windows = report.recorded.iter().filter_map(|span| span.window(&self.bases)).collect();
+            if self.has_base(span) {
+                new.lag = report.lag;
+            }
+        }
+        let starts = |record: &ContinuousRecord| -> Vec<i64> {
+            record.windows.iter().map(|window| window.from.revision).collect()
+        };
+        let calm = self.is_starting(now) || old.lag.max(new.lag) <= MAX_LAG;
+        // Half, because a timer may fire early, and the status has whole seconds.
+        let lasts = if calm { REFRESH } else { POLL / 2 };
+        if starts(&old) == starts(&new) && now < old.observed + lasts { old } else { new }
+    }
+
+    /// The reason and message for the schedule's condition, unless writes are being recorded and can be restored.
+    pub fn trouble(&self, now: Time) -> Option<(Reason, String)> {
+        let lagging =
+            |why: &str| Some((Reason::BackupLagging, format!("new writes are not in the backup: {why}")));
+        let starting = || (Reason::RecorderStarting, "the continuous backup is starting".to_owned());
+        let is_new = self.record.as_ref().is_none_or(|record| record.windows.is_empty());
+        if self.is_starting(now) {
+            return is_new.then(starting);
+        }
+        let Some((report, span)) = self.reported() else { return lagging(&self.why_silent(now)) };
+        if report.lag > MAX_LAG {
+            return lagging(
+                report.problem.as_deref().unwrap_or("the recorder does not keep up with the cluster"),
+            );
+        }
+        let gap = format!(
+            "the recorded revisions have a gap before revision {}. Later ones can be restored from the next snapshot on",
+            span.from.revision
+        );
+        (!self.has_base(span)).then(|| if is_new { starting() } else { (Reason::BackupGap, gap) })
+    }
+
+    fn why_silent(&self, now: Time) -> String {
+        let agent = self.pod.as_ref().map(|pod| &pod.agent).filter(|agent| !agent.running);
+        let exit = agent.and_then(|agent| match &agent.last_failure {
+            Some(TerminationMessage::Failed(why) | TerminationMessage::Refused(why)) => Some(why.clone()),
+            _ => Some(agent.obstacle(now)?.message().to_owned()),
+        });
+        let said = match &self.report {
+            Some(Ok(report)) => report.problem.clone(),
+            Some(Err(why)) => Some(why.clone()),
+            None => None,
+        };
+        exit.or(said).unwrap_or_else(|| "the recorder has stored nothing yet".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+use super::*;
+use crate::kinds::windows::tests::{base, span};
+
+fn at(seconds: u64) -> Time {
+    Time(seconds * 1_000)
+}
+
+fn running() -> RecorderPod {
+    RecorderPod { begun: at(0), current: true, agent: AgentView { running: true, ..Default::default() } }
+}
+
+fn view(recorded: &[Span], bases: &[i64], lag: u64) -> ContinuousView {
+    let report =
+        RecorderReport { recorded: recorded.to_vec(), lag: Duration::from_secs(lag), ..Default::default() };
+    ContinuousView {
+        pod: Some(running()),
+        report: Some(Ok(report)),
+        bases: bases.iter().copied().map(base).collect(),
+        former: 0,
+        auth_revision: 0,
+        record: Some(ContinuousRecord {
+            windows: vec![span(100, 1_000)],
+            lag: Duration::from_secs(3),
+            observed: at(1_003),
+        }),
+    }
+}
+
+fn reason(view: &ContinuousView, now: u64) -> Option<Reason> {
+    view.trouble(at(now)).map(|(reason, _)| reason)
+}
+
+#[test]
+fn a_pod_is_replaced_after_its_last_segment_and_a_lost_one_is_not_awaited() {
+    assert_eq!(step(true, &[], at(5)), Some(RecorderStep::Create));
+    assert_eq!(step(false, &[], at(5)), None);
+    assert_eq!(step(true, &[running()], at(5)), None);
+    assert_eq!(step(true, &[running(), running()], at(5)), Some(RecorderStep::Delete(1)));
+    let mut old = RecorderPod { current: false, ..running() };
+    assert_eq!(step(true, &[old.clone()], at(5)), Some(RecorderStep::Delete(0)));
+    old.agent.deleting = Some(at(15));
+    assert_eq!(step(true, &[old.clone()], at(14)), None);
+    assert_eq!(step(true, &[old.clone()], at(15)), Some(RecorderStep::Create));
+    assert_eq!(step(true, &[old, running()], at(400)), Some(RecorderStep::Delete(0)));
+}
+
+#[test]
+fn a_healthy_status_is_written_every_five_minutes() {
+    let healthy = view(&[span(90, 1_100)], &[100], 4);
+    assert_eq!(Some(healthy.status(at(1_104))), healthy.record);
+    assert_eq!((reason(&healthy, 1_104), healthy.needs_snapshot()), (None, None));
+    let later = healthy.status(at(1_304));
+    assert_eq!((&later.windows[..], later.lag.as_secs()), (&[span(100, 1_100)][..], 4));
+    assert_eq!([1_600, 1_700].map(|now| later.lag_at(at(now)).as_secs()), [4, 40]);
+}
+
+#[test]
+fn a_gap_is_reported_and_counts_as_lag_until_a_snapshot_follows() {
+    let recorded = [span(90, 1_000), span(1_200, 1_300)];
+    let gap = view(&recorded, &[100], 1);
+    assert_eq!((reason(&gap, 1_301), gap.needs_snapshot()), (Some(Reason::BackupGap), Some(AFTER_GAP)));
+    assert_eq!(gap.status(at(1_301)).lag.as_secs(), 301);
+    let closed = view(&recorded, &[100, 1_250], 1);
+    assert_eq!((reason(&closed, 1_301), closed.needs_snapshot()), (None, None));
+    assert_eq!(closed.status(at(1_301)).windows, [span(100, 1_000), span(1_250, 1_300)]);
+    assert_eq!(ContinuousView { former: 2, ..closed }.needs_snapshot(), Some(AFTER_GAP));
+}
+
+#[test]
+fn changed_users_need_a_snapshot() {
+    let mut changed = view(&[span(90, 1_100)], &[100], 4);
+    changed.report.iter_mut().flatten().for_each(|report| report.auth_revision = 7);
+    assert_eq!(changed.needs_snapshot(), Some(AFTER_AUTH));
+    changed.auth_revision = 8;
+    assert_eq!(changed.needs_snapshot(), None);
+}
+
+#[test]
+fn a_recorder_that_lags_or_is_silent_is_reported_with_its_cause() {
+    let mut slow = view(&[span(90, 1_000)], &[100], 200);
+    slow.report.iter_mut().flatten().for_each(|report| report.problem = Some("the store is full".into()));
+    assert!(slow.trouble(at(1_200)).unwrap().1.ends_with("the store is full"));
+    assert_eq!(slow.status(at(1_200)).lag.as_secs(), 200);
+
+    let mut silent = ContinuousView { report: Some(Err("refused".into())), ..slow };
+    assert_eq!(reason(&silent, 1_200), Some(Reason::BackupLagging));
+    assert_eq!(silent.status(at(1_200)).lag.as_secs(), 200);
+    silent.pod = Some(RecorderPod { begun: at(1_190), ..Default::default() });
+    assert_eq!((reason(&silent, 1_200), Some(silent.status(at(1_200)))), (None, silent.record.clone()));
+    let failure = Some(TerminationMessage::Refused("no such key".into()));
+    silent.pod.iter_mut().for_each(|pod| pod.agent.last_failure = failure.clone());
+    assert!(silent.trouble(at(1_200)).unwrap().1.ends_with("no such key"));
+}

@@ -1,0 +1,154 @@
+//! What can be restored from snapshots and recorded revisions. The status, the agent and the plugin all ask here.
+
+use crate::{ids::ClusterId, time::Time};
+
+/// A revision that a cluster had reached at a time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Point {
+    /// etcd's revision.
+    pub revision: i64,
+    /// By the clock of the Pod that read the revision.
+    pub time: Time,
+}
+
+/// Revisions of one cluster, without a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// Names the cluster's last recovery, after which revisions may be used again. 0 without one.
+    pub recovery: u64,
+    /// The first point.
+    pub from: Point,
+    /// The last point.
+    pub to: Point,
+}
+
+/// A snapshot that revisions can be applied to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Base {
+    /// None if nothing but its time is known.
+    pub cluster: Option<ClusterId>,
+    /// As in [`Span`].
+    pub recovery: u64,
+    /// It has every write up to this point, and may have a few more.
+    pub point: Point,
+}
+
+impl Span {
+    fn shares_history(&self, base: &Base) -> bool {
+        (base.cluster, base.recovery) == (Some(self.cluster), self.recovery)
+    }
+
+    /// Whether these revisions continue the snapshot.
+    pub fn continues(&self, base: &Base) -> bool {
+        self.shares_history(base) && (self.from.revision..=self.to.revision).contains(&base.point.revision)
+    }
+
+    /// The part that can be restored, which begins at the oldest snapshot.
+    pub fn window(&self, bases: &[Base]) -> Option<Self> {
+        let from = bases.iter().filter(|base| self.continues(base)).map(|base| base.point).min()?;
+        Some(Self { from, to: Point { time: self.to.time.max(from.time), ..self.to }, ..*self })
+    }
+
+    /// Whether the target lies within.
+    pub fn contains(&self, target: Target) -> bool {
+        match target {
+            Target::Latest => false,
+            Target::Time(time) => (self.from.time..=self.to.time).contains(&time),
+            Target::Revision(revision) => (self.from.revision..=self.to.revision).contains(&revision),
+        }
+    }
+}
+
+/// What to restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// Everything that is stored.
+    Latest,
+    /// The last revision that is known to be from this time or before.
+    Time(Time),
+    /// Exactly this revision.
+    Revision(i64),
+}
+
+/// The newest state that can be restored. The numbers are indexes into the arguments of [`latest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Latest {
+    /// The newest snapshot.
+    pub base: usize,
+    /// The revisions that continue it furthest.
+    pub recorded: Option<usize>,
+    /// Later revisions, which a gap separates from that state.
+    pub cut_off: Option<usize>,
+}
+
+/// None if there is no snapshot.
+pub fn latest(bases: &[Base], recorded: &[Span]) -> Option<Latest> {
+    let (base, newest) = bases.iter().enumerate().max_by_key(|(_, base)| base.point.time)?;
+    let continuing = recorded.iter().enumerate().filter(|(_, span)| span.continues(newest));
+    let furthest = continuing.max_by_key(|(_, span)| span.to);
+    let end = furthest.map_or(newest.point, |(_, span)| span.to);
+    let cut_off = recorded.iter().rposition(|span| {
+        let later = span.to.time > end.time.max(newest.point.time) && !span.continues(newest);
+        // A clock may have been wrong, so a higher revision counts at any time.
+        if span.shares_history(newest) {
+            span.to.revision > end.revision || later && span.to.revision < end.revision
+        } else {
+            later
+        }
+    });
+    Some(Latest { base, recorded: furthest.map(|(at, _)| at), cut_off })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A cluster that makes one revision a second.
+    fn point(revision: i64) -> Point {
+        Point { revision, time: Time(revision as u64 * 1_000) }
+    }
+
+    pub(crate) fn span(from: i64, to: i64) -> Span {
+        Span { cluster: ClusterId(1), recovery: 0, from: point(from), to: point(to) }
+    }
+
+    pub(crate) fn base(revision: i64) -> Base {
+        Base { cluster: Some(ClusterId(1)), recovery: 0, point: point(revision) }
+    }
+
+    #[test]
+    fn a_window_begins_at_the_oldest_snapshot_of_its_cluster_that_the_revisions_continue() {
+        let foreign = Base { cluster: Some(ClusterId(2)), ..base(12) };
+        let bases = [
+            base(9),
+            foreign,
+            Base { cluster: None, ..base(13) },
+            Base { recovery: 1, ..base(14) },
+            base(17),
+            base(15),
+            base(21),
+        ];
+        assert_eq!(span(10, 20).window(&bases), Some(span(15, 20)));
+        assert_eq!(span(10, 14).window(&bases), None);
+        assert_eq!(span(21, 21).window(&bases), Some(span(21, 21)));
+    }
+
+    #[test]
+    fn the_latest_state_never_hides_revisions_behind_a_gap() {
+        let found = |recorded: &[Span]| latest(&[base(5), base(15)], recorded).unwrap();
+        let only = |recorded| Latest { base: 1, recorded, cut_off: None };
+        assert_eq!(found(&[]), only(None));
+        assert_eq!(found(&[span(1, 10)]), only(None));
+        assert_eq!(found(&[span(1, 8), span(12, 30), span(14, 20)]), only(Some(1)));
+        assert_eq!(found(&[span(1, 20), span(25, 30)]).cut_off, Some(1));
+        assert_eq!(found(&[span(1, 10), span(25, 30)]).cut_off, Some(1));
+        assert_eq!(found(&[Span { cluster: ClusterId(2), ..span(15, 20) }]).cut_off, Some(0));
+        let early_clock = Span { to: Point { time: Time(1), ..point(30) }, ..span(25, 30) };
+        assert_eq!(found(&[span(1, 20), early_clock]).cut_off, Some(1));
+        let idle = Span { to: Point { time: Time(99_000), ..point(20) }, ..span(20, 20) };
+        assert_eq!(found(&[span(1, 20), idle]), only(Some(0)));
+        assert_eq!(latest(&[], &[span(1, 20)]), None);
+    }
+}

@@ -1,0 +1,93 @@
+//! The command line of `kubectl etcd backup`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::{ClusterArg, Format};
+
+/// What to do with backups.
+#[derive(Subcommand, Debug)]
+pub enum BackupAction {
+    /// Create an EtcdSnapshotSchedule, which takes a compressed snapshot now and every six hours
+    Schedule(ScheduleArgs),
+    /// Show what a folder of backups can restore. Needs the store's credentials in the environment, and no Kubernetes
+    List {
+        /// The folder.
+        #[command(flatten)]
+        folder: FolderArgs,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
+    /// Write an ordinary snapshot file for any point in a folder of backups. Needs no Kubernetes
+    Export {
+        /// The folder.
+        #[command(flatten)]
+        folder: FolderArgs,
+        /// The file, which must not exist
+        file: PathBuf,
+        /// latest, a revision, or a time such as 2026-12-18T03:00:00Z
+        #[arg(long, value_name = "POINT", default_value = "latest")]
+        at: String,
+        /// File with private keys of age, or - for standard input. May be repeated
+        #[arg(short, long, value_name = "FILE")]
+        identity: Vec<PathBuf>,
+    },
+}
+
+/// How an object store is reached.
+#[derive(Args, Debug, Default)]
+pub struct StoreArgs {
+    /// URL of an S3 store that is not AWS, or of an Azure account's blob service
+    #[arg(long, value_name = "URL")]
+    pub endpoint: Option<String>,
+    /// Region of an S3 bucket
+    #[arg(long)]
+    pub region: Option<String>,
+}
+
+/// A folder of backups that is read from this machine.
+#[derive(Args, Debug)]
+pub struct FolderArgs {
+    /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY, or a local directory
+    pub folder: String,
+    /// Only the backups of this EtcdCluster, as name or namespace/name
+    #[arg(long, value_name = "CLUSTER")]
+    pub of: Option<String>,
+    /// The store.
+    #[command(flatten)]
+    pub store: StoreArgs,
+    /// File with the private CA of the store
+    #[arg(long, value_name = "FILE")]
+    pub store_ca: Option<PathBuf>,
+}
+
+/// The arguments of `backup schedule`.
+#[derive(Args, Debug)]
+pub struct ScheduleArgs {
+    /// The cluster.
+    #[command(flatten)]
+    pub arg: ClusterArg,
+    /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or pvc://CLAIM/PATH
+    #[arg(long, value_name = "FOLDER")]
+    pub to: String,
+    /// Days after which backups are deleted
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i32).range(1..))]
+    pub keep_days: i32,
+    /// Secret with the store's credentials. Default: workload identity
+    #[arg(long, value_name = "NAME")]
+    pub secret: Option<String>,
+    /// The store.
+    #[command(flatten)]
+    pub store: StoreArgs,
+    /// Encrypt for this public key of age. May be repeated
+    #[arg(long, value_name = "KEY")]
+    pub recipient: Vec<String>,
+    /// Also record every write, so that any moment can be restored
+    #[arg(long)]
+    pub continuous: bool,
+    /// Print the manifest instead of creating it
+    #[arg(long)]
+    pub dry_run: bool,
+}

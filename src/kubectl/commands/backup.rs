@@ -1,0 +1,84 @@
+//! `kubectl etcd backup`: sets up backups, and reads a folder of them without the operator and without Kubernetes.
+
+mod folder;
+mod list;
+mod schedule;
+
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+};
+
+use etcd_operator_backup::{Catalog, Settings, parse_target};
+
+use super::{Failure, Screen, view::render};
+use crate::{
+    args::{Format, backup::BackupAction},
+    connect::GlobalFlags,
+};
+
+pub(super) async fn run(
+    flags: &GlobalFlags,
+    action: BackupAction,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    match action {
+        BackupAction::Schedule(arguments) => schedule::run(flags, &arguments, screen).await,
+        BackupAction::List { folder, output } => {
+            let catalog = Catalog::read(&folder::settings(&folder, flags.namespace.as_deref())?).await?;
+            screen.write(&render(&list::frame(&catalog, screen.style(output == Format::Wide)), output)?)
+        }
+        BackupAction::Export { folder, file, at, identity } => {
+            let exported =
+                export(folder::settings(&folder, flags.namespace.as_deref())?, &at, &identity, &file);
+            let source = tokio::select! {
+                source = exported => source?,
+                // Catch Ctrl-C: a killed process would leave its temporary files, with all the data.
+                Ok(()) = tokio::signal::ctrl_c() => return Err(Failure::refused("interrupted. Nothing was saved")),
+            };
+            screen.println(format!("{}: {source}", file.display()))
+        }
+    }
+}
+
+/// The file gets its name only when it is complete and on disk.
+async fn export(
+    mut settings: Settings,
+    at: &str,
+    identities: &[PathBuf],
+    path: &Path,
+) -> Result<String, Failure> {
+    let target = parse_target(at.trim()).ok_or_else(|| {
+        Failure::refused(format!(
+            "--at {at:?} is not latest, a revision, or a time such as 2026-12-18T03:00:00Z"
+        ))
+    })?;
+    if path.exists() {
+        return Err(Failure::refused(format!("{} exists. Choose another name", path.display())));
+    }
+    let mut keys = Vec::new();
+    for path in identities {
+        let read = if path.as_os_str() == "-" {
+            io::stdin().read_to_end(&mut keys)
+        } else {
+            File::open(path).and_then(|mut file| file.read_to_end(&mut keys))
+        };
+        read.map_err(Failure::file(path))?;
+        keys.push(b'\n');
+    }
+    let names: Vec<_> = identities.iter().map(|path| path.to_string_lossy()).collect();
+    settings.set("AGE_IDENTITIES", names.join(", "));
+    settings.set("AGE_IDENTITIES_TEXT", &*String::from_utf8_lossy(&keys));
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut scratch = tempfile::Builder::new();
+    #[cfg(unix)]
+    scratch.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let scratch = scratch.prefix(".export-").tempdir_in(directory).map_err(Failure::file(directory))?;
+    // Only its owner can read such a file.
+    let part = tempfile::NamedTempFile::new_in(&scratch).map_err(Failure::file(directory))?;
+    let source = etcd_operator_backup::export(&settings, target, part.path()).await?;
+    part.as_file().sync_all().map_err(Failure::file(path))?;
+    part.persist_noclobber(path).map_err(|failed| Failure::file(path)(failed.error))?;
+    Ok(source)
+}

@@ -1,0 +1,60 @@
+//! `kubectl etcd backup schedule`: creates an EtcdSnapshotSchedule with the name of its cluster.
+
+use etcd_operator_api::{
+    Compression, ContinuousBackup, Encryption, EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec,
+    SnapshotRetention,
+};
+use etcd_operator_backup::check_recipients;
+use k8s_openapi::api::core::v1::LocalObjectReference;
+use kube::{ResourceExt as _, api::PostParams};
+
+use super::folder;
+use crate::{
+    args::backup::ScheduleArgs,
+    commands::{suggest, warn_if_no_operator},
+    connect::{GlobalFlags, Kubernetes, request},
+    failure::Failure,
+    output::Screen,
+};
+
+pub(super) async fn run(
+    flags: &GlobalFlags,
+    arguments: &ScheduleArgs,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let mut destination = folder::location(&arguments.to, &arguments.store, arguments.secret.as_deref())?;
+    destination.compression = Some(Compression::Zstd);
+    let recipients: Vec<String> = arguments.recipient.iter().map(|key| key.trim().to_owned()).collect();
+    if !recipients.is_empty() {
+        check_recipients(&recipients)?;
+        destination.encryption = Some(Box::new(Encryption { recipients, secret_ref: None }));
+    }
+    let kubernetes = Kubernetes::open(flags).await?;
+    let cluster = kubernetes.cluster(arguments.arg.cluster.as_deref()).await?;
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let spec = EtcdSnapshotScheduleSpec {
+        cluster_ref: LocalObjectReference { name: name.clone() },
+        schedule: None,
+        time_zone: None,
+        suspend: false,
+        destination,
+        retention: Some(SnapshotRetention { keep_last: None, keep_days: Some(arguments.keep_days) }),
+        verify: None,
+        continuous: arguments.continuous.then(ContinuousBackup::default),
+    };
+    let mut schedule = EtcdSnapshotSchedule::new(&name, spec);
+    schedule.metadata.namespace = Some(namespace.clone());
+    if arguments.dry_run {
+        let manifest = serde_yaml_ng::to_string(&schedule);
+        return screen.write(&manifest.map_err(|error| Failure::refused(error.to_string()))?);
+    }
+    let (api, doing) =
+        (kubernetes.api::<EtcdSnapshotSchedule>(&namespace), format!("creating EtcdSnapshotSchedule {name}"));
+    // An older CRD, which would drop the encryption, refuses an object without spec.schedule.
+    request(doing, api.create(&PostParams::default(), &schedule)).await?;
+    screen.println(format!(
+        "{namespace}/{name}: the schedule is created, and takes its first snapshot now. Follow it with {}",
+        suggest(&kubernetes, "get --watch etcdsnapshotschedule", &cluster)
+    ))?;
+    warn_if_no_operator(&kubernetes, screen).await
+}

@@ -1,0 +1,129 @@
+//! The continuous backup of a schedule: keeps its recorder Pod as core decides, and reads the recorder's report.
+
+use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
+
+use etcd_operator_api::{EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, conditions, labels, names};
+use etcd_operator_core::{
+    kinds::{
+        continuous::{ContinuousView, RecorderPod, RecorderReport, RecorderStep, recorder, step},
+        snapshot::ClusterState,
+    },
+    time::Time,
+};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+
+use super::ScheduleReconciler;
+use crate::{
+    client::error::ApiFailure,
+    convert::{continuous, helper_pod::agent, observed::cluster_state, time::from_api},
+    resources,
+};
+
+/// How long a recorder may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Bytes of an answer. A recorder reports its last twenty spans.
+const LONGEST_ANSWER: u64 = 16 << 10;
+/// Bytes of a problem in the status.
+const LONGEST_MESSAGE: usize = 1_024;
+
+pub(super) fn is_recorder(pod: &Pod) -> bool {
+    pod.annotations().contains_key(labels::RECORDS)
+}
+
+impl ScheduleReconciler {
+    /// Creates or deletes a recorder Pod if that is due. None if nothing is to be recorded. A failure is part of the view,
+    /// because it must not keep the schedule from taking snapshots.
+    pub(super) async fn record(
+        &self,
+        schedule: &EtcdSnapshotSchedule,
+        snapshots: &[Arc<EtcdSnapshot>],
+        now: Time,
+    ) -> Option<ContinuousView> {
+        let runs = schedule.spec.continuous.is_some() && !schedule.spec.suspend;
+        let cluster = runs.then(|| self.cluster(schedule)).flatten();
+        let cluster = cluster.filter(|cluster| cluster_state(cluster) == ClusterState::Formed);
+        let wanted = cluster.as_ref().map(|cluster| {
+            let members = self.0.stores.owned_by::<EtcdMember>(&cluster.uid().unwrap_or_default().into());
+            let image = self.0.image.as_deref().ok_or(resources::BuildError::NoOperatorImage)?;
+            resources::recorder_pod(schedule, cluster, &members, image)
+        });
+        let mut pods = self.pods(schedule);
+        pods.retain(|pod| is_recorder(pod));
+        let view = |pod: &Arc<Pod>| RecorderPod {
+            begun: pod.metadata.creation_timestamp.as_ref().map(from_api).unwrap_or_default(),
+            current: wanted.iter().flatten().any(|wanted| resources::is_as_good(pod, wanted)),
+            agent: agent(pod, cluster.as_deref()),
+        };
+        let views: Vec<RecorderPod> = pods.iter().map(view).collect();
+        let acted = match (step(wanted.is_some(), &views, now), wanted.zip(cluster.as_deref())) {
+            (Some(RecorderStep::Delete(at)), _) => self.0.delete_helper(&pods[at]).await.map(drop),
+            (Some(RecorderStep::Create), Some((Ok(pod), cluster))) => {
+                self.0.create_helper(pod, cluster).await.map(drop)
+            }
+            (Some(RecorderStep::Create), Some((Err(error), _))) => Err(ApiFailure::Other(error.to_string())),
+            _ => Ok(()),
+        };
+        let recovered =
+            cluster?.status.as_ref().and_then(|status| Some(status.recovery.as_ref()?.begun.clone()));
+        let stays = recorder(&views, now);
+        let report = match stays {
+            Some(at) => report(&pods[at]).await,
+            None => {
+                acted.err().map(|failure| Err(format!("its Pod cannot be replaced or created: {failure}")))
+            }
+        };
+        // Only these are sure to have an entry in the catalog.
+        let folder = resources::location_key(&schedule.spec.destination);
+        let bases = snapshots.iter().filter(|snapshot| {
+            snapshot.annotations().contains_key(labels::CONTINUOUS)
+                && resources::location_key(&snapshot.spec.destination) == folder
+        });
+        let newest =
+            bases.clone().filter_map(|snapshot| snapshot.status.as_ref()?.artifact.as_ref()).next_back();
+        let former = bases.clone().filter(|snapshot| snapshot.creation_timestamp() <= recovered);
+        Some(ContinuousView {
+            pod: stays.map(|at| views[at].clone()),
+            report,
+            former: former.filter_map(|snapshot| continuous::base(snapshot)).count(),
+            bases: bases.filter_map(|snapshot| continuous::base(snapshot)).collect(),
+            auth_revision: newest.and_then(|newest| newest.auth_revision).unwrap_or_default().unsigned_abs(),
+            record: schedule
+                .status
+                .as_ref()
+                .and_then(|status| status.continuous.as_ref())
+                .map(continuous::record),
+        })
+    }
+}
+
+/// None while the Pod has no address.
+async fn report(pod: &Pod) -> Option<Result<RecorderReport, String>> {
+    let ip: IpAddr = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
+    let answer = timeout(TIMEOUT, ask(ip)).await.unwrap_or_else(|_| Err("no answer".into()));
+    Some(answer.map_err(|why| {
+        format!(
+            "the operator gets no report from Pod {} at port {}: {why}. Check the Pod and your NetworkPolicies",
+            pod.name_any(),
+            names::RECORDER_PORT
+        )
+    }))
+}
+
+async fn ask(ip: IpAddr) -> Result<RecorderReport, Box<dyn Error + Send + Sync>> {
+    let mut stream = TcpStream::connect((ip, names::RECORDER_PORT)).await?;
+    // Not HTTP/1.0, which the sidecars of service meshes refuse.
+    stream.write_all(b"GET /status HTTP/1.1\r\nhost: recorder\r\nconnection: close\r\n\r\n").await?;
+    let mut answer = String::new();
+    stream.take(LONGEST_ANSWER).read_to_string(&mut answer).await?;
+    let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+    let mut report =
+        continuous::report(serde_json::from_str(body).map_err(|_| "its answer is not a report")?);
+    report.problem = report.problem.map(|problem| conditions::cut(problem, LONGEST_MESSAGE));
+    Ok(report)
+}

@@ -1,0 +1,67 @@
+//! Converts between core's values and the status and reports of a continuous backup.
+//!
+//! Neither names a recovery, which matters only if it could not raise the revision.
+
+use std::time::Duration;
+
+use etcd_operator_api::{self as api, ContinuousStatus, EtcdSnapshot, RestorableWindow};
+use etcd_operator_core::kinds::{
+    continuous::{ContinuousRecord, RecorderReport},
+    windows::{Base, Point, Span},
+};
+
+use crate::convert::time::{from_api, to_api};
+
+fn spans(windows: &[RestorableWindow]) -> Vec<Span> {
+    let span = |window: &RestorableWindow| {
+        Some(Span {
+            cluster: window.cluster_id.parse().ok()?,
+            recovery: 0,
+            from: Point { revision: window.from_revision, time: from_api(&window.from) },
+            to: Point { revision: window.to_revision, time: from_api(&window.to) },
+        })
+    };
+    windows.iter().filter_map(span).collect()
+}
+
+pub(crate) fn report(report: api::RecorderReport) -> RecorderReport {
+    RecorderReport {
+        recorded: spans(&report.recorded),
+        lag: Duration::from_millis(report.lag_milliseconds),
+        auth_revision: report.auth_revision,
+        problem: report.problem,
+    }
+}
+
+/// None unless the snapshot is stored, and good.
+pub(crate) fn base(snapshot: &EtcdSnapshot) -> Option<Base> {
+    let status = snapshot.status.as_ref()?;
+    let artifact = status.artifact.as_ref().filter(|artifact| !artifact.corrupt_alarm)?;
+    // The status has whole seconds, and the window must not begin before the snapshot.
+    let time = from_api(status.completed_at.as_ref()?) + Duration::from_secs(1);
+    let point = Point { revision: artifact.revision?, time };
+    Some(Base { cluster: artifact.cluster_id.as_ref()?.parse().ok(), recovery: 0, point })
+}
+
+pub(crate) fn record(status: &ContinuousStatus) -> ContinuousRecord {
+    ContinuousRecord {
+        windows: spans(&status.windows),
+        lag: Duration::from_secs(status.lag_seconds.unsigned_abs()),
+        observed: from_api(&status.observed_at),
+    }
+}
+
+pub(crate) fn status(record: &ContinuousRecord) -> ContinuousStatus {
+    let window = |span: &Span| RestorableWindow {
+        cluster_id: span.cluster.to_string(),
+        from: to_api(span.from.time),
+        to: to_api(span.to.time),
+        from_revision: span.from.revision,
+        to_revision: span.to.revision,
+    };
+    ContinuousStatus {
+        windows: record.windows.iter().map(window).collect(),
+        lag_seconds: i64::try_from(record.lag.as_millis().div_ceil(1_000)).unwrap_or(i64::MAX),
+        observed_at: to_api(record.observed),
+    }
+}

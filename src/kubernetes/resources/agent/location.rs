@@ -1,0 +1,81 @@
+//! Tells the agent where backups are, and gives it the credentials and keys for them.
+
+use etcd_operator_api::{RestoreTarget, SnapshotLocation, names};
+use k8s_openapi::api::core::v1::LocalObjectReference;
+
+use super::ContainerInputs;
+use crate::resources::volumes;
+
+/// Where the Secret with age's private keys is mounted.
+const PRIVATE_KEYS: &str = "/etc/age";
+
+impl ContainerInputs {
+    /// A volume is mounted at `path`.
+    pub(super) fn location(&mut self, location: &SnapshotLocation, path: &str, read_only: bool) {
+        for (name, value) in location.variables() {
+            self.set(name, value);
+        }
+        // The CRD allows exactly one of these.
+        if let Some(s3) = &location.s3
+            && let Some(secret) = self.secret_or_account(Some(&s3.credentials_secret_ref))
+        {
+            self.secret("AWS_ACCESS_KEY_ID", secret, "AWS_ACCESS_KEY_ID", false);
+            self.secret("AWS_SECRET_ACCESS_KEY", secret, "AWS_SECRET_ACCESS_KEY", false);
+            self.secret("AWS_SESSION_TOKEN", secret, "AWS_SESSION_TOKEN", true);
+            self.secret("S3_CA", secret, "ca.crt", true);
+        }
+        if let Some(azure) = &location.azure {
+            if let Some(secret) = self.secret_or_account(azure.credentials_secret_ref.as_ref()) {
+                self.secret("AZURE_STORAGE_KEY", secret, "AZURE_STORAGE_KEY", true);
+                self.secret("AZURE_STORAGE_SAS_TOKEN", secret, "AZURE_STORAGE_SAS_TOKEN", true);
+                self.secret("STORE_CA", secret, "ca.crt", true);
+            } else {
+                self.labels.insert("azure.workload.identity/use".to_owned(), "true".to_owned());
+            }
+        }
+        if let Some(gcs) = &location.gcs {
+            if let Some(secret) = self.secret_or_account(gcs.credentials_secret_ref.as_ref()) {
+                self.secret("GOOGLE_SERVICE_ACCOUNT_KEY", secret, "credentials.json", false);
+                self.secret("STORAGE_EMULATOR_HOST", secret, "endpoint", true);
+                self.secret("STORE_CA", secret, "ca.crt", true);
+            } else {
+                self.set("GCS_WORKLOAD_IDENTITY", "true");
+            }
+        }
+        if let Some(pvc) = &location.pvc {
+            self.set("PVC_MOUNT_PATH", path);
+            // Unless the claim is read-only, the kubelet changes the group of every file to fsGroup, even for a read-only mount.
+            self.mount(volumes::pvc("snapshots", pvc.claim_name.clone(), read_only), path, read_only);
+        }
+    }
+
+    /// The name of the Secret. Without one, the Pod runs as the ServiceAccount, and the platform adds a token.
+    fn secret_or_account<'a>(&mut self, reference: Option<&'a LocalObjectReference>) -> Option<&'a str> {
+        let secret = reference.map(|secret| secret.name.as_str()).filter(|name| !name.is_empty());
+        self.account = secret.is_none().then(|| names::BACKUP_ACCOUNT.to_owned());
+        secret
+    }
+
+    /// Only for a Pod that reads a backup. The Secret is optional, so that the agent can say that it is missing.
+    pub(super) fn private_keys(&mut self, location: &SnapshotLocation) {
+        let Some(secret) = location.encryption.as_ref().and_then(|age| age.secret_ref.as_ref()) else {
+            return;
+        };
+        let mut volume = volumes::secret("age", secret.name.clone(), None);
+        volume.secret.iter_mut().for_each(|source| source.optional = Some(true));
+        self.mount(volume, PRIVATE_KEYS, true);
+        self.set("AGE_IDENTITIES", PRIVATE_KEYS);
+        self.set("AGE_SECRET", &secret.name);
+    }
+
+    pub(super) fn target(&mut self, target: &RestoreTarget) {
+        let point = match (&target.time, target.revision) {
+            (Some(time), _) => time.0.to_string(),
+            (_, Some(revision)) => revision.to_string(),
+            _ => "latest".to_owned(),
+        };
+        self.set("RESTORE_TARGET", point);
+        self.set("RESTORE_ALLOW_EMPTY", target.allow_empty.to_string());
+        self.set("RESTORE_CLUSTER", target.cluster.clone().unwrap_or_default());
+    }
+}

@@ -1,0 +1,98 @@
+//! Builds the Pod that records a cluster's writes for a continuous backup.
+
+use std::sync::Arc;
+
+use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, labels, names};
+use k8s_openapi::{
+    api::core::v1::{EmptyDirVolumeSource, EnvVar, EnvVarSource, ObjectFieldSelector, Pod, Toleration},
+    apimachinery::pkg::api::resource::Quantity,
+};
+use kube::ResourceExt;
+use serde_json::json;
+use sha1::{Digest as _, Sha1};
+
+use super::{ContainerInputs, Precedence, SNAPSHOTS, agent_pod, sizing, with_helper_spec};
+use crate::resources::{BuildError, Owner, volumes};
+
+/// Where segments wait for their upload.
+const SPOOL: &str = "/spool";
+/// The agent stops at 512 MiB. The rest is for one more segment and the logs.
+const SPOOL_LIMIT: &str = "1Gi";
+
+/// Names the cluster's last recovery, which keeps the cluster ID and may reuse revisions. 0 without one.
+pub(super) fn recovery(cluster: &EtcdCluster) -> i64 {
+    let recovery = cluster.status.as_ref().and_then(|status| status.recovery.as_ref());
+    recovery.map_or(0, |recovery| recovery.begun.0.as_second())
+}
+
+/// Names the chains that this schedule continues and deletes from.
+pub(super) fn timeline(schedule: &str, cluster: &EtcdCluster) -> String {
+    let id = cluster.status.as_ref().and_then(|status| status.cluster_id.as_deref()).unwrap_or_default();
+    format!("{id}.{}_{schedule}", recovery(cluster))
+}
+
+/// Whether the recorder `pod` can stay in place of `wanted`. A new Pod would lose the spool, and one member leads to all.
+pub(crate) fn is_as_good(pod: &Pod, wanted: &Pod) -> bool {
+    let [own, other] =
+        [pod, wanted].map(|pod| pod.annotations().get(labels::RECORDS).map_or("", String::as_str));
+    let (mut own, mut other) = (own.split(' '), other.split(' '));
+    own.next() == other.next()
+        && (own.clone().eq(other.clone()) || own.any(|member| other.clone().any(|name| name == member)))
+}
+
+/// The recorder of `schedule`.
+///
+/// # Errors
+/// If the schedule was not read from the API server.
+pub(crate) fn recorder_pod(
+    schedule: &EtcdSnapshotSchedule,
+    cluster: &EtcdCluster,
+    members: &[Arc<EtcdMember>],
+    image: &str,
+) -> Result<Pod, BuildError> {
+    let owner = Owner::of(schedule)?;
+    let mut inputs = ContainerInputs::default();
+    inputs.etcd(cluster, members);
+    inputs.location(&schedule.spec.destination, SNAPSHOTS, false);
+    inputs.set("TIMELINE", timeline(owner.name, cluster));
+    if let Some(seconds) = schedule.spec.continuous.as_ref().and_then(|own| own.interval_seconds) {
+        inputs.set("SEGMENT_SECONDS", seconds.to_string());
+    }
+    inputs.set("STATUS_PORT", names::RECORDER_PORT.to_string());
+    let ip = ObjectFieldSelector { field_path: "status.podIP".to_owned(), api_version: None };
+    let value_from = Some(EnvVarSource { field_ref: Some(ip), ..Default::default() });
+    inputs.env.push(EnvVar { name: "STATUS_IP".to_owned(), value: None, value_from });
+    inputs.set("SPOOL_DIR", SPOOL);
+    inputs.mount(volumes::empty_dir("spool", EmptyDirVolumeSource::default()), SPOOL, false);
+
+    let name = names::recorder_pod(owner.name, rand::random());
+    let mut pod = agent_pod(&owner, name, inputs, "record", cluster, image);
+    // Else a LimitRange may add a lower limit. The spool is usually empty.
+    let mut resources = sizing::current(&pod);
+    for (amounts, amount) in [(&mut resources.requests, "64Mi"), (&mut resources.limits, SPOOL_LIMIT)] {
+        amounts.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), Quantity(amount.to_owned()));
+    }
+    sizing::resize(&mut pod, &resources);
+    // Kubernetes would leave it on a lost node for five minutes, and by then an API server has compacted the history. For
+    // each taint, the first toleration that matches counts.
+    let briefly = ["not-ready", "unreachable"].map(|taint| Toleration {
+        key: Some(format!("node.kubernetes.io/{taint}")),
+        operator: Some("Exists".to_owned()),
+        effect: Some("NoExecute".to_owned()),
+        toleration_seconds: Some(10),
+        value: None,
+    });
+    pod.spec.get_or_insert_default().tolerations.get_or_insert_default().splice(..0, briefly);
+    let mut pod = with_helper_spec(pod, cluster, Precedence::Spec);
+    let mut spec = pod.spec.clone().unwrap_or_default();
+    spec.containers
+        .iter_mut()
+        .flat_map(|agent| &mut agent.env)
+        .for_each(|env| env.retain(|own| own.name != "ETCD_ENDPOINTS"));
+    let digest = Sha1::digest(json!([spec, pod.metadata.labels]).to_string());
+    let hash: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    let words: Vec<String> =
+        [hash].into_iter().chain(members.iter().map(|member| member.name_any())).collect();
+    pod.annotations_mut().insert(labels::RECORDS.to_owned(), words.join(" "));
+    Ok(pod)
+}

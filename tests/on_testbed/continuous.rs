@@ -1,0 +1,147 @@
+//! A continuous, encrypted backup that one command sets up, and new clusters that start from its folder.
+
+use std::time::Duration;
+
+use etcd_operator_api::{
+    EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, conditions, labels,
+};
+use etcd_operator_testbed::{ObjectStore, eventually, object};
+use k8s_openapi::api::{core::v1::Secret, events::v1::Event};
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::{ListParams, Patch, PatchParams};
+use serde_json::{Value, json};
+
+use crate::backup::create;
+use crate::plugin::plugin;
+use crate::support::converged::converged;
+use crate::support::{LIMIT, SETTLE, Scene, VERSION, etcd, snapshots, tls};
+
+const KEY: &str = include_str!("../fixtures/age/old.txt");
+
+async fn run(scene: &Scene, line: &str) -> String {
+    let (result, text) = plugin(scene, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()).await;
+    assert_eq!(result.unwrap(), 0, "{line}: {text}");
+    println!("$ kubectl etcd {line}\n{text}");
+    text
+}
+
+async fn status(scene: &Scene, what: &str, test: impl Fn(&EtcdSnapshotScheduleStatus) -> bool) {
+    let passes = |schedule: Option<&EtcdSnapshotSchedule>| {
+        let status = schedule.and_then(|schedule| schedule.status.clone()).unwrap_or_default();
+        if test(&status) { Ok(()) } else { Err(format!("{status:?}")) }
+    };
+    object(scene.api::<EtcdSnapshotSchedule>(), "db", what, LIMIT, passes).await.unwrap();
+}
+
+/// Backs up the cluster `db`, and returns when there is a window.
+pub(crate) async fn back_up(scene: &Scene, store: &ObjectStore) {
+    create::<Secret>(scene, json!({"metadata": {"name": "age"}, "stringData": {"key.txt": KEY}})).await;
+    let (endpoint, recipient) =
+        (store.endpoint(), KEY.split_whitespace().find(|word| word.starts_with("age1")).unwrap());
+    let flags =
+        format!("--endpoint {endpoint} --secret s3 --keep-days 7 --recipient {recipient} --continuous");
+    run(scene, &format!("backup schedule db --to s3://{}/prod {flags}", ObjectStore::BUCKET)).await;
+    status(scene, "there is a window", |status| {
+        status.continuous.as_ref().is_some_and(|own| own.windows.len() == 1)
+            && conditions::is_true(&status.conditions, conditions::READY)
+    })
+    .await;
+}
+
+/// The source for a target in that backup.
+pub(crate) fn source(store: &ObjectStore, key: &str, target: Value) -> Value {
+    let mut source = snapshots::location(store, key);
+    source["encryption"] = json!({"secretRef": {"name": "age"}});
+    source["target"] = target;
+    source
+}
+
+/// A time between the writes before this call and those after it. Marks are a second apart, and the API has whole seconds.
+pub(crate) async fn moment() -> Timestamp {
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap()
+}
+
+async fn keys(scene: &Scene, cluster: &str) -> Value {
+    etcd::ask(scene, cluster, &["get", "--prefix", ""]).await.unwrap()["kvs"].clone()
+}
+
+#[tokio::test]
+async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_empty() {
+    // What works with certificates works without.
+    tls::on();
+    let mut scene = Scene::without_operator("continuous").await;
+    let store = snapshots::prepare(&scene).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    let restored = |name: &str, source: Value| {
+        let spec = json!({"version": VERSION, "replicas": 1, "bootstrap": {"restore": {"source": source}}});
+        serde_json::from_value::<EtcdCluster>(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+    };
+    // The same manifest serves before and after a disaster.
+    scene.create(&restored("db", source(&store, "prod", json!({"latest": true, "allowEmpty": true})))).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    back_up(&scene, &store).await;
+
+    etcd::ask(&scene, "db", &["put", "kept", "1"]).await.unwrap();
+    let (before, time) = (keys(&scene, "db").await, moment().await);
+    etcd::ask(&scene, "db", &["del", "kept"]).await.unwrap();
+    let last = etcd::ask(&scene, "db", &["put", "later", "1"]).await.unwrap()["header"]["revision"].clone();
+
+    // The next snapshot gets a sample restore through the segments, and a recorder that is replaced leaves no gap.
+    let api = scene.api::<EtcdSnapshotSchedule>();
+    let edit = json!({"spec": {"verify": {}, "continuous": {"intervalSeconds": 1},
+        "destination": {"encryption": {"secretRef": {"name": "age"}}}}});
+    api.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
+    let folder = store.file("prod").display().to_string();
+    eventually("the folder has every write", LIMIT, async || {
+        let listed: Value =
+            serde_json::from_str(&run(&scene, &format!("backup list {folder} -o json")).await).unwrap();
+        if listed["windows"][0]["toRevision"] == last { Ok(()) } else { Err(listed.to_string()) }
+    })
+    .await
+    .unwrap();
+    let soon = Patch::Merge(json!({"status": {"nextScheduleTime": Timestamp::now()}}));
+    api.patch_status("db", &PatchParams::default(), &soon).await.unwrap();
+
+    scene.create(&restored("copy", source(&store, "prod", json!({"time": time})))).await;
+    converged(&scene, "copy", 1, LIMIT).await;
+    assert_eq!(keys(&scene, "copy").await, before);
+    eventually("an Event says what was restored", SETTLE, async || {
+        let events = scene.api::<Event>().list(&ListParams::default()).await.unwrap().items;
+        let notes: Vec<String> = events.into_iter().filter_map(|event| event.note).collect();
+        notes.iter().any(|note| note.starts_with("revision 2 (")).then_some(()).ok_or(notes.join("\n"))
+    })
+    .await
+    .unwrap();
+    let snapshots = scene.api::<EtcdSnapshot>().list(&ListParams::default()).await.unwrap().items;
+    let [first, second] = &snapshots[..] else { panic!("{snapshots:?}") };
+    assert!(first.annotations().contains_key(labels::UNSCHEDULED));
+    status(&scene, "the second snapshot is verified", |status| {
+        assert_eq!(status.failed_verification, None);
+        status.last_verified.as_ref().is_some_and(|verified| verified.name == second.name_any())
+    })
+    .await;
+
+    let scratch = tempfile::tempdir().unwrap();
+    let (file, key) =
+        (scratch.path().join("out.db"), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/age/old.txt"));
+    run(&scene, &format!("backup export {folder} {} --at 3 -i {key}", file.display())).await;
+    run(&scene, &format!("snapshot status {}", file.display())).await;
+    assert_eq!(
+        run(&scene, &format!("backup list {folder}")).await.matches("/db").count(),
+        3,
+        "two snapshots, one window"
+    );
+
+    api.patch("db", &PatchParams::default(), &Patch::Merge(json!({"spec": {"continuous": null}})))
+        .await
+        .unwrap();
+    eventually("only the two members are left", LIMIT, async || {
+        let pods: Vec<String> = scene.pods().await.iter().map(|pod| pod.name_any()).collect();
+        if pods.len() == 2 { Ok(()) } else { Err(pods.join(" ")) }
+    })
+    .await
+    .unwrap();
+    scene.finish().await;
+}
