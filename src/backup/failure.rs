@@ -1,5 +1,7 @@
 //! The error type of this crate.
 
+use std::{io, path::Path};
+
 /// Why a command failed. The text ends up in a status condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -9,4 +11,9 @@ pub enum Failure {
     /// Every further attempt would fail too.
     #[error("{0}")]
     Permanent(String),
+}
+
+/// For an operation on a local file.
+pub(crate) fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
+    Failure::Transient(format!("cannot {what} {}: {error}", path.display()))
 }

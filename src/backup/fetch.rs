@@ -1,12 +1,12 @@
 //! Copies a stored snapshot to a local file, unpacked and checked.
 
-use std::{io, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use futures::StreamExt;
 use tokio::io::AsyncWriteExt;
 
 use crate::{
-    failure::Failure,
+    failure::{Failure, failure},
     integrity::{IntegrityCheck, IntegrityError},
     location::{
         Location,
@@ -22,10 +22,6 @@ pub(crate) struct Fetched {
     pub(crate) source: String,
     /// Whether it ends with etcd's hash.
     pub(crate) has_hash: bool,
-}
-
-pub(crate) fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::Transient(format!("cannot {what} {}: {error}", path.display()))
 }
 
 /// Fails if the snapshot is damaged, or has another checksum than the `recorded` one.

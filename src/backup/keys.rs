@@ -13,11 +13,11 @@ use crate::{failure::Failure, settings::Settings};
 /// The first bytes of an encrypted file.
 pub(crate) const MAGIC: &[u8] = b"age-encryption.org/";
 
-/// The words of a key file that begin with `prefix`. Keys are ASCII, so this also reads the UTF-16 that PowerShell writes.
-fn words(content: &[u8], prefix: &str) -> Vec<String> {
+/// The private keys in a key file. Keys are ASCII, so this also reads the UTF-16 that PowerShell writes.
+fn private_keys(content: &[u8]) -> Vec<String> {
     let text: String =
         content.iter().filter(|byte| (1..128).contains(*byte)).map(|byte| char::from(*byte)).collect();
-    text.split_whitespace().filter(|word| word.starts_with(prefix)).map(str::to_owned).collect()
+    text.split_whitespace().filter(|word| word.starts_with("AGE-SECRET-KEY-")).map(str::to_owned).collect()
 }
 
 /// Checks public keys as a backup would use them.
@@ -69,7 +69,7 @@ impl Identities {
             Some(text) => vec![text.into()],
             None => files(Path::new(&paths)).into_iter().filter_map(|file| fs::read(file).ok()).collect(),
         };
-        for word in contents.iter().flat_map(|content| words(content, "AGE-SECRET-KEY-")) {
+        for word in contents.iter().flat_map(|content| private_keys(content)) {
             if let Ok(key) = word.parse::<age::x25519::Identity>() {
                 public.push(key.to_public().to_string());
                 keys.push(Box::new(key));
@@ -120,7 +120,7 @@ mod tests {
         let text = "# public key: age1abc\r\n  AGE-SECRET-KEY-1ABC \r\n";
         let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for content in [text.as_bytes(), "\u{feff}AGE-SECRET-KEY-1ABC".as_bytes(), &utf16] {
-            assert_eq!(words(content, "AGE-SECRET-KEY-"), ["AGE-SECRET-KEY-1ABC"]);
+            assert_eq!(private_keys(content), ["AGE-SECRET-KEY-1ABC"]);
         }
     }
 }

@@ -16,8 +16,8 @@ use crate::{
     catalog::Catalog,
     dry_run::dry_run,
     export::{self, parse_target},
-    failure::Failure,
-    fetch::{Fetched, failure, fetch},
+    failure::{Failure, failure},
+    fetch::{Fetched, fetch},
     location,
     revision::Revisions,
     settings::{env, optional, program, required},
@@ -106,7 +106,7 @@ fn exists(path: &Path) -> Result<bool, Failure> {
     path.try_exists().map_err(|error| failure("check", path, &error))
 }
 
-fn remove(path: &Path) -> Result<(), Failure> {
+pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(failure("remove", path, &error)),

@@ -181,10 +181,7 @@ impl Segment {
 }
 
 /// Decodes an unpacked body, which must have exactly the revisions that its header names.
-pub(crate) fn changes(
-    header: &Header,
-    body: Bytes,
-) -> Result<(Vec<Change>, BTreeMap<i64, i64>), &'static str> {
+fn changes(header: &Header, body: Bytes) -> Result<(Vec<Change>, BTreeMap<i64, i64>), &'static str> {
     const DAMAGED: &str = "its events are damaged";
     let body = Body::decode(body).map_err(|_| DAMAGED)?;
     let mut changes = Vec::<Change>::with_capacity(body.events.len());

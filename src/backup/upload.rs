@@ -104,10 +104,7 @@ impl Upload<'_> {
             sink.write(rest).await?;
             // An attempt on a lost node may end late, and must not replace the entry of the one that has succeeded.
             if destination.location.find().await?.is_some() {
-                let uri = &entry.artifact.uri;
-                return Err(Failure::Transient(format!(
-                    "{uri} was created by another writer during the snapshot"
-                )));
+                return Err(location::created_meanwhile(&entry.artifact.uri));
             }
             let listed = async { entry.write(&*location::folder(env()).await?, &destination.file).await };
             match listed.await {

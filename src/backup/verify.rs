@@ -5,7 +5,6 @@
 //! because its errors contain stored values. There is no timeout here: the operator deletes a Pod that takes too long.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -14,9 +13,9 @@ use crate::{
     catalog::{Catalog, chains::unusable, entry::Entry, plan::Plan},
     export,
     failure::Failure,
-    fetch::{Fetched, failure, fetch},
+    fetch::{Fetched, fetch},
     local_etcd,
-    restore::restore_from,
+    restore::{remove, restore_from},
     settings::{env, number, optional, required},
     upload::Destination,
 };
@@ -37,11 +36,8 @@ pub(crate) async fn verify() -> Result<String, Failure> {
 /// Starts etcd on what `obtain` writes, and returns where that is from.
 async fn run(obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>) -> Result<String, Failure> {
     let data = PathBuf::from(required("ETCD_DATA_DIR")?);
-    let member = data.join("member");
     // Left by the check before, or by an earlier attempt.
-    if member.exists() {
-        fs::remove_dir_all(&member).map_err(|error| failure("remove", &member, &error))?;
-    }
+    remove(&data.join("member"))?;
     let source = restore_from(&data, async |path| obtain(path).await.map(Some)).await?.unwrap_or_default();
     local_etcd::start_and_check(&data, number("ETCD_CLIENT_PORT")?, &source, async { Ok(()) }).await?;
     Ok(source)

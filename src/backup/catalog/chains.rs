@@ -97,7 +97,7 @@ fn in_place(header: &Header, chain: &str, number: u64) -> Result<(), &'static st
 }
 
 /// A failure is permanent if the segment is missing or damaged.
-pub(crate) async fn header(folder: &dyn Folder, chain: &str, number: u64) -> Result<Header, Failure> {
+async fn header(folder: &dyn Folder, chain: &str, number: u64) -> Result<Header, Failure> {
     let head = folder.get(&segment::path(chain, number), HEAD).await?;
     let header = head.ok_or(MISSING).and_then(|head| Header::parse(&head));
     let header = header.and_then(|(header, _)| in_place(&header, chain, number).map(|()| header));

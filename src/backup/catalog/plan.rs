@@ -74,13 +74,18 @@ impl Catalog {
         Failure::Transient(format!("{} {why}", self.uri()))
     }
 
+    /// The last break in a chain, as a further sentence of a refusal.
+    fn last_break(&self) -> String {
+        self.chains.breaks.last().map(|problem| format!(". {problem}")).unwrap_or_default()
+    }
+
     fn outside(&self, target: &str) -> Failure {
         let mut has: Vec<String> =
             self.windows().iter().rev().take(SHOWN).map(|(_, window)| describe(window)).collect();
         if has.is_empty() {
             has.push("no continuous backup with a snapshot".to_owned());
         }
-        let broken = self.chains.breaks.last().map(|problem| format!(". {problem}")).unwrap_or_default();
+        let broken = self.last_break();
         self.refusal(&format!(
             "does not have {target}. It has {}{broken}. See `kubectl etcd backup list`",
             has.join(", and ")
@@ -146,7 +151,7 @@ impl Catalog {
         }
         let end = run.map_or(newest.base().point, |run| run.span.to);
         let cut_off = latest.cut_off.map(|at| {
-            let broken = self.chains.breaks.last().map(|problem| format!(". {problem}")).unwrap_or_default();
+            let broken = self.last_break();
             format!("no snapshot precedes {}{broken}", describe(&spans[at]))
         });
         let hidden = cut_off.or_else(|| self.chains.damaged_end.clone());

@@ -15,6 +15,7 @@ use object_store::{
 use super::{
     Chunks, Location, Metadata, Sink,
     client::{Provider, with_cause},
+    created_meanwhile,
 };
 use crate::failure::Failure;
 
@@ -148,9 +149,7 @@ impl Sink for Upload {
         let Self { upload, object: Object { uri, file, store, uploads } } = *self;
         if uploads.is_none() && store.head(&file).await.is_ok() {
             let _ = upload.abort().await;
-            return Err(Failure::Transient(format!(
-                "{uri} was created by another writer during the snapshot"
-            )));
+            return Err(created_meanwhile(uri));
         }
         let done = upload.finish().await;
         done.map(drop)

@@ -9,7 +9,7 @@ mod proxy;
 mod s3;
 pub(crate) mod volume;
 
-use std::sync::Arc;
+use std::{fmt::Display, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -96,6 +96,11 @@ pub(crate) trait Folder: Send + Sync {
 
     /// Deletes a file, if it exists.
     async fn remove(&self, path: &str) -> Result<(), Failure>;
+}
+
+/// For a file that has appeared while the snapshot of that name was written.
+pub(crate) fn created_meanwhile(file: impl Display) -> Failure {
+    Failure::Transient(format!("{file} was created by another writer during the snapshot"))
 }
 
 enum Kind {

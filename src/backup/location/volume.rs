@@ -21,7 +21,7 @@ use tokio::{
 pub(super) use self::directory::Directory;
 use crate::{
     failure::Failure,
-    location::{Chunks, Location, Metadata, Sink},
+    location::{Chunks, Location, Metadata, Sink, created_meanwhile},
 };
 
 /// Bytes that are read at once.
@@ -224,10 +224,7 @@ impl PartialFile {
         sync(&mut self.file).await.map_err(failed)?;
         // The name may have been taken meanwhile, and then the marker must not claim that file.
         if fs::try_exists(&self.path).await.map_err(failed)? {
-            return Err(Failure::Transient(format!(
-                "{} was created by another writer during the snapshot",
-                self.path.display()
-            )));
+            return Err(created_meanwhile(self.path.display()));
         }
         self.write_marker(checksum).await?;
         publish(&self.part, &self.path).await.map_err(failed)?;

@@ -5,7 +5,10 @@ use std::{cell::RefCell, collections::VecDeque, fs, path::PathBuf};
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use crate::{failure::Failure, fetch::failure, segment::Segment};
+use crate::{
+    failure::{Failure, failure},
+    segment::Segment,
+};
 
 /// Bytes at which the recorder stops watching. etcd then holds the history, until it compacts.
 const LIMIT: u64 = 512 << 20;

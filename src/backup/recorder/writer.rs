@@ -166,13 +166,15 @@ impl<'a> Writer<'a> {
     /// next watch brings its events again.
     pub(super) fn interrupt(&mut self) -> Result<(), Failure> {
         if self.newest != self.header.last {
-            *self = Self::open(
-                self.config,
-                self.spool,
-                Header { last: self.header.after, ..self.header.clone() },
-            );
+            self.discard();
         }
         if self.due().is_some() { self.seal() } else { Ok(()) }
+    }
+
+    /// Begins the open segment again, without its events and marks.
+    fn discard(&mut self) {
+        *self =
+            Self::open(self.config, self.spool, Header { last: self.header.after, ..self.header.clone() });
     }
 
     fn seal(&mut self) -> Result<(), Failure> {
@@ -189,8 +191,7 @@ impl<'a> Writer<'a> {
             }
             Err(failure) => {
                 // Its body is gone, so it must not be sealed again.
-                *self =
-                    Self::open(self.config, self.spool, Header { last: header.after, ..self.header.clone() });
+                self.discard();
                 Err(failure)
             }
         }

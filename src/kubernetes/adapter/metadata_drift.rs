@@ -50,7 +50,7 @@ impl Repair {
             } else {
                 "another record"
             };
-            entries.push(format!("{what} ({})", volume_record::digest(&change.to_string())));
+            entries.push(format!("{what} ({})", resources::digest(&change.to_string())));
         }
         if let Some(change) = labelled.and_then(|wanted| metadata::metadata(live, wanted)) {
             json_patch::merge(&mut whole, &change);

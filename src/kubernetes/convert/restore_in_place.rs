@@ -34,7 +34,7 @@ fn hash<const N: usize>(text: &str) -> [u8; N] {
 }
 
 fn source_hash(request: &RestoreInPlace) -> String {
-    format!("{:016x}", u64::from_be_bytes(hash(&json!(request.source).to_string())))
+    resources::digest(&json!(request.source).to_string())
 }
 
 /// What the spec asks for. `snapshot` is the EtcdSnapshot that [`saves`] names.

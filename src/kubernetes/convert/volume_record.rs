@@ -5,22 +5,16 @@ use etcd_operator_core::ids::ClusterId;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use serde_json::json;
-use sha1::{Digest as _, Sha1};
 
 use crate::{
     convert::restore_in_place,
     resources::{self, owners},
 };
 
-/// A short hash of a text that may be long.
-pub(crate) fn digest(text: &str) -> String {
-    Sha1::digest(text.as_bytes()).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The snapshot that the cluster begins with, as its volumes record it.
 pub(crate) fn restore_source(cluster: &EtcdCluster) -> Option<String> {
     let restore = cluster.spec.bootstrap.as_ref()?.restore.as_ref()?;
-    Some(digest(&json!(restore.source).to_string()))
+    Some(resources::digest(&json!(restore.source).to_string()))
 }
 
 fn is_staged(member: &EtcdMember, cluster: &EtcdCluster) -> bool {

@@ -8,6 +8,7 @@ pub mod additional_metadata;
 mod address;
 mod agent;
 pub mod certificate;
+mod digest;
 pub mod flags;
 mod joiner;
 mod member;
@@ -49,6 +50,7 @@ pub use agent::{
     sample::verification_pod,
     snapshot_pod,
 };
+pub(crate) use digest::digest;
 pub(crate) use member::named_member;
 pub use member::{NewMember, member, with_part};
 pub(crate) use pod::safe_to_evict;

@@ -5,7 +5,7 @@ use std::fs;
 use crate::{
     bucket::Store,
     server::{Server, version},
-    support::{Env, Folder, agent, fill, restore, save, shell, volume, with},
+    support::{Env, Folder, fill, restore, restores, save, save_prefix, shell, volume, with},
 };
 
 /// What the restore says, and whether it has left data.
@@ -27,10 +27,7 @@ async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry()
     fill(&server, 3).await;
     // As an earlier release has stored it, beside the keys of a prefix.
     save(&server, &place, "z-plain", "uid-1").unwrap();
-    let prefix = [("KEY_PREFIX", "/registry/"), ("SNAPSHOT_NAME", "keys"), ("SNAPSHOT_UID", "uid-2")];
-    let mut prefix = prefix.map(|(name, value)| (name, value.to_owned())).to_vec();
-    prefix.push(("ETCD_ENDPOINTS", format!("http://{}", server.client)));
-    assert!(agent("save-prefix", &[prefix, place.clone()]).status.success());
+    save_prefix(&server, &place, "keys", "uid-2").unwrap();
     chooses(&place, "z-plain.db");
     fs::remove_dir_all(folder.0.join("catalog")).unwrap();
     chooses(&place, "z-plain.db");
@@ -47,7 +44,7 @@ async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry()
     chooses(&place, "a.db");
 
     let by_time = with(place.clone(), "RESTORE_TARGET", "2026-01-01T03:00:00Z");
-    let said = restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), &by_time).unwrap();
+    let said = restores(&by_time).unwrap();
     assert!(said.contains("/nightly-20260101-0300.db ("), "{said}");
 
     // An older snapshot, or one of another cluster, is never taken in silence.
@@ -68,7 +65,7 @@ async fn only_a_folder_that_was_read_and_has_nothing_is_empty() {
     let (said, has_data) = latest(&store.at("prod")).unwrap();
     assert!(said.contains("starts empty") && !has_data, "{said}");
     let strict = with(store.at("prod"), "RESTORE_TARGET", "latest");
-    let refused = restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), &strict).unwrap_err();
+    let refused = restores(&strict).unwrap_err();
     assert!(refused.contains("s3://backups/prod/ has no snapshot"), "{refused}");
     for (name, value) in [("S3_BUCKET", "missing"), ("AWS_SECRET_ACCESS_KEY", "guessed")] {
         let refused = latest(&with(store.at("prod"), name, value)).unwrap_err();

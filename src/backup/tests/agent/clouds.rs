@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::{
     continuous::{Recorder, put, read, restored, save_base},
     server::{Server, version},
-    support::{Env, Folder, check, delete, fill_with, restore, save, shell, with},
+    support::{Env, Folder, changed, check, delete, fill_with, restore, save, shell, with},
 };
 
 /// The account of Azurite, with the key that its manual gives.
@@ -43,10 +43,6 @@ impl Drop for Emulator {
 
 fn tools() -> PathBuf {
     shell(env!("CARGO_MANIFEST_DIR").as_ref(), "../../hack/tools --print-dir").trim().into()
-}
-
-fn place(variables: &[(&'static str, &str)]) -> Env {
-    variables.iter().map(|(name, value)| (*name, (*value).to_owned())).collect()
 }
 
 /// Everything that the agent does with a store. `uri` is that of the bucket.
@@ -95,12 +91,15 @@ async fn azure_takes_an_account_key_or_a_sas_token() {
     let made = Command::new("node").args(["-e", &script]).current_dir(azurite).output().unwrap();
     let url = String::from_utf8_lossy(&made.stdout);
     let token = url.split_once('?').unwrap_or_else(|| panic!("{made:?}")).1;
-    let store = place(&[
-        ("SNAPSHOT_DEST_KIND", "azure"),
-        ("AZURE_ACCOUNT", account),
-        ("AZURE_CONTAINER", "backups"),
-        ("AZURE_ENDPOINT", &endpoint),
-    ]);
+    let store = changed(
+        Env::new(),
+        &[
+            ("SNAPSHOT_DEST_KIND", "azure"),
+            ("AZURE_ACCOUNT", account),
+            ("AZURE_CONTAINER", "backups"),
+            ("AZURE_ENDPOINT", &endpoint),
+        ],
+    );
     serves_as_a_store(
         &with(store.clone(), "AZURE_STORAGE_KEY", &format!("{key}\n")),
         "azure://devstoreaccount1/backups",
@@ -130,11 +129,14 @@ async fn gcs_takes_the_key_of_a_service_account() {
         Emulator::start(Command::new(tools().join("fake-gcs")).arg(address.to_string()), address).await;
     let private = shell(&std::env::temp_dir(), "openssl genpkey -algorithm RSA 2>/dev/null");
     let key = json!({"type": "service_account", "private_key": private, "private_key_id": "1", "client_email": "a@example.com"});
-    let store = place(&[
-        ("SNAPSHOT_DEST_KIND", "gcs"),
-        ("GCS_BUCKET", "backups"),
-        ("STORAGE_EMULATOR_HOST", &format!("http://{address}")),
-        ("GOOGLE_SERVICE_ACCOUNT_KEY", &format!("\u{feff}{key:#}\r\n")),
-    ]);
+    let store = changed(
+        Env::new(),
+        &[
+            ("SNAPSHOT_DEST_KIND", "gcs"),
+            ("GCS_BUCKET", "backups"),
+            ("STORAGE_EMULATOR_HOST", &format!("http://{address}")),
+            ("GOOGLE_SERVICE_ACCOUNT_KEY", &format!("\u{feff}{key:#}\r\n")),
+        ],
+    );
     serves_as_a_store(&store, "gs://backups").await;
 }

@@ -5,12 +5,11 @@ use std::fs;
 use crate::{
     bucket::Store,
     server::{Server, version},
-    support::{Env, Folder, agent, check, delete, fill, key, packed_for, restore, save, shell, volume, with},
+    support::{
+        Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume,
+        with,
+    },
 };
-
-fn restores(place: &Env) -> Result<String, String> {
-    restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), place)
-}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the testbed's binaries"]
@@ -81,10 +80,7 @@ async fn nothing_is_stored_in_clear_for_lack_of_a_good_recipient() {
         assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 0);
     }
     fill(&server, 3).await;
-    let prefix = [("KEY_PREFIX", "/registry/"), ("SNAPSHOT_NAME", "keys"), ("SNAPSHOT_UID", "uid-1")];
-    let mut prefix = prefix.map(|(name, value)| (name, value.to_owned())).to_vec();
-    prefix.push(("ETCD_ENDPOINTS", format!("http://{}", server.client)));
-    assert!(agent("save-prefix", &[prefix, packed_for(volume(&folder.0, ""), &["old"])]).status.success());
+    save_prefix(&server, &packed_for(volume(&folder.0, ""), &["old"]), "keys", "uid-1").unwrap();
     let opened = shell(&folder.0, &format!("age -d -i {} keys.db.zst.age | zstd -d", key("old")));
     assert!(opened.starts_with("etcd-prefix-keys v1\n"));
 }

@@ -7,7 +7,7 @@ use std::{
     sync::mpsc,
 };
 
-use crate::support::{Folder, delete, with};
+use crate::support::{Env, Folder, changed, delete, with};
 
 const SESSION: &str = r#"{"AccessKeyId": "lent-key", "SecretAccessKey": "s", "Token": "lent-token", "Expiration": "2100-01-01T00:00:00Z"}"#;
 
@@ -72,7 +72,7 @@ fn a_region_cannot_send_the_pods_token_to_another_host() {
             // So no request is made for a good region either.
             ("AWS_WEB_IDENTITY_TOKEN_FILE", "/no/such/file"),
         ];
-        let place = place.map(|(name, value)| (name, value.to_owned())).to_vec();
+        let place = changed(Env::new(), &place);
         let said = delete(&place, "old", "uid-1", "new").unwrap_err();
         assert_eq!(said.contains("not a region of AWS"), refused, "{said}");
     }
@@ -89,7 +89,7 @@ fn on_azure_the_pods_token_buys_a_token_that_only_azure_gets() {
         ("AZURE_CONTAINER", "c"),
         ("AZURE_ENDPOINT", &url),
     ];
-    let place = place.map(|(name, value)| (name, value.to_owned())).to_vec();
+    let place = changed(Env::new(), &place);
     assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("no credentials for Azure"));
 
     let token = folder.0.join("token").display().to_string();
@@ -100,7 +100,7 @@ fn on_azure_the_pods_token_buys_a_token_that_only_azure_gets() {
         ("AZURE_FEDERATED_TOKEN_FILE", &token),
         ("AZURE_AUTHORITY_HOST", &url),
     ];
-    let place = injected.into_iter().fold(place, |place, (name, value)| with(place, name, value));
+    let place = changed(place, &injected);
     // The same server, by a name.
     let foreign = with(place.clone(), "AZURE_ENDPOINT", &url.replace("127.0.0.1", "localhost"));
     assert!(delete(&foreign, "old", "uid-1", "new").unwrap_err().contains("so it gets no token"));
@@ -122,7 +122,7 @@ fn on_gke_the_metadata_server_is_asked_only_if_the_operator_says_so() {
         ("GCE_METADATA_HOST", host),
         ("GCE_METADATA_IP", host),
     ];
-    let place = place.map(|(name, value)| (name, value.to_owned())).to_vec();
+    let place = changed(Env::new(), &place);
     assert!(delete(&place, "old", "uid-1", "new").unwrap_err().contains("no credentials for GCS"));
     let said = delete(&with(place, "GCS_WORKLOAD_IDENTITY", "true"), "old", "uid-1", "new").unwrap_err();
     assert!(said.contains("gs://b/new.db, is missing"), "{said}");

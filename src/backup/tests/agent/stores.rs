@@ -15,16 +15,8 @@ use tokio::{
 use crate::{
     bucket::Store,
     server::{Server, version},
-    support::{Env, Folder, delete, restore, save, volume, with},
+    support::{Folder, changed, delete, restores, save, volume, with},
 };
-
-fn changed(place: Env, changes: &[(&'static str, &str)]) -> Env {
-    changes.iter().fold(place, |place, (name, value)| with(place, name, value))
-}
-
-fn restores(place: &Env) -> Result<String, String> {
-    restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), place)
-}
 
 /// A server of the test's own, which runs until the test's runtime ends.
 struct Front {

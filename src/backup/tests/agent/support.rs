@@ -10,7 +10,7 @@ use std::{
 use etcd_client::{GetOptions, PutOptions};
 use etcd_operator_testbed::layout;
 
-use crate::server::Server;
+use crate::server::{Server, version};
 
 /// An empty folder that is gone when this is dropped.
 pub(crate) struct Folder(pub(crate) PathBuf);
@@ -41,6 +41,10 @@ pub(crate) fn volume(folder: &Path, path: &str) -> Env {
 pub(crate) fn with(mut env: Env, name: &'static str, value: &str) -> Env {
     env.push((name, value.to_owned()));
     env
+}
+
+pub(crate) fn changed(place: Env, changes: &[(&'static str, &str)]) -> Env {
+    changes.iter().fold(place, |place, (name, value)| with(place, name, value))
 }
 
 /// The file with the private key `old` or `new` of age.
@@ -100,6 +104,15 @@ pub(crate) fn save(server: &Server, place: &Env, name: &str, uid: &str) -> Resul
     message(&agent("snapshot-agent", &[etcd, snapshot(place, name, uid), place.clone()]))
 }
 
+/// The same for the keys under `/registry/`.
+pub(crate) fn save_prefix(server: &Server, place: &Env, name: &str, uid: &str) -> Result<String, String> {
+    let keys = vec![
+        ("ETCD_ENDPOINTS", format!("http://{}", server.client)),
+        ("KEY_PREFIX", "/registry/".to_owned()),
+    ];
+    message(&agent("save-prefix", &[keys, snapshot(place, name, uid), place.clone()]))
+}
+
 /// Deletes what the EtcdSnapshot `uid` stored under `name`, if `newest` is there.
 pub(crate) fn delete(place: &Env, name: &str, uid: &str, newest: &str) -> Result<String, String> {
     let newest = vec![("SNAPSHOT_NEWEST", newest.to_owned())];
@@ -120,6 +133,11 @@ pub(crate) fn restore(server: &Server, version: &str, place: &Env) -> Result<Str
         ("ETCD_PEER_URLS", server.peer_url.0.clone()),
     ];
     message(&agent("restore-agent", &[what, place.clone()]))
+}
+
+/// The same for a new member of etcd 3.6, which is then thrown away.
+pub(crate) fn restores(place: &Env) -> Result<String, String> {
+    restore(&Server::new(version("3.6"), "b", &[]), version("3.6"), place)
 }
 
 /// Makes a sample restore of the snapshot `name` with the programs, ports and directory of `scratch`, which does not run.

@@ -9,10 +9,9 @@ use k8s_openapi::{
 };
 use kube::ResourceExt;
 use serde_json::json;
-use sha1::{Digest as _, Sha1};
 
 use super::{ContainerInputs, Precedence, SNAPSHOTS, agent_pod, sizing, with_helper_spec};
-use crate::resources::{BuildError, Owner, volumes};
+use crate::resources::{BuildError, Owner, digest, volumes};
 
 /// Where segments wait for their upload.
 const SPOOL: &str = "/spool";
@@ -89,8 +88,7 @@ pub(crate) fn recorder_pod(
         .iter_mut()
         .flat_map(|agent| &mut agent.env)
         .for_each(|env| env.retain(|own| own.name != "ETCD_ENDPOINTS"));
-    let digest = Sha1::digest(json!([spec, pod.metadata.labels]).to_string());
-    let hash: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    let hash = digest(&json!([spec, pod.metadata.labels]).to_string());
     let words: Vec<String> =
         [hash].into_iter().chain(members.iter().map(|member| member.name_any())).collect();
     pod.annotations_mut().insert(labels::RECORDS.to_owned(), words.join(" "));

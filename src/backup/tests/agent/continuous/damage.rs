@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::*;
 use crate::{
     server::version,
-    support::{delete, packed_for, shell, verify, volume},
+    support::{changed, delete, packed_for, shell, verify, volume},
 };
 
 /// A backup in which the segments 1 to 4 have the revisions 2 to 5, with the keys a to d. The snapshot `0` is before them, and
@@ -103,7 +103,7 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps
         ("KEEP_FROM_REVISION", "4"),
         ("KEEP_FROM_TIME", "2000-01-01T00:00:00Z"),
     ];
-    let expiry = expiry.into_iter().fold(place.clone(), |place, (name, value)| with(place, name, value));
+    let expiry = changed(place.clone(), &expiry);
     assert!(
         delete(&with(expiry.clone(), "TIMELINE", "other"), "0", "0", "3").unwrap().contains("and 0 segments")
     );
