@@ -59,6 +59,7 @@ async fn a_cluster_that_needs_cert_manager_says_so_and_no_member_is_made_for_it(
         }
         let status = scene.get(name).await.status_or_default();
         assert!(!conditions::is_true(&status.conditions, conditions::AVAILABLE), "{name}");
+        scene.wait_services(name).await;
     }
     assert_eq!(scene.count().await, [0, 0, 0, 4], "members, Pods, PVCs, Services");
     scene.finish().await;

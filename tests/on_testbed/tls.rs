@@ -47,6 +47,7 @@ async fn a_cluster_waits_for_its_certificates_and_changes_their_authority_under_
     scene.create_alone(&spec::cluster("db", 3)).await;
     let missing = "Secret db-server does not exist";
     wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "CertificatesUnusable", missing]).await;
+    scene.wait_services("db").await;
     assert_eq!(scene.count().await, [0, 0, 0, 2], "members, Pods, PVCs, Services");
     tls::issue(&scene, "db", &tls.old).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;

@@ -222,6 +222,17 @@ impl Scene {
         self.api::<Pod>().list(&ListParams::default()).await.unwrap().items
     }
 
+    /// Waits until a cluster has both Services. Its status may report a problem before they are created.
+    pub async fn wait_services(&self, cluster: &str) {
+        for name in [cluster.to_owned(), format!("{cluster}-client")] {
+            let exists =
+                |service: Option<&Service>| service.map(drop).ok_or_else(|| "it is absent".to_owned());
+            etcd_operator_testbed::object(self.api(), &name, "the Service exists", LIMIT, exists)
+                .await
+                .unwrap();
+        }
+    }
+
     /// How many EtcdMembers, Pods, PVCs and Services there are in the namespace.
     pub async fn count(&self) -> [usize; 4] {
         let all = ListParams::default();
