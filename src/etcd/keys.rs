@@ -269,6 +269,6 @@ impl Keys {
                 }
             }
         }
-        self.connection.call(write).await
+        self.connection.call(&write).await
     }
 }

@@ -3,7 +3,10 @@
 //! The snapshot comes from a voter that has just answered a linearizable read, so it has every write that was acknowledged
 //! before. A follower is preferred, because the leader is the busiest member.
 
-use std::time::Duration;
+use std::{
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use etcd_client::CompactionOptions;
 use etcd_operator_core::{
@@ -76,7 +79,8 @@ impl Database {
 /// One member's connection, logged in.
 pub(crate) struct Connection {
     channel: Channel,
-    token: Option<Token>,
+    user: Option<(String, String)>,
+    token: Mutex<Option<Token>>,
 }
 
 impl Connection {
@@ -104,31 +108,51 @@ impl Connection {
             _ => limited(endpoint).connect().await,
         };
         let channel = channel.map_err(failed)?;
-        let mut connection = Self { channel, token: None };
-        if let Some((name, password)) = &access.user {
-            connection.token = match connection.call(|rpc| rpc.authenticate(name, password)).await {
-                // Authentication is about to be enabled, or a user has disabled it.
-                Err(EtcdFailure::Auth(why)) if why == classify::AUTH_IS_OFF => None,
-                token => Some(token?),
-            };
-        }
+        let connection = Self { channel, user: access.user.clone(), token: Mutex::default() };
+        connection.log_in().await?;
         Ok(connection)
     }
 
-    pub(crate) fn rpc(&self, limit: Duration) -> Result<Rpc, EtcdFailure> {
-        Rpc::new(crate::rpc::boxed(self.channel.clone()), self.token.as_ref(), limit)
+    async fn log_in(&self) -> Result<(), EtcdFailure> {
+        let Some((name, password)) = &self.user else { return Ok(()) };
+        let answer = timed(self.rpc_with(None, CALL_TIMEOUT)?.authenticate(name, password)).await?;
+        let token = match answer.map_err(|error| classify::classify(&error)) {
+            // Authentication is about to be enabled, or a user has disabled it.
+            Err(EtcdFailure::Auth(why)) if why == classify::AUTH_IS_OFF => None,
+            token => Some(token?),
+        };
+        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        Ok(())
+    }
+
+    fn rpc_with(&self, token: Option<&Token>, limit: Duration) -> Result<Rpc, EtcdFailure> {
+        Rpc::new(crate::rpc::boxed(self.channel.clone()), token, limit)
             .map_err(|status| EtcdFailure::Auth(status.message().to_owned()))
     }
 
-    pub(crate) async fn call<T, F>(&self, call: impl FnOnce(Rpc) -> F) -> Result<T, EtcdFailure>
+    pub(crate) fn rpc(&self, limit: Duration) -> Result<Rpc, EtcdFailure> {
+        self.rpc_with(self.token.lock().unwrap_or_else(PoisonError::into_inner).as_ref(), limit)
+    }
+
+    /// A JWT expires while it is in use. etcd refuses it before it handles the request, so the call is safe to repeat.
+    pub(crate) async fn call<T, F>(&self, call: impl FnOnce(Rpc) -> F + Clone) -> Result<T, EtcdFailure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        match tokio::time::timeout(CALL_TIMEOUT, call(self.rpc(CALL_TIMEOUT)?)).await {
-            Ok(answer) => answer.map_err(|error| classify::classify(&error)),
-            Err(_) => Err(EtcdFailure::Ambiguous(format!("no answer within {CALL_TIMEOUT:?}"))),
-        }
+        let answer = match timed(call.clone()(self.rpc(CALL_TIMEOUT)?)).await? {
+            Err(etcd_client::Error::GRpcStatus(status)) if classify::login_helps(&status, true) => {
+                self.log_in().await?;
+                timed(call(self.rpc(CALL_TIMEOUT)?)).await?
+            }
+            answer => answer,
+        };
+        answer.map_err(|error| classify::classify(&error))
     }
+}
+
+async fn timed<T>(call: impl Future<Output = T>) -> Result<T, EtcdFailure> {
+    let answer = tokio::time::timeout(CALL_TIMEOUT, call).await;
+    answer.map_err(|_| EtcdFailure::Ambiguous(format!("no answer within {CALL_TIMEOUT:?}")))
 }
 
 /// A voter's name, connection and Status.

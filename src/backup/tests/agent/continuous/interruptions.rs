@@ -162,3 +162,24 @@ async fn a_revision_that_comes_in_fragments_is_restored_whole() {
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a");
     assert_eq!(keys_at(&place, "51").await.unwrap().split(' ').count(), 50);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_token_that_expires_does_not_end_the_watch() {
+    let folder = Folder::new();
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=3s", crate::support::key("old"));
+    let server = Server::seed(version("3.6"), &[&jwt, "--bcrypt-cost=4"]).await;
+    let mut etcd = server.raw().await;
+    etcd.user_add("root", "secret", None).await.unwrap();
+    etcd.user_grant_role("root", "root").await.unwrap();
+    etcd.auth_enable().await.unwrap();
+    let mut recorder = Recorder::start(&[&server], &with(volume(&folder.0, ""), "ETCD_PASSWORD", "secret"));
+    recorder.reaches(1).await;
+    for _ in 0..50 {
+        assert_eq!(recorder.report().await.unwrap()["problem"], Value::Null);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    server
+        .tool("etcdctl", &[&format!("--endpoints={}", server.client), "--user=root:secret", "put", "a", "1"]);
+    recorder.reaches(2).await;
+}
