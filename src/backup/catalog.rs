@@ -133,7 +133,7 @@ impl Catalog {
         if let Some(wanted) = &wanted {
             let is_wanted = |cluster: &str| cluster == wanted || cluster.ends_with(&format!("/{wanted}"));
             snapshots.retain(|found| found.cluster.as_deref().is_none_or(is_wanted));
-            chains.runs.retain(|run| is_wanted(&run.cluster));
+            chains.retain(is_wanted);
         }
         Ok(Self { folder, snapshots, chains, anything, filtered: wanted.is_some() })
     }

@@ -21,6 +21,10 @@ pub(crate) fn name(timeline: &str) -> String {
     format!("{}-{timeline}", time::to_date(time::now()).format("%Y%m%dT%H%M%S%.3fZ"))
 }
 
+fn is_of(chain: &str, timeline: &str) -> bool {
+    chain.split_once('-').is_some_and(|(_, own)| own == timeline)
+}
+
 /// Consecutive segments of one chain.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
@@ -37,8 +41,8 @@ pub(crate) struct Chains {
     pub(crate) runs: Vec<Run>,
     /// Where a chain cannot be followed, as sentences.
     pub(crate) breaks: Vec<String>,
-    /// What is wrong with the last segment of the newest chain. It hides how far that chain went.
-    pub(crate) damaged_end: Option<String>,
+    /// Each chain, and what is wrong with its last segment.
+    ends: BTreeMap<String, Option<String>>,
 }
 
 impl Chains {
@@ -67,10 +71,24 @@ impl Chains {
         Ok(found)
     }
 
+    /// What is wrong with the last segment of the newest chain. It hides how far that chain went.
+    pub(crate) fn damaged_end(&self, timeline: Option<&str>) -> Option<String> {
+        let counts = |chain: &str| timeline.is_none_or(|timeline| is_of(chain, timeline));
+        self.ends.iter().rfind(|(chain, _)| counts(chain))?.1.clone()
+    }
+
+    /// Drops the chains of other clusters. One without a whole header may be anyone's, and stays.
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        for run in self.runs.extract_if(.., |run| !is_wanted(&run.cluster)) {
+            self.ends.remove(&run.chain);
+        }
+    }
+
     async fn add(&mut self, folder: &dyn Folder, chain: &str, numbers: &[u64]) -> Result<(), Failure> {
         let (last, damage) = first_header(folder, chain, numbers.iter().rev().copied()).await?;
-        self.damaged_end = damage.map(|damage| damage.to_string());
-        self.breaks.extend(self.damaged_end.clone());
+        let damage = damage.map(|damage| damage.to_string());
+        self.breaks.extend(damage.clone());
+        self.ends.insert(chain.to_owned(), damage);
         let Some(last) = last else { return Ok(()) };
         let first =
             first_header(folder, chain, numbers.iter().copied()).await?.0.unwrap_or_else(|| last.clone());
@@ -130,7 +148,7 @@ async fn first_header(
 
 impl Run {
     pub(crate) fn is_of(&self, timeline: &str) -> bool {
-        self.chain.split_once('-').is_some_and(|(_, own)| own == timeline)
+        is_of(&self.chain, timeline)
     }
 
     /// The number of the first segment whose end `reaches` a point, or one more than the last. A damaged segment that might be

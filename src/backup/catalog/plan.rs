@@ -154,7 +154,7 @@ impl Catalog {
             let broken = self.last_break();
             format!("no snapshot precedes {}{broken}", describe(&spans[at]))
         });
-        let hidden = cut_off.or_else(|| self.chains.damaged_end.clone());
+        let hidden = cut_off.or_else(|| self.chains.damaged_end(None));
         if let Some(why) = hidden {
             let instead = match newest.revision {
                 Some(_) => format!("restore revision {}", end.revision),

@@ -112,3 +112,23 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
     assert!(keys_at(&place, "3").await.unwrap_err().contains("It has revisions 4 to 5"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn the_damaged_end_of_a_chain_is_not_hidden_by_a_later_chain_of_another_cluster() {
+    let folder = Folder::new();
+    let place = volume(&folder.0, "prod");
+    let (server, other) = (Server::seed(version("3.6"), &[]).await, Server::seed(version("3.6"), &[]).await);
+    let mut recorder = Recorder::start(&[&server], &place);
+    recorder.reaches(1).await;
+    save_base(&server, &place, "0");
+    recorder.reaches(put(&server, "a", "1").await).await;
+    recorder.kill().await;
+    shell(&chain(&folder), "echo >000000000001");
+    let theirs = changed(place.clone(), &[("CLUSTER_NAME", "ns/other"), ("TIMELINE", "u")]);
+    Recorder::start(&[&other], &theirs).reaches(1).await;
+
+    let refused = keys_at(&with(place.clone(), "RESTORE_CLUSTER", "db"), "latest").await.unwrap_err();
+    assert!(refused.contains("000000000001 cannot be restored"), "{refused}");
+    Recorder::start(&[&server], &place).reaches(2).await;
+}
