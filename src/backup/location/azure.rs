@@ -74,7 +74,7 @@ fn with_credentials(
         builder.with_config(AzureConfigKey::SasKey, token)
     } else {
         let missing = || {
-            let why = "there are no credentials for Azure. Provide AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or give the \
+            let why = "there are no credentials for Azure. Provide AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN. In a cluster, you can instead give the \
                        ServiceAccount etcd-operator-backup a workload identity. Only a new Pod gets that identity";
             Failure::Transient(why.to_owned())
         };

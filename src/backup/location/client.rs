@@ -45,7 +45,7 @@ impl Provider {
         let hint = match error {
             Error::PermissionDenied { .. } => self.service.forbidden,
             _ if why.contains("UnknownIssuer") => {
-                ". Put the store's CA into ca.crt of the credentials Secret"
+                ". Put the store's CA into ca.crt of the credentials Secret, or use --store-ca for kubectl etcd"
             }
             _ => self.service.hints.iter().find(|(text, _)| why.contains(text)).map_or("", |(_, hint)| hint),
         };
@@ -90,7 +90,7 @@ pub(super) fn build(
     let proxy = proxies.choose(endpoint).map(|proxy| proxy.origin().ascii_serialization());
     let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
     let unusable = |cause: String| {
-        Failure::Transient(format!("ca.crt in the credentials Secret is not usable: {cause}"))
+        Failure::Transient(format!("ca.crt in the credentials Secret, or --store-ca, is not usable: {cause}"))
     };
     let bad = |error: reqwest::Error| unusable(with_cause(&error));
     // The image has no CA certificates.

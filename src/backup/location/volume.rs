@@ -34,7 +34,7 @@ pub(crate) struct File {
 fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     let advice = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            ". Give the Pod's user access. fsGroup does not apply to a volume that is only read"
+            ". Give the user access. In a Pod, fsGroup does not apply to a volume that is only read"
         }
         _ => "",
     };
@@ -42,6 +42,7 @@ fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
 }
 
 /// Free bytes. `u64::MAX` if the file system does not know, as with some mounted buckets.
+#[cfg_attr(not(unix), expect(unused_variables))]
 pub(crate) fn free_space(folder: &Path) -> u64 {
     #[cfg(unix)]
     if let Some(space) = rustix::fs::statvfs(folder).ok().filter(|space| space.f_blocks > 0) {

@@ -23,7 +23,9 @@ pub(super) fn builder(settings: &Settings, region: &str) -> Result<AmazonS3Build
         let value = value.to_str().map(trim).filter(|value| !value.contains(char::is_control));
         // The kubelet reads a corrected Secret for the next attempt.
         let bad = |why| {
-            Failure::Transient(format!("{name} in the S3 credentials Secret {why}. Correct the Secret"))
+            Failure::Transient(format!(
+                "{name} {why}. Correct it in the S3 credentials Secret, or in the environment of kubectl etcd"
+            ))
         };
         match value {
             None => return Err(bad("is not one line of text")),
@@ -36,8 +38,8 @@ pub(super) fn builder(settings: &Settings, region: &str) -> Result<AmazonS3Build
     // object_store would otherwise take the role of the node.
     if !has(&KEYS) && !ROLES.iter().any(has) {
         return Err(Failure::Permanent(
-            "there are no credentials for S3. Provide AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (profiles are not read), or give the \
-             ServiceAccount etcd-operator-backup a role. Only a new Pod gets that role"
+            "there are no credentials for S3. Provide AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (profiles are not read). \
+             In a cluster, you can instead give the ServiceAccount etcd-operator-backup a role. Only a new Pod gets that role"
                 .to_owned(),
         ));
     }

@@ -149,13 +149,9 @@ async fn a_setting_that_cannot_work_is_named_and_no_secret_is_shown() {
     let Some(store) = Store::start(false).await else { return };
     let (address, long) = (store.store.address(), "ü".repeat(12_000));
     for (name, value, why) in [
-        (
-            "AWS_ACCESS_KEY_ID",
-            "key\nhunter2",
-            "AWS_ACCESS_KEY_ID in the S3 credentials Secret is not one line",
-        ),
-        ("AWS_SESSION_TOKEN", "a\rhunter2", "AWS_SESSION_TOKEN in the S3 credentials Secret is not one line"),
-        ("AWS_SECRET_ACCESS_KEY", "\n", "AWS_SECRET_ACCESS_KEY in the S3 credentials Secret is empty"),
+        ("AWS_ACCESS_KEY_ID", "key\nhunter2", "AWS_ACCESS_KEY_ID is not one line"),
+        ("AWS_SESSION_TOKEN", "a\rhunter2", "AWS_SESSION_TOKEN is not one line"),
+        ("AWS_SECRET_ACCESS_KEY", "\n", "AWS_SECRET_ACCESS_KEY is empty"),
         ("S3_CA", "-----BEGIN CERTIFICATE-----\n!\n", "ca.crt in the credentials Secret"),
         ("S3_REGION", "us\neast", "s3.region"),
         ("S3_ENDPOINT", "http://", "s3.endpoint"),
