@@ -4,7 +4,7 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-testbed testbed testbed-down on-testbed lint crds chaos image plugin bench bench-bringup bench-life bench-data bench-fleet
+.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-life bench-data bench-fleet
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
@@ -48,6 +48,9 @@ simulate: ## Print what the operator does in one simulated schedule. SEED=n sele
 
 chaos: ## Inject random faults into three clusters for MINUTES minutes (10). SEED=n repeats a run's faults (root)
 	@MINUTES="$(MINUTES)" SEED="$(SEED)" hack/chaos
+
+fuzz: ## Fuzz the readers of backups for MINUTES minutes each (10). Needs cargo-fuzz
+	@MINUTES="$(MINUTES)" hack/fuzz
 
 lint: ## Run rustfmt, clippy, shellcheck and, where installed, go vet and cargo-deny
 	@hack/test lint
