@@ -67,6 +67,37 @@ async fn keys(scene: &Scene, cluster: &str) -> Value {
     etcd::ask(scene, cluster, &["get", "--prefix", ""]).await.unwrap()["kvs"].clone()
 }
 
+/// Returns the revision.
+pub(crate) async fn put(scene: &Scene, key: &str) -> Value {
+    etcd::ask(scene, "db", &["put", key, "1"]).await.unwrap()["header"]["revision"].clone()
+}
+
+/// The windows in the folder, once one of them ends at this revision.
+pub(crate) async fn windows(scene: &Scene, store: &ObjectStore, last: &Value) -> Vec<Value> {
+    let list = format!("backup list {} -o json", store.file("prod").display());
+    eventually("the folder has every write", LIMIT, async || {
+        let listed: Value = serde_json::from_str(&run(scene, &list).await).unwrap();
+        let windows = listed["windows"].as_array().unwrap();
+        if windows.iter().any(|window| window["toRevision"] == *last) {
+            Ok(windows.clone())
+        } else {
+            Err(listed.to_string())
+        }
+    })
+    .await
+    .unwrap()
+}
+
+async fn snapshot_now(scene: &Scene) {
+    let due = Patch::Merge(json!({"status": {"nextScheduleTime": Timestamp::now()}}));
+    scene.api::<EtcdSnapshotSchedule>().patch_status("db", &PatchParams::default(), &due).await.unwrap();
+}
+
+fn restored(name: &str, source: Value) -> EtcdCluster {
+    let spec = json!({"version": VERSION, "replicas": 1, "bootstrap": {"restore": {"source": source}}});
+    serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+}
+
 #[tokio::test]
 async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_empty() {
     // What works with certificates works without.
@@ -74,35 +105,23 @@ async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_
     let mut scene = Scene::without_operator("continuous").await;
     let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
-    let restored = |name: &str, source: Value| {
-        let spec = json!({"version": VERSION, "replicas": 1, "bootstrap": {"restore": {"source": source}}});
-        serde_json::from_value::<EtcdCluster>(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
-    };
     // The same manifest serves before and after a disaster.
     scene.create(&restored("db", source(&store, "prod", json!({"latest": true, "allowEmpty": true})))).await;
     converged(&scene, "db", 1, LIMIT).await;
     back_up(&scene, &store).await;
 
-    etcd::ask(&scene, "db", &["put", "kept", "1"]).await.unwrap();
+    put(&scene, "kept").await;
     let (before, time) = (keys(&scene, "db").await, moment().await);
     etcd::ask(&scene, "db", &["del", "kept"]).await.unwrap();
-    let last = etcd::ask(&scene, "db", &["put", "later", "1"]).await.unwrap()["header"]["revision"].clone();
+    let last = put(&scene, "later").await;
 
     // The next snapshot gets a sample restore through the segments, and a recorder that is replaced leaves no gap.
     let api = scene.api::<EtcdSnapshotSchedule>();
     let edit = json!({"spec": {"verify": {}, "continuous": {"intervalSeconds": 1},
         "destination": {"encryption": {"secretRef": {"name": "age"}}}}});
     api.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
-    let folder = store.file("prod").display().to_string();
-    eventually("the folder has every write", LIMIT, async || {
-        let listed: Value =
-            serde_json::from_str(&run(&scene, &format!("backup list {folder} -o json")).await).unwrap();
-        if listed["windows"][0]["toRevision"] == last { Ok(()) } else { Err(listed.to_string()) }
-    })
-    .await
-    .unwrap();
-    let soon = Patch::Merge(json!({"status": {"nextScheduleTime": Timestamp::now()}}));
-    api.patch_status("db", &PatchParams::default(), &soon).await.unwrap();
+    windows(&scene, &store, &last).await;
+    snapshot_now(&scene).await;
 
     scene.create(&restored("copy", source(&store, "prod", json!({"time": time})))).await;
     converged(&scene, "copy", 1, LIMIT).await;
@@ -123,7 +142,7 @@ async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_
     })
     .await;
 
-    let scratch = tempfile::tempdir().unwrap();
+    let (scratch, folder) = (tempfile::tempdir().unwrap(), store.file("prod").display().to_string());
     let (file, key) =
         (scratch.path().join("out.db"), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/age/old.txt"));
     run(&scene, &format!("backup export {folder} {} --at 3 -i {key}", file.display())).await;
@@ -144,4 +163,60 @@ async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_
     .await
     .unwrap();
     scene.finish().await;
+}
+
+mod slow {
+    use std::fs;
+
+    use super::*;
+    use crate::recovery::{lose, members, recover, recovered};
+
+    #[tokio::test]
+    async fn a_recovery_begins_a_new_window_and_retention_deletes_only_segments_of_that() {
+        let mut scene = Scene::without_operator("chains").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        back_up(&scene, &store).await;
+        let former = put(&scene, "before").await;
+        windows(&scene, &store, &former).await;
+
+        let all = members(&scene, "db").await;
+        lose(&scene, "db", &all[..2]).await;
+        recover(&scene, "db", &all[2]).await;
+        recovered(&scene, "db").await;
+        converged(&scene, "db", 3, LIMIT).await;
+        windows(&scene, &store, &put(&scene, "after").await).await;
+        let kept = put(&scene, "kept").await;
+        assert_eq!(windows(&scene, &store, &kept).await.len(), 2);
+
+        let edit = Patch::Merge(json!({"spec": {"retention": {"keepDays": null, "keepLast": 1}}}));
+        scene.api::<EtcdSnapshotSchedule>().patch("db", &PatchParams::default(), &edit).await.unwrap();
+        snapshot_now(&scene).await;
+        eventually("only the former chain has its first segment", LIMIT, async || {
+            let chains =
+                fs::read_dir(store.file("prod/segments")).unwrap().map(|chain| chain.unwrap().path());
+            let whole: Vec<_> = chains.filter(|chain| chain.join("000000000000").exists()).collect();
+            if whole.len() == 1 && whole[0].to_string_lossy().ends_with(".0_db") {
+                Ok(())
+            } else {
+                Err(format!("{whole:?}"))
+            }
+        })
+        .await
+        .unwrap();
+        let left = windows(&scene, &store, &put(&scene, "last").await).await;
+        assert!(left.iter().any(|window| window["fromRevision"] == kept), "{left:?}");
+
+        scene.create(&restored("copy", source(&store, "prod", json!({"latest": true})))).await;
+        scene.create(&restored("old", source(&store, "prod", json!({"revision": former})))).await;
+        converged(&scene, "copy", 1, LIMIT).await;
+        converged(&scene, "old", 1, LIMIT).await;
+        let now = keys(&scene, "db").await;
+        assert_eq!(keys(&scene, "copy").await, now);
+        let first = now.as_array().unwrap().iter().find(|pair| pair["mod_revision"] == former);
+        assert_eq!(keys(&scene, "old").await, json!([first]));
+        scene.finish().await;
+    }
 }

@@ -20,7 +20,7 @@ use crate::support::{LIMIT, Scene, data_dir, etcd, failpoint_chain, membership_l
 const QUIET: Duration = Duration::from_secs(35);
 
 /// Members of the cluster by name, the leader last.
-async fn members(scene: &Scene, cluster: &str) -> Vec<String> {
+pub(crate) async fn members(scene: &Scene, cluster: &str) -> Vec<String> {
     let (leader, _) = etcd::leader(scene, cluster).await.unwrap();
     let mut names: Vec<String> = scene.members().await.iter().map(EtcdMember::name_any).collect();
     names.retain(|name| name.starts_with(&format!("{cluster}-")) && *name != leader);
@@ -39,7 +39,7 @@ async fn holds(scene: &Scene, cluster: &str, key: &str) -> bool {
 }
 
 /// The volumes of these members are lost with their Pods, all at once.
-async fn lose(scene: &Scene, cluster: &str, victims: &[String]) {
+pub(crate) async fn lose(scene: &Scene, cluster: &str, victims: &[String]) {
     // One by one, the first would be replaced before the second is lost.
     scene.annotate(cluster, labels::RECONCILE_PAUSED, Some("true")).await;
     wait_condition(scene, cluster, [conditions::PROGRESSING, "False", "ReconcilePaused", ""]).await;
@@ -54,12 +54,12 @@ async fn lose(scene: &Scene, cluster: &str, victims: &[String]) {
         .await;
 }
 
-async fn recover(scene: &Scene, cluster: &str, request: &str) {
+pub(crate) async fn recover(scene: &Scene, cluster: &str, request: &str) {
     scene.annotate(cluster, labels::RECOVER_FROM, Some(request)).await;
 }
 
 /// Waits for the end of a recovery.
-async fn recovered(scene: &Scene, cluster: &str) -> RecoveryStatus {
+pub(crate) async fn recovered(scene: &Scene, cluster: &str) -> RecoveryStatus {
     let over = |cluster: Option<&EtcdCluster>| {
         let recovery = cluster.and_then(|c| c.status.as_ref()?.recovery.clone());
         let over = recovery.as_ref().is_some_and(|r| r.phase == RecoveryPhase::Recovered);

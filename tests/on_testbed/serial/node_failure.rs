@@ -128,7 +128,31 @@ async fn a_lost_node_costs_the_cluster_one_member_until_it_is_back_and_a_reboot_
 }
 
 mod slow {
+    use etcd_operator_api::labels;
+    use kube::ResourceExt as _;
+
     use super::*;
+    use crate::continuous::{back_up, put, windows};
+    use crate::support::snapshots;
+
+    #[tokio::test]
+    async fn a_recorder_on_a_lost_node_is_replaced_without_a_gap() {
+        let mut scene = Scene::without_operator("lost-recorder").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        three_on_three_nodes(&scene).await;
+        back_up(&scene, &store).await;
+        let recorder =
+            scene.pods().await.into_iter().find(|pod| pod.annotations().contains_key(labels::RECORDS));
+        let down = Down::all(vec![scene.testbed.node_of(&recorder.unwrap()).unwrap()]).await;
+        wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "2 of 3"]).await;
+        assert_eq!(windows(&scene, &store, &put(&scene, "meanwhile").await).await.len(), 1);
+        down.start().await;
+        all_ready(&scene.testbed).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(windows(&scene, &store, &put(&scene, "later").await).await.len(), 1);
+        scene.finish().await;
+    }
 
     // Nobody runs and nobody can report it.
     #[tokio::test]
