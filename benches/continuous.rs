@@ -1,7 +1,8 @@
 //! What a continuous backup risks and costs, and how fast it is restored. One etcd without fsync, the agent and an object
 //! store run as processes of this machine.
 //!
-//! Part of `make bench-data`. `SCALE=10` makes the snapshot and the number of revisions ten times as large.
+//! Part of `make bench-data`. `SCALE=10` makes the snapshot and the number of revisions ten times as large, and leaves out
+//! the comparisons.
 
 mod support;
 
@@ -22,7 +23,7 @@ use serde_json::Value;
 use support::{
     LIMIT, VERSION, number,
     process::Process,
-    report::{Table, Unit},
+    report::{Table, Unit, median},
     say,
 };
 use tokio::{
@@ -145,6 +146,22 @@ impl Rig {
         eventually("the revision is stored", LIMIT, stored).await.map(drop)
     }
 
+    /// Overwrites `count` of `keys` keys, one in each revision, with an optimized client. Returns the last revision.
+    async fn load(&self, count: u64, keys: u64, clients: usize, core: Option<u32>) -> Result<i64> {
+        let mut load =
+            Command::new(std::env::var_os("LOAD").ok_or_else(|| Error::new("use make bench-data"))?);
+        let flags = format!(
+            "-endpoint {} -count {count} -keys {keys} -clients {clients} -size {VALUE}",
+            self.ports[0]
+        );
+        let load = load.args(flags.split(' ')).stdout(Stdio::piped()).spawn().context("starting the load")?;
+        if let Some(core) = core {
+            pin(&load, core).await?;
+        }
+        let output = load.wait_with_output().await.context("writing")?;
+        String::from_utf8_lossy(&output.stdout).parse().context("reading the last revision")
+    }
+
     /// Restores `revision` into the folder `name`. Returns the agent's peak memory.
     async fn restore(&self, name: &str, revision: i64) -> Result<f64> {
         let data = self.folder.path().join(name);
@@ -164,14 +181,20 @@ impl Rig {
     }
 }
 
+async fn pin(process: &Child, core: u32) -> Result<()> {
+    let ids = [core, process.id().unwrap_or_default()].map(|id| id.to_string());
+    let pinned = Command::new("taskset").arg("-apc").args(ids).output().await.context("starting taskset")?;
+    pinned.status.success().then_some(()).ok_or_else(|| Error::new(String::from_utf8_lossy(&pinned.stderr)))
+}
+
 fn pair(n: u64) -> (String, Vec<u8>) {
     let mut value = vec![b'x'; VALUE];
     rand::rng().fill(&mut value[..VALUE / 4]);
     (format!("/registry/pods/{n:09}"), value)
 }
 
-/// Overwrites `count` of `keys` keys, `clients` at once, one in each revision. Returns the last revision.
-async fn write(client: &Client, count: u64, keys: u64, clients: usize) -> Result<i64> {
+/// Like [`Rig::load`], for a few writes.
+async fn write(client: &Client, count: u64, keys: u64) -> Result<i64> {
     let puts = stream::iter(0..count).map(|_| {
         let (mut kv, (key, value)) = (client.kv_client(), pair(rand::random_range(0..keys)));
         async move { kv.put(key, value, None).await }
@@ -179,7 +202,7 @@ async fn write(client: &Client, count: u64, keys: u64, clients: usize) -> Result
     let highest = async |highest: i64, put: etcd_client::PutResponse| {
         Ok(highest.max(put.header().map_or(0, |h| h.revision())))
     };
-    puts.buffer_unordered(clients).try_fold(0, highest).await.context("writing")
+    puts.buffer_unordered(CLIENTS).try_fold(0, highest).await.context("writing")
 }
 
 /// The longest time for which an acknowledged write was not in the store, in 30 s of 1,000 writes a second.
@@ -187,12 +210,41 @@ async fn at_risk(rig: &Rig, client: &Client, keys: u64) -> Result<Duration> {
     let (start, mut unstored, mut longest) = (Instant::now(), VecDeque::new(), Duration::ZERO);
     for n in 0..1_500 {
         sleep_until((start + n * Duration::from_millis(20)).into()).await;
-        unstored.push_back((Instant::now(), write(client, 20, keys, CLIENTS).await?));
+        unstored.push_back((Instant::now(), write(client, 20, keys).await?));
         let stored = rig.stored().await.unwrap_or_default();
         longest = longest.max(unstored.front().map_or(Duration::ZERO, |(since, _)| since.elapsed()));
         unstored.retain(|(_, revision)| *revision > stored);
     }
     Ok(longest)
+}
+
+/// Writes as fast as etcd takes it, in turns with a recorder and without one. etcd has a core of its own, as on its own node.
+async fn throughput(rig: &Rig, client: &mut Client, etcd: &Child, table: &mut Table) -> Result<()> {
+    const ROUNDS: usize = 32;
+    const WRITES: u64 = 15_000;
+    pin(etcd, 0).await?;
+    let mut times = [Vec::new(), Vec::new()];
+    for (round, recorded) in [false, true, true, false].into_iter().cycle().take(ROUNDS).enumerate() {
+        // Each round begins with a database of the same size.
+        let physical = Some(CompactionOptions::new().with_physical());
+        let last = write(client, 1, KEYS).await?;
+        client.compact(last, physical).await.context("compacting")?;
+        let recorder = if recorded { Some(rig.recorder(&round.to_string()).await?) } else { None };
+        if let Some(recorder) = &recorder {
+            pin(recorder, 1).await?;
+        }
+        let since = Instant::now();
+        rig.load(WRITES, KEYS, CLIENTS, Some(1)).await?;
+        times[usize::from(recorded)].push(since.elapsed());
+        if let Some(mut recorder) = recorder {
+            recorder.kill().await.context("ending the recorder")?;
+        }
+    }
+    let [without, with] = times.map(|times| WRITES as f64 / median(&times).as_secs_f64());
+    table.note(format!(
+        "writes a second, in the median round: {without:.0} without the recorder, {with:.0} with it"
+    ));
+    Ok(())
 }
 
 async fn bench() -> Result<Table> {
@@ -220,12 +272,12 @@ async fn bench() -> Result<Table> {
     saved.ok().filter(|status| status.success()).ok_or_else(|| Error::new("the snapshot failed"))?;
     let size = client.status().await.context("asking for the size")?.db_size();
     table.time("writes at risk, at 1,000 a second", 5.0, at_risk(&rig, &client, keys).await?);
-    let mut last = write(&client, 1, keys, 1).await?;
+    let mut last = write(&client, 1, keys).await?;
     while (last - first).unsigned_abs() < revisions {
         let stored = rig.stored().await.unwrap_or(first);
         let _ = client.compact(stored, Some(CompactionOptions::new())).await;
         last =
-            write(&client, (revisions - (last - first).unsigned_abs()).min(REVISIONS), keys, CLIENTS).await?;
+            rig.load((revisions - (last - first).unsigned_abs()).min(REVISIONS), keys, CLIENTS, None).await?;
     }
     rig.until_stored(last).await?;
     let process = Process::of(recorder.id())?;
@@ -236,21 +288,10 @@ async fn bench() -> Result<Table> {
     ));
     recorder.kill().await.context("ending the recorder")?;
 
-    say("comparing throughput …");
-    let mut seconds = [0.0; 2];
-    for (round, recorded) in [false, true, true, false, false, true, true, false].into_iter().enumerate() {
-        let recorder = if recorded { Some(rig.recorder(&round.to_string()).await?) } else { None };
-        let since = Instant::now();
-        write(&client, 15_000, keys, CLIENTS).await?;
-        seconds[usize::from(recorded)] += since.elapsed().as_secs_f64();
-        if let Some(mut recorder) = recorder {
-            recorder.kill().await.context("ending the recorder")?;
-        }
+    if scale == 1 {
+        say("comparing throughput …");
+        throughput(&rig, &mut client, &etcd, &mut table).await?;
     }
-    let [without, with] = seconds.map(|seconds| 60_000.0 / seconds);
-    table.note(format!(
-        "writes a second, on shared cores: {without:.0} without the recorder, {with:.0} with it"
-    ));
     etcd.kill().await.context("ending etcd")?;
     fs::remove_dir_all(rig.folder.path().join("source")).context("deleting the source")?;
 
@@ -258,20 +299,21 @@ async fn bench() -> Result<Table> {
     let since = Instant::now();
     let peak = rig.restore("applied", last).await?;
     let applied = since.elapsed();
+    let restore = format!("a restore of {} MB and {revisions} revisions", size / 1_000_000);
+    table.note(format!("the restore's peak: {peak:.0} MB for {keys} keys"));
+    if scale > 1 {
+        table.note(format!("{restore}: {applied:.1?}"));
+        return Ok(table);
+    }
     fs::remove_dir_all(rig.folder.path().join("applied")).context("deleting the copy")?;
     // A replay has to keep the order of revisions, so it sends one at a time.
     let since = Instant::now();
     rig.restore("replayed", first).await?;
     let alone = since.elapsed();
-    let (_etcd, client) = rig.etcd("replayed").await?;
-    write(&client, revisions, keys, 1).await?;
+    let _etcd = rig.etcd("replayed").await?;
+    rig.load(revisions, keys, 1, None).await?;
     let replayed = since.elapsed();
-    table.time(
-        format!("a restore of {} MB and {revisions} revisions", size / 1_000_000),
-        replayed.as_secs_f64() / 5.0,
-        applied,
-    );
+    table.time(restore, replayed.as_secs_f64() / 5.0, applied);
     table.note(format!("the snapshot alone: {alone:.1?}. With a replay through etcd: {replayed:.1?}"));
-    table.note(format!("the restore's peak: {peak:.0} MB for {keys} keys"));
     Ok(table)
 }

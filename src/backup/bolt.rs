@@ -215,12 +215,27 @@ impl<'a> Tree<'a> {
                     visit(entry)?;
                 }
             } else {
-                open.extend(
-                    entries.iter().map(|child| number(&child.value, 0, 8)).collect::<io::Result<Vec<_>>>()?,
-                );
+                let children: Vec<u64> =
+                    entries.iter().map(|child| number(&child.value, 0, 8)).collect::<io::Result<_>>()?;
+                open.extend(&children);
+                #[cfg(target_os = "linux")]
+                self.read_ahead(children);
             }
             let Some(next) = open.pop() else { return Ok(()) };
             page = self.page(next)?;
+        }
+    }
+
+    /// The kernel does not read ahead of a reader that goes backwards, so each page would wait for the disk.
+    #[cfg(target_os = "linux")]
+    fn read_ahead(&self, mut pages: Vec<u64>) {
+        /// Pages this close are read together. Those between them may be the rest of a large value.
+        const NEAR: u64 = 16;
+        pages.sort_unstable();
+        for run in pages.chunk_by(|a, b| b - a <= NEAR) {
+            let bytes = |pages: u64| pages.saturating_mul(self.meta.page_size);
+            let length = bytes(run[run.len() - 1] - run[0] + 1).try_into().ok();
+            let _ = rustix::fs::fadvise(self.file, bytes(run[0]), length, rustix::fs::Advice::WillNeed);
         }
     }
 

@@ -38,6 +38,10 @@ impl Packing {
     }
 
     pub(crate) fn begin(&self) -> Result<Packer, Failure> {
+        self.begin_at(zstd::DEFAULT_COMPRESSION_LEVEL)
+    }
+
+    pub(crate) fn begin_at(&self, level: i32) -> Result<Packer, Failure> {
         let packed = Buffer::default();
         let encrypted = match &self.recipients {
             Some(recipients) => {
@@ -46,7 +50,7 @@ impl Packing {
             None => Encrypted::No(packed.clone()),
         };
         let input = if self.compressed {
-            let mut zstd = zstd::Encoder::new(encrypted, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(failure)?;
+            let mut zstd = zstd::Encoder::new(encrypted, level).map_err(failure)?;
             zstd.include_checksum(true).map_err(failure)?;
             Compressed::Zstd(zstd)
         } else {

@@ -20,6 +20,8 @@ use crate::{
 
 /// Unpacked bytes at which a segment is sealed before its time.
 const FULL: u64 = 4 << 20;
+/// Of zstd. At its default, compression takes half of the recorder's processor time.
+const LEVEL: i32 = 1;
 /// How often a segment without events is sealed. It proves that nothing was written until then.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -116,7 +118,7 @@ impl<'a> Writer<'a> {
         self.header.bytes += encoded.len() as u64;
         match &mut self.body {
             Some(body) => body,
-            none => none.insert(self.config.packing.begin()?),
+            none => none.insert(self.config.packing.begin_at(LEVEL)?),
         }
         .write(&encoded)?;
         Ok(true)
