@@ -134,13 +134,14 @@ impl Connection {
         self.rpc_with(self.token.lock().unwrap_or_else(PoisonError::into_inner).as_ref(), limit)
     }
 
-    /// A JWT expires while it is in use. etcd refuses it before it handles the request, so the call is safe to repeat.
+    /// A JWT may expire, or authentication be enabled. etcd checks that before it handles a request, so a second call is safe.
     pub(crate) async fn call<T, F>(&self, call: impl FnOnce(Rpc) -> F + Clone) -> Result<T, EtcdFailure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
+        let had_token = self.token.lock().unwrap_or_else(PoisonError::into_inner).is_some();
         let answer = match timed(call.clone()(self.rpc(CALL_TIMEOUT)?)).await? {
-            Err(etcd_client::Error::GRpcStatus(status)) if classify::login_helps(&status, true) => {
+            Err(etcd_client::Error::GRpcStatus(status)) if classify::login_helps(&status, had_token) => {
                 self.log_in().await?;
                 timed(call(self.rpc(CALL_TIMEOUT)?)).await?
             }
