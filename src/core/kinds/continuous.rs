@@ -174,7 +174,15 @@ impl ContinuousView {
         let starting = || (Reason::RecorderStarting, "the continuous backup is starting".to_owned());
         let is_new = self.record.as_ref().is_none_or(|record| record.windows.is_empty());
         if self.is_starting(now) {
-            return is_new.then(starting);
+            // The first refresh without a report may fall into an ordinary replacement.
+            let overdue = self.record.as_ref().is_some_and(|record| record.lag > REFRESH + MAX_LAG);
+            return match (is_new, overdue) {
+                (true, _) => Some(starting()),
+                (false, true) => {
+                    lagging("no recorder Pod has reported yet. If this lasts, check the Events of its Pods")
+                }
+                (false, false) => None,
+            };
         }
         let Some((report, span)) = self.reported() else { return lagging(&self.why_silent(now)) };
         if report.lag > MAX_LAG {

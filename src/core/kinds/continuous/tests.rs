@@ -91,3 +91,12 @@ fn a_recorder_that_lags_or_is_silent_is_reported_with_its_cause() {
     silent.pod.iter_mut().for_each(|pod| pod.agent.last_failure = failure.clone());
     assert!(silent.trouble(at(1_200)).unwrap().1.ends_with("no such key"));
 }
+
+#[test]
+fn pods_that_end_before_their_first_report_do_not_hide_the_lag() {
+    let mut view = ContinuousView { pod: None, report: None, ..view(&[span(90, 1_000)], &[100], 0) };
+    for (now, expected) in [(1_310, None), (1_620, Some(Reason::BackupLagging))] {
+        view.record = Some(view.status(at(now)));
+        assert_eq!(reason(&view, now), expected);
+    }
+}
