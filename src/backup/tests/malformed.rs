@@ -6,7 +6,7 @@ mod folders;
 use proptest::prelude::*;
 
 const SEGMENT: &[u8] = include_bytes!("../fuzz/seeds/segment/sample");
-const SNAPSHOT: &[u8] = include_bytes!("../fuzz/seeds/snapshot/sample");
+const SNAPSHOT: &[u8] = include_bytes!("../fuzz/seeds/snapshot/tree");
 
 fn changed(seed: &'static [u8]) -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec((0..seed.len(), any::<u8>()), 1..4).prop_map(|changes| {
