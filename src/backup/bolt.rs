@@ -231,11 +231,16 @@ impl<'a> Tree<'a> {
     fn read_ahead(&self, mut pages: Vec<u64>) {
         /// Pages this close are read together. Those between them may be the rest of a large value.
         const NEAR: u64 = 16;
+        /// The kernel cuts a longer request short.
+        const PIECE: u64 = 128 << 10;
         pages.sort_unstable();
         for run in pages.chunk_by(|a, b| b - a <= NEAR) {
-            let bytes = |pages: u64| pages.saturating_mul(self.meta.page_size);
-            let length = bytes(run[run.len() - 1] - run[0] + 1).try_into().ok();
-            let _ = rustix::fs::fadvise(self.file, bytes(run[0]), length, rustix::fs::Advice::WillNeed);
+            let offset = |page: u64| page.saturating_mul(self.meta.page_size).min(self.length);
+            let end = offset(run[run.len() - 1]) + self.meta.page_size;
+            for from in (offset(run[0])..end).step_by(PIECE as usize) {
+                let length = PIECE.min(end - from).try_into().ok();
+                let _ = rustix::fs::fadvise(self.file, from, length, rustix::fs::Advice::WillNeed);
+            }
         }
     }
 
