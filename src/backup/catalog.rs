@@ -163,6 +163,7 @@ impl Catalog {
 
     /// The entries that do not fit, and the segments that are missing or have a damaged header, as sentences.
     pub fn problems(&self) -> Vec<&String> {
-        self.snapshots.iter().filter_map(|found| found.doubt.as_ref()).chain(&self.chains.breaks).collect()
+        let breaks = self.chains.breaks.iter().map(|(_, problem)| problem);
+        self.snapshots.iter().filter_map(|found| found.doubt.as_ref()).chain(breaks).collect()
     }
 }

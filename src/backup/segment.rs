@@ -50,6 +50,20 @@ pub(crate) struct Header {
     /// The size of the body when it is unpacked.
     pub(crate) bytes: u64,
     pub(crate) encrypted: bool,
+    /// The [`fingerprint`] of revision `last`, unless the chain begins after it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fingerprint: Option<u16>,
+}
+
+/// Adds an event to the fingerprint of its revision. It shows whether a cluster still has the history that was recorded. It is
+/// not encrypted, so it is short, and has only the length of the value.
+pub(crate) fn fingerprint(before: Option<u16>, event: &Event, pair: &KeyValue) -> u16 {
+    let hash = Sha256::new().chain_update(before.unwrap_or_default().to_be_bytes());
+    let hash = hash
+        .chain_update((event.pair.len() as u64).to_be_bytes())
+        .chain_update(pair.encode_to_vec())
+        .finalize();
+    u16::from_be_bytes([hash[0], hash[1]])
 }
 
 pub(crate) fn path(chain: &str, number: u64) -> String {

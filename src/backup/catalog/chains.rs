@@ -1,9 +1,12 @@
 //! Finds the segments in a folder. A chain is what one recorder after the other has written without a gap. Its segments are
 //! numbered, so the listing shows where one is missing, and a few headers show the rest.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
-use etcd_operator_core::kinds::windows::{Point, Span};
+use etcd_operator_core::{
+    kinds::windows::{Point, Span},
+    time::Time,
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::{
@@ -21,8 +24,8 @@ pub(crate) fn name(timeline: &str) -> String {
     format!("{}-{timeline}", time::to_date(time::now()).format("%Y%m%dT%H%M%S%.3fZ"))
 }
 
-fn is_of(chain: &str, timeline: &str) -> bool {
-    chain.split_once('-').is_some_and(|(_, own)| own == timeline)
+fn timeline(chain: &str) -> &str {
+    chain.split_once('-').map_or("", |(_, timeline)| timeline)
 }
 
 /// Consecutive segments of one chain.
@@ -39,56 +42,82 @@ pub(crate) struct Run {
 pub(crate) struct Chains {
     /// Oldest first.
     pub(crate) runs: Vec<Run>,
-    /// Where a chain cannot be followed, as sentences.
-    pub(crate) breaks: Vec<String>,
-    /// Each chain, and what is wrong with its last segment.
-    ends: BTreeMap<String, Option<String>>,
+    /// Each chain that cannot be followed somewhere, and a sentence that says where.
+    pub(crate) breaks: Vec<(String, String)>,
+    /// Of the newest chain of each timeline.
+    ends: BTreeMap<String, End>,
+}
+
+/// The last segment of a chain.
+struct End {
+    stored: Time,
+    /// It hides how far the chain went.
+    damage: Option<String>,
 }
 
 impl Chains {
     pub(crate) async fn read(folder: &dyn Folder) -> Result<Self, Failure> {
-        let mut chains = BTreeMap::<String, Vec<u64>>::new();
+        let mut chains = BTreeMap::<String, (Vec<u64>, Time)>::new();
         let mut add = |file: Listed| {
             if let Some((chain, number)) = file.path.split_once('/')
                 && let Ok(number) = number.parse::<u32>()
             {
-                chains.entry(chain.to_owned()).or_default().push(number.into());
+                let (numbers, stored) = chains.entry(chain.to_owned()).or_default();
+                numbers.push(number.into());
+                *stored = file.modified.max(*stored);
             }
         };
         folder.list(Some(FOLDER), &mut add).await?;
         let mut found = Self::default();
-        for (chain, mut numbers) in chains {
+        for (chain, (mut numbers, stored)) in chains {
             numbers.sort_unstable();
             let mut expected = None;
             for run in numbers.chunk_by(|a, b| a + 1 == *b) {
                 if let Some(missing) = expected {
-                    found.breaks.push(unusable(folder, &chain, missing, MISSING).to_string());
+                    found
+                        .breaks
+                        .push((chain.clone(), unusable(folder, &chain, missing, MISSING).to_string()));
                 }
                 expected = run.last().map(|last| last + 1);
-                found.add(folder, &chain, run).await?;
+                found.add(folder, &chain, run, stored).await?;
             }
         }
         Ok(found)
     }
 
-    /// What is wrong with the last segment of the newest chain. It hides how far that chain went.
-    pub(crate) fn damaged_end(&self, timeline: Option<&str>) -> Option<String> {
-        let counts = |chain: &str| timeline.is_none_or(|timeline| is_of(chain, timeline));
-        self.ends.iter().rfind(|(chain, _)| counts(chain))?.1.clone()
+    /// What is wrong with the last segment of this timeline.
+    pub(crate) fn damaged_end(&self, timeline: &str) -> Option<String> {
+        self.ends.get(timeline)?.damage.clone()
+    }
+
+    /// The same for any timeline that may have writes after `time`.
+    pub(crate) fn damaged_since(&self, time: Time) -> Option<String> {
+        // A store may know only whole seconds.
+        self.ends
+            .values()
+            .filter(|end| end.stored + Duration::from_secs(1) > time)
+            .find_map(|end| end.damage.clone())
     }
 
     /// Drops the chains of other clusters. One without a whole header may be anyone's, and stays.
     pub(crate) fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
         for run in self.runs.extract_if(.., |run| !is_wanted(&run.cluster)) {
-            self.ends.remove(&run.chain);
+            self.ends.remove(timeline(&run.chain));
+            self.breaks.retain(|(chain, _)| *chain != run.chain);
         }
     }
 
-    async fn add(&mut self, folder: &dyn Folder, chain: &str, numbers: &[u64]) -> Result<(), Failure> {
+    async fn add(
+        &mut self,
+        folder: &dyn Folder,
+        chain: &str,
+        numbers: &[u64],
+        stored: Time,
+    ) -> Result<(), Failure> {
         let (last, damage) = first_header(folder, chain, numbers.iter().rev().copied()).await?;
         let damage = damage.map(|damage| damage.to_string());
-        self.breaks.extend(damage.clone());
-        self.ends.insert(chain.to_owned(), damage);
+        self.breaks.extend(damage.clone().map(|damage| (chain.to_owned(), damage)));
+        self.ends.insert(timeline(chain).to_owned(), End { stored, damage });
         let Some(last) = last else { return Ok(()) };
         let first =
             first_header(folder, chain, numbers.iter().copied()).await?.0.unwrap_or_else(|| last.clone());
@@ -147,8 +176,8 @@ async fn first_header(
 }
 
 impl Run {
-    pub(crate) fn is_of(&self, timeline: &str) -> bool {
-        is_of(&self.chain, timeline)
+    pub(crate) fn is_of(&self, wanted: &str) -> bool {
+        timeline(&self.chain) == wanted
     }
 
     /// The number of the first segment whose end `reaches` a point, or one more than the last. A damaged segment that might be
@@ -174,7 +203,9 @@ impl Run {
 pub(crate) async fn prune(folder: &dyn Folder, timeline: &str, keep: Point) -> Result<u64, Failure> {
     let mut count = 0;
     for run in Chains::read(folder).await?.runs.iter().filter(|run| run.is_of(timeline)) {
-        let obsolete = *run.numbers.start()..run.find(folder, |end| end >= keep).await?;
+        // A cluster that has gone back stores lower revisions at a later time.
+        let obsolete =
+            *run.numbers.start()..run.find(folder, |end| end >= keep || end.time >= keep.time).await?;
         count += obsolete.end - obsolete.start;
         let remove = async |number| folder.remove(&segment::path(&run.chain, number)).await;
         stream::iter(obsolete).map(&remove).buffered(PARALLEL).try_collect::<()>().await?;

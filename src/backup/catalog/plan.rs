@@ -49,16 +49,26 @@ impl Catalog {
         let has_it = |run: &&Run| run.span.window(&bases).is_some_and(|window| window.contains(target));
         match (target, self.chains.runs.iter().rfind(has_it)) {
             (Target::Latest, _) => self.latest(),
-            (Target::Revision(revision), Some(run)) => Ok(self.through(run, revision, None)),
             (Target::Time(time), Some(run)) => {
                 let point = self.point_at(run, time).await?;
                 Ok(self.through(run, point.revision, Some(point.time)))
             }
-            (Target::Revision(revision), None) => {
-                let bases: Vec<_> =
-                    self.usable().rev().filter(|found| found.revision == Some(revision)).take(1).collect();
-                let time = bases.first().ok_or_else(|| self.outside(&format!("revision {revision}")))?.time;
-                Ok(Plan { bases, revision: Some(revision), run: None, time: Some(time) })
+            (Target::Revision(revision), run) => {
+                // A cluster that was created again uses the same numbers. The newest that has this one counts.
+                let is_newest = |found: &StoredSnapshot| {
+                    run.is_none_or(|run| found.time > run.span.to.time && !run.span.continues(&found.base()))
+                };
+                match (self.usable().rfind(|found| found.revision == Some(revision) && is_newest(found)), run)
+                {
+                    (Some(found), _) => Ok(Plan {
+                        bases: vec![found],
+                        revision: Some(revision),
+                        run: None,
+                        time: Some(found.time),
+                    }),
+                    (None, Some(run)) => Ok(self.through(run, revision, None)),
+                    (None, None) => Err(self.outside(&format!("revision {revision}"))),
+                }
             }
             (Target::Time(time), None) => {
                 let taken = self
@@ -76,7 +86,7 @@ impl Catalog {
 
     /// The last break in a chain, as a further sentence of a refusal.
     fn last_break(&self) -> String {
-        self.chains.breaks.last().map(|problem| format!(". {problem}")).unwrap_or_default()
+        self.chains.breaks.last().map(|(_, problem)| format!(". {problem}")).unwrap_or_default()
     }
 
     fn outside(&self, target: &str) -> Failure {
@@ -154,7 +164,7 @@ impl Catalog {
             let broken = self.last_break();
             format!("no snapshot precedes {}{broken}", describe(&spans[at]))
         });
-        let hidden = cut_off.or_else(|| self.chains.damaged_end(None));
+        let hidden = cut_off.or_else(|| self.chains.damaged_since(newest.time));
         if let Some(why) = hidden {
             let instead = match newest.revision {
                 Some(_) => format!("restore revision {}", end.revision),

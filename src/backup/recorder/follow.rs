@@ -6,14 +6,19 @@ use etcd_operator_core::{etcd::EtcdFailure, kinds::windows::Point};
 use etcd_operator_etcd::{Changes, Event, History, KeyValue};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     report::{Part, Report, log},
     spool::Spool,
     writer::{Config, Writer},
 };
-use crate::{failure::Failure, segment::Lease, settings::access, time};
+use crate::{
+    failure::Failure,
+    segment::{self, Lease},
+    settings::access,
+    time,
+};
 
 /// How often the revision is read. These marks turn a time into a revision.
 const MARK: Duration = Duration::from_secs(1);
@@ -113,7 +118,7 @@ async fn mark(history: &History) -> Result<Point, EtcdFailure> {
 }
 
 /// Fails unless the writer can catch up with a cluster that is `at` this point.
-fn note(at: Point, writer: &mut Writer<'_>, report: &Report) -> Result<(), End> {
+fn follows(at: Point, writer: &Writer<'_>) -> Result<(), End> {
     let recorded = writer.revision();
     if at.revision < recorded {
         return Err(End::Gap(format!(
@@ -130,9 +135,44 @@ fn note(at: Point, writer: &mut Writer<'_>, report: &Report) -> Result<(), End> 
     if writer.time().since(at.time) > SILENCE {
         return Err(End::Gap(format!("the clock has gone back from {}", time::show(writer.time()))));
     }
+    Ok(())
+}
+
+fn note(at: Point, writer: &mut Writer<'_>, report: &Report) {
     writer.mark(at);
     report.mark(writer.chain(), at);
-    Ok(())
+}
+
+/// Fails if the cluster has other writes at the last recorded revision: it has gone back and passed that revision again, while
+/// no watch ran. After a compaction, that cannot be known.
+async fn compare(history: &History, writer: &Writer<'_>) -> Result<(), End> {
+    let (revision, Some(recorded)) = (writer.revision(), writer.fingerprint()) else { return Ok(()) };
+    let (mut watch, mut found, mut ended) = (history.watch(revision).await?, None, false);
+    while !ended {
+        let changes = timeout(SILENCE, watch.next()).await.map_err(|_| silent())??;
+        let Changes::Events { events, fragment } = changes else { return Ok(()) };
+        ended = !fragment && !events.is_empty();
+        for (event, pair) in events.iter().zip(pairs(&events)?) {
+            if pair.mod_revision == revision {
+                found = Some(segment::fingerprint(found, event, &pair));
+            } else {
+                ended = true;
+            }
+        }
+    }
+    if found == Some(recorded) {
+        return Ok(());
+    }
+    Err(End::Gap(format!("the cluster has gone back, and has other writes at revision {revision}")))
+}
+
+fn silent() -> EtcdFailure {
+    EtcdFailure::Unreachable("the member has stopped sending events".to_owned())
+}
+
+fn pairs(events: &[Event]) -> Result<Vec<KeyValue>, EtcdFailure> {
+    let pairs = events.iter().map(|event| KeyValue::decode(event.pair.clone())).collect::<Result<_, _>>();
+    pairs.map_err(|_| EtcdFailure::Ambiguous("it has sent an event that is not valid".to_owned()))
 }
 
 async fn watch(
@@ -142,7 +182,9 @@ async fn watch(
     spool: &Spool,
     report: &Report,
 ) -> Result<std::convert::Infallible, End> {
-    note(at, writer, report)?;
+    follows(at, writer)?;
+    compare(history, writer).await?;
+    note(at, writer, report);
     let mut watch = history.watch(writer.revision() + 1).await?;
     let (mut next_mark, mut next_auth) = (Instant::now() + MARK, Instant::now());
     let (mut ttls, mut heard) = (HashMap::new(), Instant::now());
@@ -164,11 +206,12 @@ async fn watch(
             () = sleep_until(next_mark) => {
                 next_mark = Instant::now() + MARK;
                 let at = mark(history).await?;
-                note(at, writer, report)?;
+                follows(at, writer)?;
+                note(at, writer, report);
                 if at.revision == writer.revision() {
                     heard = Instant::now();
                 } else if heard.elapsed() > SILENCE {
-                    return Err(EtcdFailure::Unreachable("the member has stopped sending events".to_owned()).into());
+                    return Err(silent().into());
                 }
                 if spool.is_full() {
                     return Err(End::SpoolFull);
@@ -194,10 +237,7 @@ async fn add(
     writer: &mut Writer<'_>,
     ttls: &mut HashMap<i64, i64>,
 ) -> Result<(), End> {
-    let pairs =
-        events.iter().map(|event| KeyValue::decode(event.pair.clone())).collect::<Result<Vec<_>, _>>();
-    let pairs =
-        pairs.map_err(|_| EtcdFailure::Ambiguous("it has sent an event that is not valid".to_owned()))?;
+    let pairs = pairs(&events)?;
     if ttls.len() > LEASES.1 {
         ttls.clear();
     }
@@ -210,7 +250,7 @@ async fn add(
     ttls.extend(asked.buffer_unordered(LEASES.0).try_collect::<Vec<_>>().await?);
     for (event, pair) in events.into_iter().zip(pairs) {
         let lease = ttls.get(&pair.lease).map(|ttl| Lease { id: pair.lease, ttl: *ttl });
-        if !writer.add(event, pair.mod_revision, lease)? {
+        if !writer.add(event, &pair, lease)? {
             let (sent, recorded) = (pair.mod_revision, writer.revision());
             return Err(End::Gap(format!("etcd has sent revision {sent} after {recorded}")));
         }

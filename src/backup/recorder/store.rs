@@ -34,7 +34,7 @@ impl Store<'_> {
     /// The segment to continue after. None if a new chain has to begin.
     pub(super) async fn last(&self, timeline: &str) -> Result<Option<Segment>, Failure> {
         let chains = Chains::read(&*self.folder).await?;
-        let (damaged_end, runs) = (chains.damaged_end(Some(timeline)), chains.runs);
+        let (damaged_end, runs) = (chains.damaged_end(timeline), chains.runs);
         let newest = runs.iter().rfind(|run| run.is_of(timeline)).cloned();
         self.report.listed(runs, false);
         let Some(run) = newest else { return Ok(None) };

@@ -6,7 +6,7 @@ use std::{
 };
 
 use etcd_operator_core::{ids::ClusterId, kinds::windows::Point, time::Time};
-use etcd_operator_etcd::Event;
+use etcd_operator_etcd::{Event, KeyValue};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -46,6 +46,9 @@ pub(super) struct Writer<'a> {
     leases: BTreeSet<i64>,
     /// The revision of the last event.
     newest: i64,
+    /// Of that revision so far, and of the revision before this segment.
+    fingerprint: Option<u16>,
+    sealed_fingerprint: Option<u16>,
     /// Marks that are in no segment yet. Each has to wait for its revision.
     marks: VecDeque<(u64, i64)>,
     opened: Instant,
@@ -55,7 +58,18 @@ impl<'a> Writer<'a> {
     fn open(config: &'a Config, spool: &'a Spool, header: Header) -> Self {
         let header = Header { bytes: 0, encrypted: config.packing.recipients.is_some(), ..header };
         let (leases, marks) = Default::default();
-        Self { config, spool, newest: header.last, header, body: None, leases, marks, opened: Instant::now() }
+        Self {
+            config,
+            spool,
+            newest: header.last,
+            fingerprint: header.fingerprint,
+            sealed_fingerprint: header.fingerprint,
+            header,
+            body: None,
+            leases,
+            marks,
+            opened: Instant::now(),
+        }
     }
 
     /// Begins a chain with a segment that has no events.
@@ -100,19 +114,32 @@ impl<'a> Writer<'a> {
         self.header.last
     }
 
+    /// Of that revision.
+    pub(super) fn fingerprint(&self) -> Option<u16> {
+        self.header.fingerprint
+    }
+
     /// The time of the last mark.
     pub(super) fn time(&self) -> Time {
         Time(self.marks.back().or(self.header.marks.last()).map_or(0, |(time, _)| *time))
     }
 
-    /// Adds an event of `revision`. False if it does not follow the previous one.
-    pub(super) fn add(&mut self, event: Event, revision: i64, lease: Option<Lease>) -> Result<bool, Failure> {
+    /// Adds an event. False if it does not follow the previous one.
+    pub(super) fn add(
+        &mut self,
+        event: Event,
+        pair: &KeyValue,
+        lease: Option<Lease>,
+    ) -> Result<bool, Failure> {
+        let revision = pair.mod_revision;
         if revision == self.newest + 1 {
             self.complete()?;
+            self.fingerprint = None;
         } else if revision != self.newest || revision == self.header.last {
             return Ok(false);
         }
         self.newest = revision;
+        self.fingerprint = Some(segment::fingerprint(self.fingerprint, &event, pair));
         let leases = Vec::from_iter(lease.filter(|lease| self.leases.insert(lease.id)));
         let encoded = Body { leases, events: vec![event] }.encode_to_vec();
         self.header.bytes += encoded.len() as u64;
@@ -126,7 +153,7 @@ impl<'a> Writer<'a> {
 
     /// Notes that the last event has ended its revision.
     pub(super) fn complete(&mut self) -> Result<(), Failure> {
-        self.header.last = self.newest;
+        (self.header.last, self.header.fingerprint) = (self.newest, self.fingerprint);
         self.seal_if_due()
     }
 
@@ -175,8 +202,11 @@ impl<'a> Writer<'a> {
 
     /// Begins the open segment again, without its events and marks.
     fn discard(&mut self) {
-        *self =
-            Self::open(self.config, self.spool, Header { last: self.header.after, ..self.header.clone() });
+        *self = Self::open(
+            self.config,
+            self.spool,
+            Header { last: self.header.after, fingerprint: self.sealed_fingerprint, ..self.header.clone() },
+        );
     }
 
     fn seal(&mut self) -> Result<(), Failure> {

@@ -45,6 +45,15 @@ impl Span {
         self.shares_history(base) && (self.from.revision..=self.to.revision).contains(&base.point.revision)
     }
 
+    /// Whether the cluster went back after these revisions, for example to a copy of its volume.
+    fn is_undone_by(&self, later: &Self) -> bool {
+        (later.cluster, later.recovery) == (self.cluster, self.recovery)
+            && later.from.time > self.to.time.max(self.from.time)
+            && later.from.revision < self.to.revision
+            // Unless a revision is used twice, a wrong clock explains it too.
+            && later.to.revision >= self.from.revision
+    }
+
     /// The part that can be restored, which begins at the oldest snapshot.
     pub fn window(&self, bases: &[Base]) -> Option<Self> {
         let from = bases.iter().filter(|base| self.continues(base)).map(|base| base.point).min()?;
@@ -86,10 +95,14 @@ pub struct Latest {
 /// None if there is no snapshot.
 pub fn latest(bases: &[Base], recorded: &[Span]) -> Option<Latest> {
     let (base, newest) = bases.iter().enumerate().max_by_key(|(_, base)| base.point.time)?;
-    let continuing = recorded.iter().enumerate().filter(|(_, span)| span.continues(newest));
+    let kept = recorded
+        .iter()
+        .enumerate()
+        .filter(|(_, span)| !recorded.iter().any(|later| span.is_undone_by(later)));
+    let continuing = kept.clone().filter(|(_, span)| span.continues(newest));
     let furthest = continuing.max_by_key(|(_, span)| span.to);
     let end = furthest.map_or(newest.point, |(_, span)| span.to);
-    let cut_off = recorded.iter().rposition(|span| {
+    let cut_off = kept.rev().find(|(_, span)| {
         let later = span.to.time > end.time.max(newest.point.time) && !span.continues(newest);
         // A clock may have been wrong, so a higher revision counts at any time.
         if span.shares_history(newest) {
@@ -98,7 +111,7 @@ pub fn latest(bases: &[Base], recorded: &[Span]) -> Option<Latest> {
             later
         }
     });
-    Some(Latest { base, recorded: furthest.map(|(at, _)| at), cut_off })
+    Some(Latest { base, recorded: furthest.map(|(at, _)| at), cut_off: cut_off.map(|(at, _)| at) })
 }
 
 #[cfg(test)]
@@ -150,5 +163,14 @@ pub(crate) mod tests {
         let idle = Span { to: Point { time: Time(99_000), ..point(20) }, ..span(20, 20) };
         assert_eq!(found(&[span(1, 20), idle]), only(Some(0)));
         assert_eq!(latest(&[], &[span(1, 20)]), None);
+    }
+
+    #[test]
+    fn the_latest_state_is_never_one_that_the_cluster_has_gone_back_from() {
+        let again = |revision| Point { revision, time: Time(100_000 + revision as u64) };
+        let recorded = [span(1, 9), Span { from: again(2), to: again(4), ..span(0, 0) }];
+        let found = latest(&[base(1), Base { point: again(2), ..base(0) }], &recorded);
+        assert_eq!(found, Some(Latest { base: 1, recorded: Some(1), cut_off: None }));
+        assert_eq!(latest(&[base(1)], &recorded).unwrap().cut_off, Some(1));
     }
 }

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::*;
 use crate::{
     server::version,
-    support::{changed, delete, packed_for, shell, verify, volume},
+    support::{changed, delete, packed_for, save, shell, verify, volume},
 };
 
 /// A backup in which the segments 1 to 4 have the revisions 2 to 5, with the keys a to d. The snapshot `0` is before them, and
@@ -98,16 +98,20 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
     shell(&folder.0, "cp good prod/3.db.zst.age");
 
-    let expiry = [
-        ("SNAPSHOT_NEWEST_FILE", "3.db.zst.age"),
-        ("KEEP_FROM_REVISION", "4"),
-        ("KEEP_FROM_TIME", "2000-01-01T00:00:00Z"),
-    ];
+    let entry: Value = serde_json::from_str(&shell(&folder.0, "cat prod/catalog/3.*")).unwrap();
+    let taken = entry["takenAt"].as_str().unwrap();
+    let expiry =
+        [("SNAPSHOT_NEWEST_FILE", "3.db.zst.age"), ("KEEP_FROM_REVISION", "4"), ("KEEP_FROM_TIME", taken)];
     let expiry = changed(place.clone(), &expiry);
     assert!(
         delete(&with(expiry.clone(), "TIMELINE", "other"), "0", "0", "3").unwrap().contains("and 0 segments")
     );
-    assert!(delete(&with(expiry, "TIMELINE", "t"), "0", "0", "3").unwrap().contains("and 3 segments"));
+    let expiry = with(expiry, "TIMELINE", "t");
+    // As after the cluster has gone back: the snapshot has a higher revision than the segments that came after it.
+    let undone =
+        changed(expiry.clone(), &[("KEEP_FROM_REVISION", "9"), ("KEEP_FROM_TIME", "2000-01-01T00:00:00Z")]);
+    assert!(delete(&undone, "0", "0", "3").unwrap().contains("and 0 segments"));
+    assert!(delete(&expiry, "0", "0", "3").unwrap().contains("and 4 segments"));
     assert_eq!(keys_at(&place, "4").await.unwrap(), "a b c");
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
     assert!(keys_at(&place, "3").await.unwrap_err().contains("It has revisions 4 to 5"));
@@ -115,7 +119,7 @@ async fn a_damaged_snapshot_is_made_up_for_by_the_one_before_and_retention_keeps
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the testbed's binaries"]
-async fn the_damaged_end_of_a_chain_is_not_hidden_by_a_later_chain_of_another_cluster() {
+async fn a_damaged_end_counts_for_its_own_cluster_until_a_snapshot_follows_whatever_other_chains_there_are() {
     let folder = Folder::new();
     let place = volume(&folder.0, "prod");
     let (server, other) = (Server::seed(version("3.6"), &[]).await, Server::seed(version("3.6"), &[]).await);
@@ -128,7 +132,14 @@ async fn the_damaged_end_of_a_chain_is_not_hidden_by_a_later_chain_of_another_cl
     let theirs = changed(place.clone(), &[("CLUSTER_NAME", "ns/other"), ("TIMELINE", "u")]);
     Recorder::start(&[&other], &theirs).reaches(1).await;
 
-    let refused = keys_at(&with(place.clone(), "RESTORE_CLUSTER", "db"), "latest").await.unwrap_err();
+    save(&other, &theirs, "theirs", "theirs").unwrap();
+    let of = |cluster| with(place.clone(), "RESTORE_CLUSTER", cluster);
+    assert!(!keys_at(&of("other"), "9").await.unwrap_err().contains("cannot be restored"));
+    let refused = keys_at(&of("db"), "latest").await.unwrap_err();
     assert!(refused.contains("000000000001 cannot be restored"), "{refused}");
+
+    shell(&folder.0, "touch -d '1 minute ago' prod/segments/*-t/*");
+    save_base(&server, &place, "1");
+    assert_eq!(keys_at(&of("db"), "latest").await.unwrap(), "a");
     Recorder::start(&[&server], &place).reaches(2).await;
 }

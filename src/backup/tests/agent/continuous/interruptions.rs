@@ -165,21 +165,54 @@ async fn a_revision_that_comes_in_fragments_is_restored_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the testbed's binaries"]
-async fn a_token_that_expires_does_not_end_the_watch() {
+async fn neither_enabling_authentication_nor_a_token_that_expires_ends_the_watch() {
     let folder = Folder::new();
     let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=3s", crate::support::key("old"));
     let server = Server::seed(version("3.6"), &[&jwt, "--bcrypt-cost=4"]).await;
     let mut etcd = server.raw().await;
     etcd.user_add("root", "secret", None).await.unwrap();
     etcd.user_grant_role("root", "root").await.unwrap();
-    etcd.auth_enable().await.unwrap();
     let mut recorder = Recorder::start(&[&server], &with(volume(&folder.0, ""), "ETCD_PASSWORD", "secret"));
     recorder.reaches(1).await;
-    for _ in 0..50 {
+    etcd.auth_enable().await.unwrap();
+    for _ in 0..60 {
         assert_eq!(recorder.report().await.unwrap()["problem"], Value::Null);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     server
         .tool("etcdctl", &[&format!("--endpoints={}", server.client), "--user=root:secret", "put", "a", "1"]);
     recorder.reaches(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_recorder_that_was_away_does_not_join_the_writes_before_and_after_a_rollback() {
+    let folder = Folder::new();
+    let place = volume(&folder.0, "");
+    let (mut server, mut recorder) = begin(&place).await;
+    recorder.reaches(put(&server, "a", "1").await).await;
+    recorder.kill().await;
+    server.kill();
+    shell(server.dir(), &format!("rm -r {}", server.data().display()));
+    server.spawn("new", &server.itself());
+    server.until("serves", Probe::serves).await;
+    put(&server, "x", "1").await;
+    let last = put(&server, "y", "1").await;
+    let report = Recorder::start(&[&server], &place).reaches(last).await;
+    assert_eq!(report["recorded"].as_array().unwrap().len(), 2);
+    assert!(keys_at(&place, "latest").await.unwrap_err().contains("no snapshot precedes"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_revision_is_that_of_the_newest_cluster_that_had_it() {
+    let folder = Folder::new();
+    let place = volume(&folder.0, "");
+    let (server, mut recorder) = begin(&place).await;
+    recorder.reaches(put(&server, "old", "1").await).await;
+    recorder.kill().await;
+    let again = Server::seed(version("3.6"), &[]).await;
+    put(&again, "new", "1").await;
+    save_base(&again, &place, "1");
+    assert_eq!(keys_at(&place, "2").await.unwrap(), "new");
 }
