@@ -252,7 +252,7 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> Schedu
         }
     }
     if let Some(pause) = schedule.needs_extra.filter(|_| !running && schedule.serves)
-        && schedule.snapshots.iter().all(|snapshot| !snapshot.extra || snapshot.created + pause <= now)
+        && schedule.snapshots.iter().all(|last| !last.extra || last.former || last.created + pause <= now)
     {
         return ScheduleDecision::TakeExtra;
     }

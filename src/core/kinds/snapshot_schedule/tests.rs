@@ -81,6 +81,9 @@ fn extra_snapshots_keep_their_distance_and_do_not_count_towards_keep_last() {
     schedule.snapshots.extend([extra(8), extra(9)]);
     schedule.needs_extra = Some(Duration::from_secs(3_600));
     assert_eq!(report(&schedule, past(9)), (Some(10), Reason::ScheduleActive));
+    let mut recovered = schedule.clone();
+    recovered.snapshots.iter_mut().for_each(|snapshot| snapshot.former = true);
+    assert_eq!(next(&recovered, past(9), &hourly), ScheduleDecision::TakeExtra);
     schedule.needs_extra = Some(Duration::from_secs(600));
     assert_eq!(next(&schedule, past(9), &hourly), ScheduleDecision::TakeExtra);
     schedule.needs_extra = None;
