@@ -698,3 +698,13 @@ fn a_recovery_goes_on_without_the_agent_and_then_says_to_restart_watchers() {
     s.now = NOW + Duration::from_secs(60);
     assert_eq!(why(&s).as_deref(), Some("registry not allowed"));
 }
+
+// That member stays until the cluster has grown, and a restart before then needs an eviction.
+#[test]
+fn a_member_that_was_left_behind_before_it_joined_does_not_keep_the_pdb_high() {
+    let mut s = cluster(5, vec![voter(0), leaving(newcomer(1)), voter(3), voter(4), voter(5)]);
+    s.cluster.recorded.recovery = under_way(Phase::Recovered).cluster.recorded.recovery;
+    s.list = ObservedList::Known { at: NOW, list: list([0, 3, 4, 5].map(listed).into()) };
+    s.pdb = PdbState::Present { min_available: 5, right: true };
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, blocks: false }));
+}

@@ -180,7 +180,9 @@ fn votes(s: &ClusterSituation, m: &MemberFacts) -> bool {
 fn membership_is_stable(s: &ClusterSituation) -> bool {
     let votes = |m: &MemberFacts| s.list.at(&m.member.peer_url).is_some_and(|l| !l.is_learner);
     let gone = |m: &MemberFacts| {
-        let removed = m.member.recorded.member_id.is_some() && s.list.at(&m.member.peer_url).is_none();
+        // One that never joined may still be added, unless a recovery or restore has left it behind.
+        let never_joins = m.member.recorded.member_id.is_some() || s.is_left_behind(&m.member.name);
+        let removed = never_joins && s.list.at(&m.member.peer_url).is_none();
         !m.member.stays() && removed && !labelled(m)
     };
     s.list.list().is_some() && s.members.iter().all(|m| votes(m) || gone(m))
