@@ -196,6 +196,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             snapshot_count: None,
             warnings: vec![],
             unretained: None,
+            from_snapshot: false,
             tls: Default::default(),
             root: None,
             users: None,
@@ -246,6 +247,7 @@ fn member_of(voters: u64) -> MemberSituation {
         eviction_refused: false,
         restarts_while_down: false,
         grows_first: false,
+        from_snapshot: false,
         needs_peers: false,
         has_stale_certificates: false,
     }

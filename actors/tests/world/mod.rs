@@ -229,6 +229,7 @@ impl World {
                 snapshot_count: None,
                 warnings: vec![],
                 unretained: None,
+                from_snapshot: false,
                 tls: Default::default(),
                 root: None,
                 users: None,

@@ -352,6 +352,8 @@ pub struct MemberSituation {
     pub needs_peers: bool,
     /// See [`ClusterSituation::grows_first`].
     pub grows_first: bool,
+    /// See [`ClusterView::from_snapshot`].
+    pub from_snapshot: bool,
     /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
     /// members of a running cluster, it would be an outage.
     pub scales_to_zero: bool,

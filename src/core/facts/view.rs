@@ -64,6 +64,8 @@ pub struct ClusterView {
     pub rolls: bool,
     /// The annotation `recover-from`: the member to recover the cluster from, and options.
     pub recover_from: Option<String>,
+    /// Whether the cluster must begin with the data of a snapshot: `bootstrap.restore` without `allowEmpty`.
+    pub from_snapshot: bool,
     /// The snapshot that is to replace its data (`spec.restoreInPlace`).
     pub in_place: Option<Box<InPlaceRequest>>,
     /// The annotation `restarted-at`: the last request for a rolling restart.

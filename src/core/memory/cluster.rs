@@ -188,6 +188,7 @@ impl ClusterMemory {
             has_stale_certificates: situation.is_some_and(|situation| repair::is_next(situation, &facts)),
             needs_peers: situation.is_some_and(|situation| canary::needs_peers(situation, &facts)),
             grows_first: situation.is_some_and(ClusterSituation::grows_first),
+            from_snapshot: situation.is_some_and(|situation| situation.cluster.from_snapshot),
             removed: false,
             granted: false,
             facts,

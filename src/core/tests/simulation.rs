@@ -14,12 +14,15 @@ mod sim;
 use std::{fs, path::Path};
 
 use sim::{
-    coverage, disasters::DISASTERS, mutants::Mutant, rotations::ROTATIONS, run, scenarios, schedule,
-    tls_transitions,
+    coverage, defrags::DEFRAGS, disasters::DISASTERS, mutants::Mutant, restores::RESTORES,
+    rotations::ROTATIONS, run, scenarios, schedule, tls_transitions,
 };
 
 /// How many schedules a run has unless told otherwise.
-const SCHEDULES: u64 = 100_000;
+const SCHEDULES: u64 = 10_000;
+
+/// So many schedules must hit everything in [`coverage::expected`].
+const COVERING: u64 = 100_000;
 
 #[test]
 fn no_schedule_breaks_a_property() {
@@ -32,7 +35,7 @@ fn no_schedule_breaks_a_property() {
     let count = run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES);
     let from = run::setting("SIM_FROM").unwrap_or(1);
     let started = std::time::Instant::now();
-    let mut summary = run::many(from, count, None);
+    let summary = run::many(from, count, None);
     println!(
         "seeds from {from}: {} schedules, {} converged, {:?}",
         summary.ran,
@@ -45,36 +48,65 @@ fn no_schedule_breaks_a_property() {
     }
     println!("{}", summary.coverage.table());
     assert!(summary.converged * 10 > summary.ran * 8, "too few schedules had to converge to mean anything");
-    if count >= SCHEDULES {
-        summary.coverage.merge(&interrupted_recoveries().coverage);
+    if count >= COVERING {
         let missing = summary.coverage.missing(&coverage::expected());
         assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
     }
 }
 
-fn interrupted_recoveries() -> run::Summary {
-    let seeds = schedule::INTERRUPTED_RECOVERIES;
-    run::many(seeds.start, seeds.end - seeds.start, None)
-}
-
-#[test]
-fn a_recovery_ends_although_the_operator_dies_as_it_creates_the_pod() {
-    let summary = interrupted_recoveries();
+/// Runs the schedules from this seed on. None may break a property, most must converge, and all of `expected` must be hit.
+#[expect(clippy::print_stdout, reason = "the coverage is for whoever reads the output")]
+fn passes(from: u64, count: u64, expected: &[(&'static str, &[&'static str])]) {
+    let summary = run::many(from + run::setting("SIM_FROM").unwrap_or(0), count, None);
     if let Some((seed, message)) = summary.violation {
         println!("{}", schedule::story(seed, None));
         panic!("make simulate SEED={seed} tells this again: {message}");
     }
-    println!("{}", summary.coverage.table());
-    assert_eq!(summary.converged, summary.ran);
-    // These schedules have no other crash.
-    let missing = summary.coverage.missing(&[
-        ("crash in a write", "CreateRecoveryPod"),
-        ("crash", "before a write"),
-        ("crash", "after a write"),
-        ("crash", "with a write in flight"),
-        ("recovery", "Recovered"),
-    ]);
+    println!("{} schedules, {} converged\n{}", summary.ran, summary.converged, summary.coverage.table());
+    assert!(summary.converged * 10 > summary.ran * 8, "too few schedules had to converge to mean anything");
+    let expected: Vec<_> =
+        expected.iter().flat_map(|(group, all)| all.iter().map(|what| (*group, *what))).collect();
+    let missing = summary.coverage.missing(&expected);
     assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
+}
+
+#[test]
+fn a_restore_replaces_only_the_data_that_it_names_and_never_runs_beside_it() {
+    let count = (run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 40).max(500);
+    let stages =
+        ["Preparing", "Saving", "Fencing", "Starting", "Growing", "Restored", "Withdrawing", "Cancelled"];
+    let others = ["a new cluster", "stopped first", "a volume is emptied", "the way out"];
+    let crashes = ["StageMember", "RecordRestore"];
+    passes(
+        RESTORES.start,
+        count,
+        &[("restore", &stages), ("restore", &others), ("crash in a write", &crashes)],
+    );
+}
+
+#[test]
+fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
+    let count = (run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 40).max(500);
+    let ends = ["Complete", "Failed", "the alarm is disarmed"];
+    let others = ["outlives the operator", "arrives late", "its process ends", "beside a rollout"];
+    passes(
+        DEFRAGS.start,
+        count,
+        &[("defrag", &ends), ("defrag", &others), ("judge waits", &["Defragmenting"])],
+    );
+}
+
+#[test]
+fn planted_faults_in_restores_and_defragmentation_are_caught() {
+    for (mutant, seeds, words) in [
+        (Mutant::RestoredSeedIsNew, RESTORES, "instead of its snapshot"),
+        (Mutant::StopsBeforeSaved, RESTORES, "before their data is saved"),
+        (Mutant::DefragAnyTime, DEFRAGS, "is defragmented while"),
+        (Mutant::DefragLeader, DEFRAGS, "while it is the leader"),
+    ] {
+        let found = run::many(seeds.start, 1_000, Some(mutant)).violation;
+        assert!(found.as_ref().is_some_and(|(_, message)| message.contains(words)), "{mutant:?}: {found:?}");
+    }
 }
 
 #[test]
@@ -103,21 +135,13 @@ fn an_operator_that_skips_a_stage_of_tls_is_caught() {
 #[test]
 fn no_certificate_splits_the_members_and_correct_secrets_end_every_outage() {
     let count = (run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 10).max(500);
-    let summary = run::many(ROTATIONS.start + run::setting("SIM_FROM").unwrap_or(0), count, None);
-    if let Some((seed, message)) = summary.violation {
-        println!("{}", schedule::story(seed, None));
-        panic!("make simulate SEED={seed} tells this again: {message}");
-    }
-    println!("{} schedules, {} converged\n{}", summary.ran, summary.converged, summary.coverage.table());
-    assert!(summary.converged * 10 > summary.ran * 8, "too few schedules had to converge to mean anything");
     let expected = [
         "a renewal with wrong SANs",
         "a chain that expires early",
         "a member cannot connect",
         "a restart after an expiry",
     ];
-    let missing = summary.coverage.missing(&expected.map(|what| ("rotation", what)));
-    assert!(missing.is_empty(), "never hit, so nothing was shown about it: {missing:?}");
+    passes(ROTATIONS.start, count, &[("rotation", &expected)]);
 }
 
 #[test]

@@ -52,6 +52,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         why: format!("{id:?} is not a cluster ID. Put back the one that etcdctl reports, or clear the field if the cluster never formed"),
     });
     let paused = object.is_reconcile_paused();
+    let restore = object.spec.bootstrap.as_ref().and_then(|bootstrap| bootstrap.restore.as_ref());
     ClusterView {
         name: object.name_any(),
         uid: uid(object),
@@ -68,6 +69,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
             .annotations()
             .get(labels::RECOVER_FROM)
             .map(|request| request.chars().take(LONGEST_REQUEST + 1).collect()),
+        from_snapshot: restore.is_some_and(|r| r.source.target.as_ref().is_none_or(|t| !t.allow_empty)),
         restart: labels::restart(object.annotations()),
         mtls_acknowledgement: labels::mtls_acknowledgement(object.annotations()),
         allowed_downgrade: object.annotations().get(labels::ALLOW_DOWNGRADE_TO).and_then(|text| minor(text)),

@@ -20,7 +20,7 @@ fn next(restores: bool, pod: Option<PodView>, now: Time) -> MemberDecision {
     let mut s = situation(seed);
     s.owner = Owner::Present { cluster_id: None, halt_reason: None };
     s.list = ObservedList::Unknown { since: Time(0) };
-    s.now = now;
+    (s.now, s.from_snapshot) = (now, true);
     decide(&s)
 }
 
@@ -48,6 +48,17 @@ fn a_restore_is_recorded_only_when_its_pod_has_succeeded_and_before_that_pod_goe
             other => panic!("{step}: {other:?}"),
         };
         assert_eq!(decided, expected, "{step}");
+    }
+}
+
+#[test]
+fn etcd_cannot_form_an_empty_cluster_if_the_restored_data_is_gone() {
+    for (restores, state) in [(true, "new"), (false, "existing")] {
+        let MemberDecision::Act(MemberAction::CreatePod { instruction, .. }) = next(restores, None, NOW)
+        else {
+            panic!("no Pod is created");
+        };
+        assert_eq!(instruction.state(), state);
     }
 }
 

@@ -24,9 +24,11 @@ use etcd_operator_core::{
 use super::{
     cache::{Cache, catch_up},
     calls::ApiCall,
+    defrags::Maintenance,
     guard::Guard,
     kube::{M, Server, member_of, name_of},
     mutants::{self, Mutant},
+    restores::is_staged,
     story,
     world::World,
 };
@@ -53,6 +55,7 @@ pub(crate) struct Operator {
     pub(crate) cache: Cache,
     pub(crate) memory: ClusterMemory,
     pub(crate) guard: Option<Guard>,
+    pub(crate) maintenance: Maintenance,
     next: Option<NextStep<ClusterAction>>,
     actors: BTreeMap<M, MemberActor>,
     /// What the stores show, until they show something else.
@@ -76,6 +79,7 @@ impl Operator {
             cache: Cache::default(),
             memory: ClusterMemory::new(now, lost_node_after),
             guard: None,
+            maintenance: Maintenance::default(),
             next: None,
             actors: BTreeMap::new(),
             seen: None,
@@ -104,6 +108,7 @@ impl Operator {
                 cache.objects.replace(server.objects) != Some(server.objects) || !same
             }
             5 => {
+                self.maintenance.sync(w);
                 let same =
                     std::mem::replace(&mut cache.pdb_refuses, server.pdb_refuses) == server.pdb_refuses;
                 cache.pdb.replace(server.pdb) != Some(server.pdb) || !same
@@ -287,6 +292,7 @@ impl Operator {
                 Some(ApiCall::PutObject(*object))
             }
             ClusterAction::CreateMember { seed } => Some(ApiCall::CreateMember { seed: *seed }),
+            ClusterAction::StageMember => self.cache.cluster.as_ref()?.as_ref()?.stage_member(),
             ClusterAction::Adopt { name, .. } => {
                 let m = member_of(name.as_str())?;
                 Some(ApiCall::Adopt { m, rv: self.cache.member(m).map(|o| o.rv) })
@@ -326,7 +332,6 @@ impl Operator {
             | ClusterAction::SetPassword(_)
             | ClusterAction::CloseService { .. }
             | ClusterAction::OpenService
-            | ClusterAction::StageMember
             | ClusterAction::Sign(..)
             | ClusterAction::Downgrade(_)
             | ClusterAction::PadLog { .. } => None,
@@ -475,12 +480,17 @@ impl Operator {
             MemberAction::CreatePvc => ApiCall::CreatePvc { m },
             MemberAction::RecordJoin { initial_cluster } => ApiCall::RecordJoin { m, rv, initial_cluster },
             MemberAction::CreatePod { instruction, .. } => {
+                let cluster = self.cache.cluster.as_ref().and_then(Option::as_ref);
+                if cluster.is_some_and(|c| is_staged(&c.view, m)) && !o.view.restores && !w.may_start(m) {
+                    return None;
+                }
                 self.memory.pod_created(&o.view.uid, w.now);
                 let blueprint = o.view.blueprint.clone();
                 if w.mutant == Some(Mutant::FlagForEver) && w.was_recovered(m) {
                     return Some(ApiCall::CreateRecoveryPod { m, instruction, blueprint });
                 }
-                ApiCall::CreatePod { m, instruction, generation: o.view.generation, blueprint }
+                let source = o.source.clone().filter(|_| instruction.state() == "new");
+                ApiCall::CreatePod { m, instruction, generation: o.view.generation, blueprint, source }
             }
             MemberAction::CreateRecoveryPod { instruction, pvc_uid } => {
                 self.memory.pod_created(&o.view.uid, w.now);
@@ -504,8 +514,9 @@ impl Operator {
             }
             MemberAction::EvictPod { pod_uid, .. } => ApiCall::EvictPod { m, uid: pod_uid },
             MemberAction::ClearPermit => ApiCall::ClearPermit { m, rv },
-            // Here sizes do not change, and no cluster begins with a snapshot.
-            MemberAction::GrowPvc { .. } | MemberAction::RecordRestore => return None,
+            MemberAction::RecordRestore => ApiCall::RecordRestore { m, rv },
+            // Here sizes do not change.
+            MemberAction::GrowPvc { .. } => return None,
             MemberAction::PatchPvc { pvc_uid } => ApiCall::PatchPvc { m, uid: pvc_uid },
             MemberAction::ClaimPvc { pvc_uid } => ApiCall::ClaimPvc { m, uid: pvc_uid },
             MemberAction::LeavePvcBehind { pvc_uid } => ApiCall::LeavePvcBehind { m, uid: pvc_uid },

@@ -110,6 +110,8 @@ impl Cache {
                 show(&mut self.members, &server.members, server.names.saturating_sub(1), |o| o.m);
             }
             ApiCall::DeleteMember { m, .. }
+            | ApiCall::Stage { m, .. }
+            | ApiCall::RecordRestore { m, .. }
             | ApiCall::Adopt { m, .. }
             | ApiCall::Update { m, .. }
             | ApiCall::ClearPermit { m, .. }
@@ -143,7 +145,7 @@ impl Cache {
         let objects = self.objects.unwrap_or([ObjectState::Unknown; _]);
         let metadata_drift = self.metadata_drift && objects[CLIENT] == ObjectState::Right;
         let cluster = match (&self.cluster, &self.members) {
-            (Some(Some(cluster)), Some(_)) => Presence::Present(cluster.view.clone()),
+            (Some(Some(cluster)), Some(_)) => Presence::Present(cluster.observed()),
             (Some(None), Some(_)) => Presence::Absent,
             _ => Presence::Unknown,
         };

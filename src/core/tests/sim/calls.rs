@@ -37,6 +37,16 @@ pub(crate) enum ApiCall {
     CreateMember {
         seed: bool,
     },
+    /// The first member of a restore in place.
+    Stage {
+        m: M,
+        blueprint: Blueprint,
+        source: String,
+    },
+    RecordRestore {
+        m: M,
+        rv: u64,
+    },
     /// A create without a version, else a patch.
     Adopt {
         m: M,
@@ -105,6 +115,8 @@ pub(crate) enum ApiCall {
         instruction: JoinInstruction,
         generation: u64,
         blueprint: Blueprint,
+        /// The snapshot that the Pod restores instead of running etcd.
+        source: Option<String>,
     },
     CreateRecoveryPod {
         m: M,
@@ -143,6 +155,8 @@ impl ApiCall {
             ApiCall::DeletePdb { .. } => "DeleteBudget",
             ApiCall::PutCertificates { .. } => "PutCertificates",
             ApiCall::CreateMember { .. } => "CreateMember",
+            ApiCall::Stage { .. } => "StageMember",
+            ApiCall::RecordRestore { .. } => "RecordRestore",
             ApiCall::Adopt { .. } => "AdoptMember",
             ApiCall::RemoveVoterLabel { .. } => "RemoveVoterLabel",
             ApiCall::ClaimPvc { .. } => "ClaimPvc",
@@ -168,7 +182,9 @@ impl ApiCall {
         }
     }
 
-    /// All names but those of an adoption.
+    pub(crate) const OF_RESTORES: [&'static str; 2] = ["StageMember", "RecordRestore"];
+
+    /// All names but those of an adoption or a restore.
     pub(crate) const NAMES: [&'static str; 24] = [
         "ClusterStatus",
         "PutObject",

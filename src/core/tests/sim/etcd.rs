@@ -23,6 +23,8 @@ pub(crate) struct Data {
     pub(crate) instance: usize,
     pub(crate) id: MemberId,
     pub(crate) applied: u64,
+    /// Bytes of free pages in the database file.
+    pub(crate) free: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -52,6 +54,10 @@ pub(crate) struct Instance {
     pub(crate) superseded: bool,
     /// Somebody may have been promised something: a client could write, or a second member was added.
     pub(crate) acknowledged: bool,
+    /// The snapshot that its data began with.
+    pub(crate) source: Option<String>,
+    /// The NOSPACE alarm is raised.
+    pub(crate) nospace: bool,
     next_id: u64,
 }
 
@@ -66,7 +72,7 @@ pub(crate) struct Process {
     pub(crate) since: Time,
     /// It listens to nobody.
     pub(crate) hidden: bool,
-    /// It has no connection to the members that could elect a leader.
+    /// It has no connection to the members that could elect a leader, or is being defragmented.
     pub(crate) apart: bool,
 }
 
@@ -167,9 +173,11 @@ impl Etcd {
                 version: 0,
                 superseded: false,
                 acknowledged: false,
+                source: None,
+                nospace: false,
                 next_id: 1,
             });
-            self.volumes.push(Some(Data { instance: self.instances.len() - 1, id, applied: 500 }));
+            self.volumes.push(Some(Data { instance: self.instances.len() - 1, id, applied: 500, free: 0 }));
             self.instances.len() - 1
         })
     }
@@ -250,7 +258,7 @@ impl Etcd {
     /// What a look at this process finds.
     pub(crate) fn probe(&self, p: &Process, now: Time) -> Probe {
         let instance = &self.instances[p.instance];
-        let applied = self.volumes[p.volume].as_ref().map_or(0, |d| d.applied);
+        let (applied, free) = self.volumes[p.volume].as_ref().map_or((0, 0), |d| (d.applied, d.free));
         let status = MemberStatus {
             cluster_id: instance.cluster_id,
             member_id: p.id,
@@ -259,14 +267,35 @@ impl Etcd {
             term: instance.term,
             raft_index: applied,
             applied_index: applied,
-            db_size: 1,
+            db_size: 1 + free,
             db_size_in_use: 1,
             version: None,
             storage_version: None,
             downgrade_to: None,
-            errors: vec![],
+            errors: instance.nospace.then(|| "alarm:NOSPACE".to_owned()).into_iter().collect(),
         };
         Probe::Answered { at: now, status, linearizable: self.serves(p) }
+    }
+
+    /// The data of a new cluster with this member alone: empty, or from a snapshot.
+    pub(crate) fn found(&mut self, m: M, url: PeerUrl, source: Option<String>) -> Data {
+        let id = MemberId(1_000_000 + m as u64);
+        self.instances.push(Instance {
+            cluster_id: founded_by(m),
+            urls: BTreeMap::from([(m, url)]),
+            members: vec![Listed { id, m, started: false, learner: false }],
+            removed: vec![],
+            index: 10,
+            term: 2,
+            leader: None,
+            version: 0,
+            superseded: false,
+            acknowledged: false,
+            source,
+            nospace: false,
+            next_id: 1,
+        });
+        Data { instance: self.instances.len() - 1, id, applied: 10, free: 0 }
     }
 
     /// A container starts: what etcd does with this instruction over this volume.
@@ -306,21 +335,7 @@ impl Etcd {
         let list = match instruction {
             JoinInstruction::New { initial_cluster } => {
                 let url = PeerUrl(initial_cluster.replace(&format!("{}=", name_of(m)), ""));
-                let id = MemberId(1_000_000 + m as u64);
-                self.instances.push(Instance {
-                    cluster_id: founded_by(m),
-                    urls: BTreeMap::from([(m, url)]),
-                    members: vec![Listed { id, m, started: false, learner: false }],
-                    removed: vec![],
-                    index: 10,
-                    term: 2,
-                    leader: None,
-                    version: 0,
-                    superseded: false,
-                    acknowledged: false,
-                    next_id: 1,
-                });
-                let data = Data { instance: self.instances.len() - 1, id, applied: 10 };
+                let data = self.found(m, url, None);
                 return start(self, data, true, true);
             }
             JoinInstruction::Existing { initial_cluster } => initial_cluster,
@@ -341,7 +356,9 @@ impl Etcd {
         listed.sort_unstable();
         let own = self.instances[instance].members.iter().find(|l| l.m == m).map(|l| l.id);
         match own {
-            Some(id) if listed == named => start(self, Data { instance, id, applied: 0 }, false, true),
+            Some(id) if listed == named => {
+                start(self, Data { instance, id, applied: 0, free: 0 }, false, true)
+            }
             _ => Boot::Exits("member count is unequal or unmatched"),
         }
     }
@@ -370,6 +387,8 @@ impl Etcd {
                 version: 0,
                 superseded: false,
                 acknowledged: true,
+                source: old.source.clone(),
+                nospace: old.nospace,
                 next_id: old.next_id + 100,
             };
             // Those that went on from another member before are left behind as well.
@@ -379,7 +398,7 @@ impl Etcd {
             instance = self.instances.len() - 1;
         }
         let applied = self.instances[instance].index;
-        self.volumes[volume] = Some(Data { instance, id: data.id, applied });
+        self.volumes[volume] = Some(Data { instance, applied, ..data });
         let (pod, id) = (pod.clone(), data.id);
         self.processes.push(Process {
             m,

@@ -6,7 +6,7 @@ use etcd_operator_core::{
     ids::MemberId,
     lost::MANY_RESTARTS,
     spec::RefusedField,
-    view::{ObjectState, PdbState, PodFailure, PvcView},
+    view::{ObjectState, PdbState, PodFailure, PvcView, Restore},
 };
 
 use super::{
@@ -248,7 +248,10 @@ impl World {
         }
         self.log(|| format!("fault: the Pod of m{} ends for good", p.m));
         self.kill(&p.view.uid);
-        self.server.edit_pod(p.m, |p| (p.view.ended, p.view.ready) = (true, false));
+        self.server.edit_pod(p.m, |p| {
+            (p.view.ended, p.view.ready) = (true, false);
+            p.view.restore.take_if(|restore| *restore != Restore::Done);
+        });
     }
 
     pub(crate) fn heal_nodes(&mut self) -> bool {

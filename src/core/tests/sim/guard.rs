@@ -16,6 +16,7 @@ use etcd_operator_core::{
 
 use super::{
     actors::Operator,
+    defrags::SUPERVISOR,
     kube::{M, name_of, url_of},
     mutants::{self, Mutant},
     properties::Truth,
@@ -56,6 +57,12 @@ impl Guard {
     /// At most one pending question for each asker.
     pub(crate) fn ask(&mut self, m: M, change: Change) {
         self.questions.insert(m, change);
+    }
+
+    /// Whether this asker's question is yet to be answered.
+    pub(crate) fn has_question(&self, m: M) -> bool {
+        let judged = self.reconcile.as_ref().and_then(|reconcile| reconcile.question.as_ref());
+        self.questions.contains_key(&m) || judged.is_some_and(|(asker, _)| *asker == m)
     }
 
     /// A question that no member of ours would ask. The guard must be right whoever asks.
@@ -103,7 +110,9 @@ impl Operator {
     /// One step of the guard. Returns whether it brought news or changed anything.
     pub(crate) fn guard_step(&mut self, w: &mut World) -> bool {
         let Some(mut guard) = self.guard.take() else { return false };
-        let moved = self.guard_reconcile(w, &mut guard);
+        // The guard handles one message at a time.
+        let ended = guard.reconcile.is_none() && self.end_defrag(w, &mut guard.memory);
+        let moved = self.guard_reconcile(w, &mut guard) || ended;
         self.guard = Some(guard);
         moved
     }
@@ -125,6 +134,7 @@ impl Operator {
             reconcile.probes = Some(all.collect());
             reconcile.truth.healthy = w.truly_healthy(reconcile.instance);
             reconcile.truth.probed = w.now;
+            reconcile.truth.leader = w.etcd.instances[reconcile.instance].leader;
             guard.reconcile = Some(reconcile);
             return false;
         };
@@ -170,7 +180,14 @@ impl Operator {
         let verdict = mutants::judge(w.mutant, &change, &evidence);
         w.log(|| format!("guard: {}", story::guard(&change, &verdict)));
         w.coverage.hit("verdict", verdict_name(&verdict));
+        if asker == SUPERVISOR {
+            self.maintenance.judged(&verdict, w.now);
+        }
         match verdict {
+            Verdict::Allow(Call::Defragment(id)) => {
+                w.check_defrag(&list, &reconcile.truth, id);
+                return self.begin_defrag(w, &mut guard.memory, &list, id);
+            }
             Verdict::Allow(Call::Restart(id)) => {
                 w.coverage.hit("call", "Restart");
                 let Change::Restart { pod_uid, .. } = &change else { return false };
@@ -212,7 +229,8 @@ impl Operator {
             stray.or_else(|| w.chance.pick(&askers).and_then(|m| Some((m, guard.questions.remove(&m)?))));
         let serving = endpoints(&seen).iter().find_map(|endpoint| {
             let p = w.answers_at(endpoint.address.ip())?;
-            w.etcd.serves(p).then_some(p.instance)
+            (w.etcd.serves(p) && !w.is_other_side_of_restore(p, endpoint.expected.cluster_id))
+                .then_some(p.instance)
         });
         let Some(instance) = serving else {
             return self.memory.listed(ObservedList::Unknown { since: w.now });

@@ -10,10 +10,15 @@ use etcd_operator_core::{
     record::{ClusterRecord, MemberRecord, Phase},
     spec::{Blueprint, Permit},
     time::Time,
-    view::{ClusterView, MemberView, ObjectState, Owned, PdbState, PodView, PvcView},
+    view::{ClusterView, MemberView, ObjectState, Owned, PdbState, PodView, PvcView, Restore},
 };
 
-use super::{calls::ApiCall, tls_transitions::url_for};
+use super::{
+    calls::ApiCall,
+    defrags::QUOTA,
+    restores::{FIRST_SOURCE, is_replaced, is_staged},
+    tls_transitions::url_for,
+};
 
 /// A member's number: the n-th EtcdMember that was ever created.
 pub(crate) type M = usize;
@@ -24,6 +29,8 @@ pub(crate) struct ClusterObj {
     pub(crate) view: ClusterView,
     /// A digest of the conditions as last written: a changed text costs a write.
     pub(crate) conditions: u64,
+    /// The name of the last EtcdSnapshot that was stored before a restore.
+    pub(crate) saved: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -33,6 +40,8 @@ pub(crate) struct MemberObj {
     pub(crate) view: MemberView,
     /// The present EtcdCluster is its owner.
     pub(crate) owned: bool,
+    /// `spec.restore`.
+    pub(crate) source: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -56,6 +65,8 @@ pub(crate) struct PodObj {
     pub(crate) metadata_drift: bool,
     /// How often in a row it was started in vain while this operator was there and had it as a member's Pod.
     pub(crate) ends: u32,
+    /// The snapshot that it restores.
+    pub(crate) source: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -173,16 +184,17 @@ pub(crate) fn blueprint_of(template: &str) -> Blueprint {
         pod: template.into(),
         metadata: String::new(),
         tls: MemberTls::default(),
-        quota: 1,
+        quota: QUOTA,
     }
 }
 
 /// Whether the PVC of this member is to be marked.
 pub(crate) fn is_left_behind(cluster: &ClusterView, m: M) -> bool {
-    cluster.recorded.recovery.as_ref().is_some_and(|r| {
+    let by_recovery = cluster.recorded.recovery.as_ref().is_some_and(|r| {
         let fenced = r.phase != Phase::Cancelled && r.others.contains(&name_of(m));
         fenced || (r.left_behind.contains(&name_of(m)) && r.survivor != name_of(m))
-    })
+    });
+    by_recovery || is_replaced(cluster, m) || is_staged(cluster, m)
 }
 
 /// An EtcdMember of a former cluster of which nothing else is known.
@@ -240,6 +252,7 @@ impl Server {
             snapshot_count: None,
             warnings: vec![],
             unretained: None,
+            from_snapshot: false,
             tls: Default::default(),
             root: None,
             users: None,
@@ -247,7 +260,7 @@ impl Server {
             recorded: ClusterRecord::default(),
         };
         Server {
-            cluster: Some(Arc::new(ClusterObj { rv: 1, view, conditions: 0 })),
+            cluster: Some(Arc::new(ClusterObj { rv: 1, view, conditions: 0, saved: None })),
             objects: [ObjectState::Absent; _],
             metadata_drift: false,
             pdb: None,
@@ -313,7 +326,8 @@ impl Server {
 
     /// Writes the record and the owners of a member's PVC.
     fn claim(&mut self, m: M) {
-        let recorded = self.cluster.as_ref().and_then(|c| c.view.recorded.cluster_id);
+        let cluster = self.cluster.as_ref().filter(|c| !is_staged(&c.view, m));
+        let recorded = cluster.and_then(|c| c.view.recorded.cluster_id);
         let (of, owned) =
             (self.member(m).map_or_else(|| "gone".into(), |o| o.view.uid.clone()), !self.retains);
         let recovery =
@@ -329,6 +343,7 @@ impl Server {
     /// A member as the operator makes it now.
     fn new_member(&mut self, m: M, seed: bool, now: Time) -> MemberObj {
         let (rv, uid) = (self.next(), self.new_uid("member"));
+        let restores = seed && self.cluster.as_ref().is_some_and(|c| c.view.from_snapshot);
         let view = MemberView {
             name: name_of(m),
             uid,
@@ -342,7 +357,7 @@ impl Server {
             generation: 1,
             pod_generation: 0,
             restart: self.cluster.as_ref().and_then(|c| c.view.restart.clone()),
-            restores: false,
+            restores,
             permit: None,
             initial_cluster: String::new(),
             created: now,
@@ -350,7 +365,7 @@ impl Server {
             finalizer: true,
             recorded: MemberRecord::default(),
         };
-        MemberObj { m, rv, view, owned: true }
+        MemberObj { m, rv, view, owned: true, source: restores.then(|| FIRST_SOURCE.into()) }
     }
 
     fn adopt(&mut self, m: M, rv: Option<u64>, now: Time) -> bool {
@@ -510,6 +525,20 @@ impl Server {
                 self.insert_member(member);
                 true
             }
+            ApiCall::Stage { m, blueprint, source } => {
+                if self.member(*m).is_some() {
+                    return false;
+                }
+                let mut member = self.new_member(*m, true, now);
+                member.view.initial_cluster = member.view.peer_url.entries(name_of(*m).as_str());
+                member.view.blueprint = blueprint.clone();
+                (member.view.restores, member.source) = (true, Some(source.clone()));
+                self.insert_member(member);
+                true
+            }
+            ApiCall::RecordRestore { m, rv } => {
+                self.guarded(*m, *rv, |s| s.edit_member(*m, |o| (o.view.restores, o.source) = (false, None)))
+            }
             ApiCall::Adopt { m, rv } => self.adopt(*m, *rv, now),
             ApiCall::RemoveVoterLabel { m, rv } => {
                 let right = self.pod(*m).is_some_and(|o| o.rv == *rv);
@@ -607,6 +636,7 @@ impl Server {
                     m: *m,
                     instruction: instruction.clone(),
                     generation: 0,
+                    source: None,
                     blueprint: blueprint.clone(),
                 };
                 let made = self.try_apply(&create, now, new_volume);
@@ -615,7 +645,7 @@ impl Server {
                 }
                 made
             }
-            ApiCall::CreatePod { m, instruction, generation, blueprint } => {
+            ApiCall::CreatePod { m, instruction, generation, blueprint, source } => {
                 if self.pod(*m).is_some() {
                     return false;
                 }
@@ -623,7 +653,7 @@ impl Server {
                 let view = PodView {
                     uid,
                     ours: true,
-                    created: Time(0),
+                    created: if source.is_some() { now } else { Time(0) },
                     deleting: false,
                     ended: false,
                     ip: None,
@@ -642,7 +672,7 @@ impl Server {
                     rewrites: false,
                     not_raised: None,
                     last_exit: None,
-                    restore: None,
+                    restore: source.as_ref().map(|_| Restore::Waiting),
                     made_from: *generation,
                 };
                 let memory = self.memory.then(&mut *new_volume);
@@ -661,6 +691,7 @@ impl Server {
                     made_from,
                     metadata_drift,
                     ends,
+                    source: source.clone(),
                 };
                 self.pods.push(Arc::new(pod));
                 true

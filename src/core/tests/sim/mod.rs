@@ -4,14 +4,16 @@
 //!
 //! Reading order: [`kube`], [`calls`] and [`etcd`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
-//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`mutants`] (planted faults),
-//! [`coverage`] (what was hit), [`story`] and [`scenarios`] (readable traces).
+//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`restores`] and [`defrags`] (schedules
+//! with invariants of their own), [`mutants`] (planted faults), [`coverage`] (what was hit),
+//! [`story`] and [`scenarios`] (readable traces).
 
 pub(crate) mod actors;
 pub(crate) mod cache;
 pub(crate) mod calls;
 mod certificates;
 pub(crate) mod coverage;
+pub(crate) mod defrags;
 pub(crate) mod disasters;
 pub(crate) mod etcd;
 pub(crate) mod faults;
@@ -20,6 +22,7 @@ pub(crate) mod kube;
 pub(crate) mod mutants;
 pub(crate) mod properties;
 mod recovering;
+pub(crate) mod restores;
 pub(crate) mod rotations;
 pub(crate) mod run;
 pub(crate) mod scenarios;

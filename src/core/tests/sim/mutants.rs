@@ -15,7 +15,7 @@ use etcd_operator_core::{
     status::{self, Report},
     time::Time,
     topics::{membership::removal_check, recovery::quorum_loss},
-    view::{JoinInstruction, PdbState, Presence},
+    view::{JoinInstruction, PdbState, Presence, SnapshotState},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,14 @@ pub(crate) enum Mutant {
     StageSkipped,
     /// A member that serves with a new certificate counts as connected. It has schedules of its own too.
     ServingIsProof,
+    /// A seed whose restored data is gone may form an empty cluster. This and the next have the schedules with restores.
+    RestoredSeedIsNew,
+    /// A restore in place does not wait for the snapshot of the present data.
+    StopsBeforeSaved,
+    /// A member is defragmented while a voter does not serve. This and the next have the schedules with defragmentation.
+    DefragAnyTime,
+    /// The leader is defragmented without a transfer.
+    DefragLeader,
     /// One serving voter less is taken for a quorum.
     QuorumOffByOne,
     /// The guard judges on the list of its last turn.
@@ -152,7 +160,14 @@ pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>) -
     let real = guard::judge(change, e);
     let waits_for = |reason| matches!(&real, Verdict::Wait { reason: r, .. } if *r == reason);
     let allow = || call_for(change, e).map_or(real.clone(), Verdict::Allow);
+    let defragments = matches!(change, Change::Defragment { .. });
     match mutant {
+        Some(Mutant::DefragAnyTime) if defragments && waits_for(Reason::VoterNotServing) => allow(),
+        Some(Mutant::DefragLeader)
+            if defragments && matches!(real, Verdict::Allow(Call::MoveLeader { .. })) =>
+        {
+            allow()
+        }
         Some(Mutant::QuorumOffByOne) if waits_for(Reason::AwaitingQuorum) => {
             let target = e.list.at(change.peer_url()).map(|m| m.id);
             let promote = matches!(change, Change::Promote { .. });
@@ -195,6 +210,9 @@ pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>) -
 /// [`member::decide`].
 pub(crate) fn decide_member(mutant: Option<Mutant>, s: &MemberSituation) -> MemberDecision {
     match mutant {
+        Some(Mutant::RestoredSeedIsNew) => {
+            member::decide(&MemberSituation { from_snapshot: false, ..s.clone() })
+        }
         Some(Mutant::SilenceIsDeath) => {
             let mut s = s.clone();
             call_silence_death(&mut s.facts);
@@ -346,6 +364,15 @@ pub(crate) fn member_situation(
 /// [`report::report`].
 pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
     match mutant {
+        Some(Mutant::StopsBeforeSaved) => {
+            let mut s = s.clone();
+            s.cluster
+                .in_place
+                .iter_mut()
+                .flat_map(|r| &mut r.snapshot)
+                .for_each(|state| *state = SnapshotState::Stored);
+            status::report(&s)
+        }
         Some(Mutant::StageSkipped) => super::tls_transitions::skip_a_stage(status::report(s)),
         Some(Mutant::FlagBesideOthers) => status::report(&others_gone(s)),
         Some(Mutant::ForceBeatsReady)

@@ -20,6 +20,7 @@ use super::{
     calls::ApiCall,
     faults::FOREIGN,
     kube::{CRASHES, M, MemberObj, PodObj, name_of},
+    restores::is_replaced,
     tls_transitions::both_urls,
     world::World,
 };
@@ -60,6 +61,7 @@ pub(crate) struct Truth {
     /// The same, at the second look.
     pub(crate) second: Option<(Time, Vec<MemberId>)>,
     pub(crate) probed: Time,
+    pub(crate) leader: Option<MemberId>,
     /// Changes that the operator had made when the list was read.
     pub(crate) version: u64,
 }
@@ -67,7 +69,7 @@ pub(crate) struct Truth {
 impl World {
     /// Members of this cluster whose process runs, with quorum if they vote.
     pub(crate) fn truly_healthy(&self, instance: usize) -> Vec<MemberId> {
-        let alive = |id| self.etcd.process_of(id, instance).is_some();
+        let alive = |id| self.etcd.process_of(id, instance).is_some_and(|p| !self.is_defragmenting(p));
         let i = &self.etcd.instances[instance];
         let quorate = self.etcd.has_quorum(instance);
         i.members.iter().filter(|l| alive(l.id) && (l.learner || quorate)).map(|l| l.id).collect()
@@ -110,6 +112,11 @@ impl World {
                         format!("the PVC of m{m} is deleted before the recovered data has been copied")
                     });
                 }
+                if there && self.is_needed_by_restore(*m) {
+                    self.violated(|| {
+                        format!("the PVC of m{m} is deleted before the restored data has been copied")
+                    });
+                }
                 if there && self.cluster_stays() && self.still_listed(*m) {
                     self.violated(|| format!("the PVC of m{m} is deleted while etcd lists the member"));
                 }
@@ -125,7 +132,8 @@ impl World {
             }
             ApiCall::DeletePod { m, uid, .. } => {
                 let runs = self.server.pod(*m).is_some_and(|p| {
-                    p.view.uid == *uid && !p.view.ended && p.mounted.is_some() && !p.view.rewrites
+                    let helper = p.view.rewrites || p.view.restore.is_some();
+                    p.view.uid == *uid && !p.view.ended && p.mounted.is_some() && !helper
                 });
                 let stays = self.server.member(*m).is_some_and(|o| o.view.stays() && !o.view.dormant);
                 let permitted = self.server.member(*m).is_some_and(|o| {
@@ -193,6 +201,9 @@ impl World {
 
     pub(crate) fn after_write(&mut self, call: &ApiCall) {
         self.condemn_for_recovery(call);
+        if let ApiCall::DeletePod { uid, .. } | ApiCall::EvictPod { uid, .. } = call {
+            self.note_restart(uid);
+        }
         if let ApiCall::CreatePod { m, .. } = call
             && self.landing_late
             && let Some(pod) = self.server.pod(*m).filter(|p| p.memory.is_some())
@@ -448,6 +459,7 @@ impl World {
             self.violated(|| format!("m{m} votes again with an empty log"));
         }
         self.check_halves();
+        self.check_alone(&p);
         self.acknowledge(m);
         self.check_pdb();
     }
@@ -494,7 +506,9 @@ impl World {
     fn unpaused(&self) -> Option<String> {
         // Volumes that a recovery has left behind are kept as well.
         let recovery = self.server.cluster.as_ref().and_then(|c| c.view.recorded.recovery.clone());
-        let left = |m: M| recovery.as_ref().is_some_and(|r| r.left_behind().contains(&name_of(m)));
+        let replaced = |m: M| self.server.cluster.as_ref().is_some_and(|c| is_replaced(&c.view, m));
+        let left =
+            |m: M| replaced(m) || recovery.as_ref().is_some_and(|r| r.left_behind().contains(&name_of(m)));
         let own = || self.server.members.iter().filter(|o| !left(o.m));
         let (pods, members) = (self.server.pods.len(), own().count());
         let volumes = self.server.pvcs.iter().filter(|v| !left(v.m)).count();
@@ -528,6 +542,9 @@ impl World {
             .is_some_and(|at| self.now.since(at) <= 2 * ALONE)
         {
             return Some("the survivor of a recovery is still left alone".into());
+        }
+        if self.restore_is_open() {
+            return Some(format!("the restore is at {:?}", cluster.view.recorded.in_place));
         }
         let wanted = cluster.view.replicas;
         if wanted == 0 {
@@ -584,6 +601,6 @@ impl World {
         if (members, pods, pvcs) != (wanted, wanted, volumes) {
             return Some(format!("{members} EtcdMembers, {pods} Pods and {pvcs} PVCs for {wanted} voters"));
         }
-        self.unswitched().or_else(|| self.outdated_certificates())
+        self.unswitched().or_else(|| self.outdated_certificates()).or_else(|| self.open_defrags())
     }
 }

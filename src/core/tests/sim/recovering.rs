@@ -134,6 +134,7 @@ impl World {
 
     /// After a recovery the data has as many copies as are wanted once so many members vote.
     pub(crate) fn note_copies(&mut self) {
+        self.note_restored_copies();
         let Some(cluster) = &self.server.cluster else { return };
         let recorded = &cluster.view.recorded;
         let (Some(r), Some(target)) = (&recorded.recovery, &recorded.target) else { return };
@@ -162,9 +163,11 @@ impl World {
     /// By live reads: the recovery stands, and nobody but the survivor has a Pod or is to stay.
     pub(crate) fn others_are_fenced(&self, m: M) -> bool {
         let stands = |r: &Recovery| r.phase == Phase::Rewriting && r.survivor == name_of(m);
+        // A staged member runs no etcd while another member has a Pod.
+        let may_run = |other: M| other == m || self.staged() == Some(other);
         self.recovery().is_some_and(stands)
-            && self.server.members.iter().all(|o| o.m == m || !o.owned || o.view.deleting.is_some())
-            && self.server.pods.iter().all(|p| p.m == m || (p.of.is_none() && !self.server.owns(p.m)))
+            && self.server.members.iter().all(|o| may_run(o.m) || !o.owned || o.view.deleting.is_some())
+            && self.server.pods.iter().all(|p| may_run(p.m) || (p.of.is_none() && !self.server.owns(p.m)))
     }
 
     /// Pods that a recovery may end from now on, even if it is taken back meanwhile.

@@ -1,13 +1,14 @@
 //! One random run: faults for a while, then fair execution, then silence.
 
-use std::ops::Range;
-
 use super::{
     actors::Operator,
+    calls::ApiCall,
+    defrags::{DEFRAGS, Defrags},
     disasters::{DISASTERS, Disasters},
     faults::Profile,
     kube::Server,
     mutants::Mutant,
+    restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
     story::Story,
     world::{Chance, CutOff, Fate, World},
@@ -29,10 +30,6 @@ pub(crate) struct Outcome {
 /// clock running fast.
 const ROUNDS: u64 = 600;
 
-/// Seeds of the schedules in which the operator dies as it creates the Pod of a recovery. Chance does not get there: one
-/// schedule in 250 comes to that write, and random crashes end when the fair rounds begin.
-pub(crate) const INTERRUPTED_RECOVERIES: Range<u64> = 900_000_000_000..900_000_000_040;
-
 /// The whole schedule of a seed.
 pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
     replay(seed, mutant, None, false)
@@ -43,14 +40,6 @@ pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
 fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool) -> Outcome {
     let mut w = World::new(seed, mutant, traced);
     let mut profile = Profile::draw(&mut w);
-    if INTERRUPTED_RECOVERIES.contains(&seed) {
-        // A script takes the place of the random steps. The person of the fair rounds asks for the recovery.
-        profile.steps = 0;
-        w.server = Server::new(if seed.is_multiple_of(4) { 5 } else { 3 }, false);
-        fair(&mut w);
-        w.lose_quorum();
-        w.dies_in = Some("CreateRecoveryPod");
-    }
     if DISASTERS.contains(&seed) {
         w.server = Server::new([1, 3, 3, 3, 3, 5][seed as usize % 6], seed % 11 == 5);
         w.server.retains = !w.server.memory && seed % 5 < 2;
@@ -70,6 +59,25 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         (w.fair, w.rotations) = (false, Some(Rotations::default()));
         w.connect(None);
     }
+    if RESTORES.contains(&seed) {
+        w.server = Server::new([1, 3, 3, 2, 3][seed as usize % 5], false);
+        (profile.by_hand, profile.end_of_cluster) = (false, false);
+        if seed % 7 == 3 {
+            w.server.with_certificates();
+        }
+        if seed.is_multiple_of(3) {
+            w.server.edit_cluster(|c| c.view.from_snapshot = true);
+        } else {
+            fair(&mut w);
+        }
+        (w.fair, w.restores) = (false, Some(Restores::new(seed % 11 < 2)));
+    }
+    if DEFRAGS.contains(&seed) {
+        w.server = Server::new([1, 2, 3, 3, 3, 3, 5][seed as usize % 7], seed % 11 == 5);
+        (profile.by_hand, profile.end_of_cluster) = (false, false);
+        fair(&mut w);
+        (w.fair, w.defrags) = (false, Some(Defrags::default()));
+    }
     let all: Vec<u64> = (0..profile.steps).collect();
     let mut steps = vec![];
     for n in only.unwrap_or(&all) {
@@ -80,6 +88,8 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         w.switch();
         w.disaster();
         w.rotate();
+        w.restore();
+        w.fragment();
         if w.violation.is_some() {
             break;
         }
@@ -87,6 +97,11 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
     let mut converged = None;
     if w.violation.is_none() {
         w.chance = Chance::new(seed);
+        // Some writes need more calm than the random steps leave, such as an eviction or the Pod of a recovery. No random crash
+        // meets those, so here the operator crashes once in every kind of write.
+        if seed % 8 == 1 {
+            w.dies_in = [&ApiCall::NAMES[..], &ApiCall::OF_RESTORES].concat();
+        }
         converged = fair(&mut w);
     }
     let story = w.story.map(Story::text).unwrap_or_default();
@@ -179,6 +194,7 @@ fn operator(w: &mut World) {
                 for _ in 0..times {
                     op.supervise(w);
                 }
+                op.maintain(w);
             }
             3..6 => {
                 for _ in 0..=times {
@@ -239,10 +255,9 @@ fn crash(w: &mut World) {
     w.log(|| "operator: its process ends".into());
     w.age();
     let mut writes = op.about_to_write();
-    if let Some(name) = w.dies_in.take() {
-        writes.retain(|call| call.name() == name);
-    }
+    writes.retain(|call| !w.fair || w.dies_in.contains(&call.name()));
     if let Some(call) = w.chance.pick(&writes) {
+        w.dies_in.retain(|name| *name != call.name());
         w.coverage.hit("crash in a write", call.name());
         match w.chance.below(3) {
             0 => w.coverage.hit("crash", "before a write"),
@@ -274,13 +289,19 @@ fn crash(w: &mut World) {
 
 /// One fair round: every watch catches up, everybody gets a turn, the kubelet and etcd do theirs.
 pub(crate) fn round(w: &mut World) -> bool {
-    let mut dies = false;
+    let dies = |op: &Operator, w: &World| {
+        !w.dies_in.is_empty() && op.about_to_write().iter().any(|call| w.dies_in.contains(&call.name()))
+    };
     let mut moved = with(w, |op, w| {
         let mut moved = false;
         (0..6).for_each(|kind| op.sync(w, kind));
         for _ in 0..3 {
             moved |= op.supervise(w);
+            if dies(op, w) {
+                return true;
+            }
         }
+        moved |= op.maintain(w);
         for m in op.actors() {
             // Who was granted a restart does not use it at once.
             if w.tempts == Some(Mutant::GrantLost) && w.chance.percent(50) {
@@ -291,9 +312,7 @@ pub(crate) fn round(w: &mut World) -> bool {
             moved |= op.probe_member(w, m);
             for _ in 0..2 {
                 moved |= op.act_member(w, m);
-                dies =
-                    w.dies_in.is_some_and(|name| op.about_to_write().iter().any(|call| call.name() == name));
-                if dies {
+                if dies(op, w) {
                     return true;
                 }
             }
@@ -310,9 +329,10 @@ pub(crate) fn round(w: &mut World) -> bool {
         }
         moved
     });
-    if dies {
+    if w.operator.as_ref().is_some_and(|op| dies(op, w)) {
         crash(w);
     }
+    moved |= w.save_before_restore();
     let pods: Vec<usize> = w.server.pods.iter().map(|p| p.m).collect();
     for m in pods {
         moved |= w.kubelet(m);
@@ -351,6 +371,7 @@ fn fair(w: &mut World) -> Option<u64> {
         && !doomed
         && !w.needs_a_person()
         && w.adoptable().unwrap_or_else(|| w.recoverable() || w.salvageable().is_some());
+    let must = w.restore_if_lost(must);
     let mut idle = 0;
     // A change of TLS is several rollouts.
     let rounds = if w.tls_transitions.is_some() || w.rotations.is_some() { 4 * ROUNDS } else { ROUNDS };
@@ -359,7 +380,9 @@ fn fair(w: &mut World) -> Option<u64> {
         w.tempts = w.tempts.filter(|_| n < 100);
         let mut moved = round(w);
         if n % 6 == 5 {
-            moved |= w.person() || w.person_tidies_up() || w.person_recovers();
+            moved |= w.person()
+                || w.person_tidies_up()
+                || w.person_restores().unwrap_or_else(|| w.person_recovers());
         }
         if w.violation.is_some() {
             return None;
@@ -368,7 +391,9 @@ fn fair(w: &mut World) -> Option<u64> {
         idle = if moved { 0 } else { idle + 1 };
         // Not at each round, or no turn of the guard would end in its time.
         let sent = on_their_way(w);
-        w.pass(if idle > 7 && idle % 3 == 0 { 60_000 } else { 1_500 });
+        // The backoff after a failed defragmentation starts at ten minutes.
+        let long = if w.has_alarm() { 3_600_000 } else { 60_000 };
+        w.pass(if idle > 7 && idle % 3 == 0 { long } else { 1_500 });
         if on_their_way(w) < sent {
             // What was sent long ago has landed just now, and nobody has seen it yet.
             idle = 0;
@@ -393,13 +418,14 @@ fn fair(w: &mut World) -> Option<u64> {
     None
 }
 
-/// How many writes and membership calls have been sent and have not landed yet.
+/// How many writes and calls have been sent and have not ended yet.
 fn on_their_way(w: &World) -> usize {
-    w.late_writes.len() + w.flights.iter().filter(|f| f.lands.is_some()).count()
+    w.late_writes.len() + w.flights.iter().filter(|f| f.lands.is_some()).count() + w.defrags_running()
 }
 
 /// A converged view yields no action.
 fn silence(w: &mut World) {
+    w.dies_in.clear();
     let (writes, version) = (w.server.writes, w.etcd.instances.iter().map(|i| i.version).sum::<u64>());
     let expiry = w.next_expiry();
     for _ in 0..5 {

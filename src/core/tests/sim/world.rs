@@ -20,12 +20,14 @@ use super::{
     actors::Operator,
     calls::ApiCall,
     coverage::Coverage,
+    defrags::Defrags,
     disasters::Disasters,
     etcd::{Boot, Etcd, Landed, Process},
     faults::ENDED,
     kube::{CRASHES, M, PodObj, Server, former_member},
     mutants::Mutant,
     properties::Ledger,
+    restores::Restores,
     rotations::Rotations,
     story::{self, Story},
 };
@@ -120,8 +122,8 @@ pub(crate) struct World {
     /// The write that is being carried out is one of those.
     pub(crate) landing_late: bool,
     pub(crate) operator: Option<Operator>,
-    /// The name of a member's write in which the operator dies, the next time that a round comes to it.
-    pub(crate) dies_in: Option<&'static str>,
+    /// The kinds of write in which the operator is yet to crash, the next time that a round comes to one.
+    pub(crate) dies_in: Vec<&'static str>,
     pub(crate) mutant: Option<Mutant>,
     /// The planted fault whose rare moments come more often. The shipped code meets them too, in some schedules.
     pub(crate) tempts: Option<Mutant>,
@@ -135,6 +137,10 @@ pub(crate) struct World {
     pub(crate) disasters: Option<Disasters>,
     /// In schedules in which certificates are wrong or expire.
     pub(crate) rotations: Option<Rotations>,
+    /// In schedules that restore snapshots.
+    pub(crate) restores: Option<Restores>,
+    /// In schedules that defragment.
+    pub(crate) defrags: Option<Defrags>,
     /// Faults have stopped: every call is prompt and every store is filled at once.
     pub(crate) fair: bool,
     /// What happens, for a person, if one asked.
@@ -172,7 +178,7 @@ impl World {
             cut_off: CutOff::Nobody,
             landing_late: false,
             operator: None,
-            dies_in: None,
+            dies_in: vec![],
             mutant,
             tempts: mutant.or(match seed % 50 {
                 47 => Some(Mutant::ReadSkipped),
@@ -184,6 +190,8 @@ impl World {
             ledger: Ledger::default(),
             disasters: None,
             rotations: None,
+            restores: None,
+            defrags: None,
             fair: false,
             story: traced.then(Story::default),
             violation: None,
@@ -210,7 +218,7 @@ impl World {
     pub(crate) fn answers_at(&self, ip: IpAddr) -> Option<&Process> {
         let process = self.etcd.processes.iter().find(|p| p.ip == ip && !p.hidden)?;
         let reached = self.cut_off != CutOff::Everybody && self.cut_off != CutOff::One(process.m);
-        (reached && !self.refuses_clients(process)).then_some(process)
+        (reached && !self.refuses_clients(process) && !self.is_defragmenting(process)).then_some(process)
     }
 
     /// A write reaches the API server now.
@@ -220,7 +228,7 @@ impl World {
         if let ApiCall::Update { m, .. } = call {
             self.note_update(*m);
         }
-        let recovery = self.recovery_now();
+        let (recovery, cluster) = (self.recovery_now(), self.server.cluster.clone());
         let now = self.now;
         let volumes = &mut self.etcd.volumes;
         let done = self.server.apply(call, now, &mut || {
@@ -238,13 +246,19 @@ impl World {
         if done {
             self.after_write(call);
             self.note_recovery(recovery);
+            self.check_restore(call, cluster.as_deref());
         }
         done
     }
 
     /// Sends a membership call and returns what its caller learns.
     pub(crate) fn send(&mut self, change: &Change, call: &Call, instance: usize) -> Reply {
-        let fate = if self.fair {
+        let fate = self.fate();
+        self.send_with(change, call, instance, fate)
+    }
+
+    pub(crate) fn fate(&mut self) -> Fate {
+        if self.fair {
             Fate::Prompt
         } else {
             match self.chance.below(100) {
@@ -254,8 +268,7 @@ impl World {
                 90..96 => Fate::Dropped,
                 _ => Fate::NotSent,
             }
-        };
-        self.send_with(change, call, instance, fate)
+        }
     }
 
     pub(crate) fn send_with(&mut self, change: &Change, call: &Call, instance: usize, fate: Fate) -> Reply {
@@ -370,6 +383,7 @@ impl World {
         self.connect(None);
         self.land_due();
         self.note_copies();
+        self.run_defrags();
     }
 
     pub(crate) fn free_ip(&mut self) -> IpAddr {
@@ -422,6 +436,9 @@ impl World {
                 }
                 return news;
             }
+            if let Some(news) = self.lacks_room(&pod) {
+                return news;
+            }
             let pvc = self.server.pvc(m).filter(|v| !v.view.deleting).map(|v| v.view.uid.clone());
             let Some(mounted) = pod.memory.map(|_| pod.view.uid.clone()).or(pvc) else { return false };
             let ip = self.free_ip();
@@ -434,6 +451,9 @@ impl World {
             });
             return true;
         };
+        if pod.view.restore.is_some() {
+            return self.run_restore(&pod);
+        }
         if self.etcd.processes.iter().any(|p| p.pod == pod.view.uid) {
             if !pod.view.started {
                 self.server.edit_pod(m, |p| {

@@ -46,6 +46,20 @@ fn container(state: Value, last: Value, started: bool) -> Value {
 }
 
 #[test]
+fn a_cluster_must_begin_with_a_snapshot_unless_it_may_start_empty() {
+    assert!(!cluster(&cluster_object(json!({}))).from_snapshot);
+    for (target, must) in [
+        (Value::Null, true),
+        (json!({"latest": true}), true),
+        (json!({"latest": true, "allowEmpty": true}), false),
+    ] {
+        let source = json!({"pvc": {"claimName": "snapshots", "subPath": "db"}, "target": target});
+        let object = cluster_object(json!({"spec": {"bootstrap": {"restore": {"source": source}}}}));
+        assert_eq!(cluster(&object).from_snapshot, must, "{source}");
+    }
+}
+
+#[test]
 fn a_new_cluster_has_recorded_nothing() {
     let view = cluster(&cluster_object(json!({})));
     assert_eq!(view.recorded, ClusterRecord::default());

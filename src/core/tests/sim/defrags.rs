@@ -1,0 +1,349 @@
+//! Schedules in which databases fragment up to the NOSPACE alarm and users create EtcdDefrags, among other faults. A member
+//! neither answers nor counts for the quorum while it is defragmented, and goes on if the operator gives up or crashes.
+//!
+//! Properties:
+//! - A defragmentation begins only if all voters served when the guard probed them, and never on a leader with followers.
+//! - Defragmentations and granted restarts together stop one voter at most.
+//! - Every EtcdDefrag ends, and so does the alarm.
+
+use std::{ops::Range, time::Duration};
+
+use etcd_operator_core::{
+    endpoint::{endpoints, listed},
+    etcd::MemberList,
+    guard::{Change, GRANT_TTL, GuardMemory, Verdict},
+    ids::{MemberId, MemberName, Uid},
+    kinds::defrag::{
+        self, DefragAction, DefragMemory, DefragQueue, DefragView, MemberOutcome, Phase, Progress, Rule,
+    },
+    time::{Time, timeouts},
+};
+
+use super::{
+    actors::Operator,
+    etcd::Process,
+    kube::M,
+    properties::Truth,
+    schedule::round,
+    world::{Fate, World},
+};
+
+/// The seeds of these schedules.
+pub(crate) const DEFRAGS: Range<u64> = 500_000_000_000..500_100_000_000;
+
+/// `--quota-backend-bytes` of every member.
+pub(crate) const QUOTA: u64 = 1_000;
+
+/// The supervisor among those that ask the guard.
+pub(crate) const SUPERVISOR: M = M::MAX;
+
+#[derive(Default)]
+pub(crate) struct Defrags {
+    /// The unfinished EtcdDefrags, oldest first.
+    queue: Vec<DefragView>,
+    runs: Vec<Run>,
+    /// Pods that the operator has deleted with a grant.
+    restarted: Vec<Uid>,
+}
+
+/// One Defragment call. It ends with the process that it was sent to.
+struct Run {
+    pod: Uid,
+    process_since: Time,
+    arrives: Time,
+    ends: Time,
+    begun: bool,
+}
+
+impl Run {
+    fn is_of(&self, p: &Process) -> bool {
+        (&p.pod, p.since) == (&self.pod, self.process_since)
+    }
+}
+
+/// What one operator process has for defragmentation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Maintenance {
+    /// The cache of the EtcdDefrags.
+    queue: Vec<DefragView>,
+    memory: DefragMemory,
+    /// The supervisor's last request to the guard, with its EtcdDefrag.
+    asked: Option<(MemberName, Change, Option<Uid>)>,
+    /// The Pod that the guard awaits an answer from, and whether the connection breaks first.
+    awaited: Option<(Uid, bool)>,
+}
+
+impl Maintenance {
+    pub(crate) fn sync(&mut self, w: &World) {
+        w.defrags.iter().for_each(|defrags| self.queue.clone_from(&defrags.queue));
+    }
+
+    /// The guard has judged the supervisor's request.
+    pub(crate) fn judged(&mut self, verdict: &Verdict, now: Time) {
+        match verdict {
+            Verdict::AlreadyDone => self.ended(MemberOutcome::Skipped { size: 1 }, now),
+            Verdict::Wait { reason, .. } | Verdict::Refuse(reason) => self.memory.waits(*reason),
+            Verdict::Allow(_) => {}
+        }
+    }
+
+    fn ended(&mut self, outcome: MemberOutcome, now: Time) {
+        if let Some((member, change, of)) = self.asked.take() {
+            self.memory.ended(of, member, &change, outcome, now);
+        }
+    }
+}
+
+impl Operator {
+    /// The supervisor's maintenance step. Returns whether it wrote anything.
+    pub(crate) fn maintain(&mut self, w: &mut World) -> bool {
+        if w.defrags.is_none() {
+            return false;
+        }
+        let seen = self.seen();
+        let (Some(s), Some(guard)) = (self.memory.situation(&seen, w.now), &mut self.guard) else {
+            return false;
+        };
+        let queue = DefragQueue { defrags: self.maintenance.queue.clone(), ..DefragQueue::default() };
+        let next = defrag::next(&queue, &s, &self.maintenance.memory);
+        let cached = |uid: &Uid| queue.defrags.iter().find(|defrag| defrag.uid == *uid);
+        let written = next
+            .status
+            .is_some_and(|(uid, status)| cached(&uid).is_some_and(|was| w.write_defrag(was, status)));
+        if written && (w.fair || w.chance.percent(70)) {
+            self.maintenance.sync(w);
+        }
+        match next.action.filter(|_| !guard.has_question(SUPERVISOR) && self.maintenance.awaited.is_none()) {
+            Some(DefragAction::Defragment { member, change, of }) => {
+                self.maintenance.memory.asked(&member, &s);
+                guard.ask(SUPERVISOR, change.clone());
+                self.maintenance.asked = Some((member, change, of));
+            }
+            Some(DefragAction::EndAlarm) => {
+                let serves = |p: &&Process| w.etcd.serves(p) && Some(p.instance) == w.main_instance();
+                let reached =
+                    endpoints(&seen).iter().find_map(|e| w.answers_at(e.address.ip()).filter(serves));
+                let Some(instance) = reached.map(|p| p.instance) else { return written };
+                w.log(|| "supervisor: disarms the NOSPACE alarm".into());
+                w.coverage.hit("defrag", "the alarm is disarmed");
+                w.etcd.instances[instance].nospace = false;
+                self.maintenance.memory.alarm_ended(w.now);
+                return true;
+            }
+            // The data in use never fills a database here.
+            Some(DefragAction::Recount) | None => {}
+        }
+        written
+    }
+
+    /// The guard sends the call. Returns whether it was sent.
+    pub(crate) fn begin_defrag(
+        &mut self,
+        w: &mut World,
+        guard: &mut GuardMemory,
+        list: &MemberList,
+        id: MemberId,
+    ) -> bool {
+        let (seen, fate) = (self.seen(), w.fate());
+        let (Some(endpoint), Some((member, change, _))) = (listed(list, id, &seen), &self.maintenance.asked)
+        else {
+            return false;
+        };
+        let is_expected =
+            |p: &&Process| p.id == id && w.etcd.instances[p.instance].cluster_id == list.cluster_id;
+        let process = w.answers_at(endpoint.address.ip()).filter(is_expected).cloned();
+        let Some(p) = process.filter(|_| fate != Fate::NotSent) else { return false };
+        guard.defragments(change.clone(), w.now);
+        let member = seen.members.iter().find(|m| m.member.name == *member);
+        self.memory.defragments(member.map(|m| m.member.uid.clone()));
+        self.maintenance.awaited = Some((p.pod.clone(), fate != Fate::Prompt));
+        w.send_defrag(&p, fate);
+        true
+    }
+
+    /// The guard gets the answer, or its connection breaks. Returns whether that happened now.
+    pub(crate) fn end_defrag(&mut self, w: &mut World, guard: &mut GuardMemory) -> bool {
+        let Some((pod, breaks)) = &self.maintenance.awaited else { return false };
+        let runs = w.defrags.iter().flat_map(|defrags| &defrags.runs).any(|run| run.pod == *pod);
+        if runs && !breaks {
+            return false;
+        }
+        let process = w.etcd.processes.iter().find(|p| p.pod == *pod).cloned();
+        let free = process.as_ref().and_then(|p| Some(w.etcd.volumes[p.volume].as_ref()?.free));
+        let outcome = match free.filter(|_| !breaks) {
+            Some(0) => MemberOutcome::Defragmented { before: QUOTA, after: Some(1) },
+            _ => MemberOutcome::Failed { before: QUOTA, why: "the connection broke".into() },
+        };
+        w.log(|| format!("guard: the defragmentation ends: {outcome:?}"));
+        guard.defragmented(matches!(outcome, MemberOutcome::Failed { .. }), w.now);
+        self.memory.defragments(None);
+        self.maintenance.ended(outcome, w.now);
+        self.maintenance.awaited = None;
+        process.iter().for_each(|p| _ = self.probe_member(w, p.m));
+        true
+    }
+}
+
+impl World {
+    /// The part of users and clients in a step. A defragmentation needs all members to serve, so there is more calm here.
+    pub(crate) fn fragment(&mut self) {
+        let Some(defrags) = &mut self.defrags else { return };
+        if self.operator.is_none() && !defrags.runs.is_empty() {
+            self.coverage.hit("defrag", "outlives the operator");
+        }
+        match self.chance.below(100) {
+            0..3 if defrags.queue.len() < 2 => {
+                let uid = self.server.new_uid("defrag");
+                let rule = Ok(Rule { min_free_space: QUOTA / 10, percent: 80, min_reclaim: 1 });
+                defrags.queue.push(DefragView {
+                    name: uid.0.clone(),
+                    uid,
+                    rule,
+                    status: Progress::default(),
+                });
+                self.log(|| "user: creates an EtcdDefrag".into());
+            }
+            3..8 => self.free_pages(),
+            8 => {
+                let request = self.server.new_version().to_string();
+                self.log(|| format!("user: restarted-at {request}"));
+                self.server.edit_cluster(|c| c.view.restart = Some(request));
+            }
+            n if n < 50 => {}
+            _ => {
+                round(self);
+                self.pass(1_500);
+            }
+        }
+    }
+
+    /// Clients write and compact, which leaves free pages in every database.
+    fn free_pages(&mut self) {
+        let Some(index) = self.main_instance().filter(|n| self.etcd.has_quorum(*n) && !self.has_alarm())
+        else {
+            return;
+        };
+        let bytes = self.chance.below(QUOTA / 2);
+        for data in self.etcd.volumes.iter_mut().flatten().filter(|data| data.instance == index) {
+            data.free += bytes;
+        }
+        let full = |p: &Process| self.etcd.volumes[p.volume].as_ref().is_some_and(|data| data.free >= QUOTA);
+        let alarm = self.etcd.processes.iter().any(|p| p.instance == index && full(p));
+        self.etcd.instances[index].nospace = alarm;
+        self.log(|| format!("world: {bytes} more bytes are free pages, NOSPACE: {alarm}"));
+    }
+
+    pub(crate) fn defrags_running(&self) -> usize {
+        self.defrags.as_ref().map_or(0, |defrags| defrags.runs.len())
+    }
+
+    pub(crate) fn has_alarm(&self) -> bool {
+        self.main_instance().is_some_and(|n| self.etcd.instances[n].nospace)
+    }
+
+    /// Writes the status of an EtcdDefrag. False if the object has changed.
+    fn write_defrag(&mut self, was: &DefragView, status: Progress) -> bool {
+        self.log(|| format!("supervisor: EtcdDefrag {} is {:?}: {}", was.name, status.phase, status.message));
+        let Some(queue) = self.defrags.as_mut().map(|defrags| &mut defrags.queue) else { return false };
+        let Some(at) = queue.iter().position(|defrag| defrag == was) else { return false };
+        match status.phase {
+            Phase::Pending | Phase::Running => queue[at].status = status,
+            Phase::Complete | Phase::Failed => {
+                self.coverage
+                    .hit("defrag", if status.phase == Phase::Failed { "Failed" } else { "Complete" });
+                queue.remove(at);
+            }
+        }
+        true
+    }
+
+    fn send_defrag(&mut self, p: &Process, fate: Fate) {
+        self.log(|| format!("guard: tells m{} to defragment: {fate:?}", p.m));
+        if fate == Fate::Dropped {
+            return;
+        }
+        if fate == Fate::Late {
+            self.coverage.hit("defrag", "arrives late");
+        }
+        let arrives =
+            self.now + Duration::from_millis(if fate == Fate::Late { self.chance.below(8_000) } else { 0 });
+        // Some last longer than a new guard doubts and a granted restart counts.
+        let longest = if self.chance.percent(30) { 60_000 } else { 3_000 };
+        let ends = arrives + Duration::from_millis(1 + self.chance.below(longest));
+        let run = Run { pod: p.pod.clone(), process_since: p.since, arrives, ends, begun: false };
+        self.defrags.as_mut().expect("only these schedules defragment").runs.push(run);
+        self.run_defrags();
+    }
+
+    /// Defragmentations that are due begin or end.
+    pub(crate) fn run_defrags(&mut self) {
+        let (Some(defrags), now) = (&mut self.defrags, self.now) else { return };
+        let mut begins = false;
+        defrags.runs.retain_mut(|run| {
+            let Some(p) = self.etcd.processes.iter_mut().find(|p| run.is_of(p)) else {
+                self.coverage.hit("defrag", "its process ends");
+                return false;
+            };
+            p.apart = (run.arrives..run.ends).contains(&now);
+            begins |= p.apart && !run.begun;
+            run.begun = p.apart;
+            if let Some(data) = self.etcd.volumes[p.volume].as_mut().filter(|_| now >= run.ends) {
+                data.free = 0;
+            }
+            now < run.ends
+        });
+        self.etcd.settle();
+        if begins {
+            self.check_outages();
+        }
+    }
+
+    pub(crate) fn is_defragmenting(&self, p: &Process) -> bool {
+        self.defrags.is_some() && p.apart
+    }
+
+    /// The judge has allowed the defragmentation of this member.
+    pub(crate) fn check_defrag(&mut self, list: &MemberList, truth: &Truth, id: MemberId) {
+        if self.is_rolling() {
+            self.coverage.hit("defrag", "beside a rollout");
+        }
+        let down = list.voters().filter(|m| !truth.healthy.contains(&m.id)).count();
+        if down > 0 {
+            self.violated(|| format!("{id} is defragmented while {down} voters do not serve"));
+        }
+        if truth.leader == Some(id) && list.voters().count() > 1 {
+            self.violated(|| format!("{id} is defragmented while it is the leader"));
+        }
+    }
+
+    /// The operator has deleted this Pod.
+    pub(crate) fn note_restart(&mut self, pod: &Uid) {
+        let granted = self
+            .ledger
+            .granted
+            .get(pod)
+            .is_some_and(|at| self.now.since(*at) < GRANT_TTL + timeouts::API_CALL);
+        if let Some(defrags) = self.defrags.as_mut().filter(|_| granted) {
+            defrags.restarted.push(pod.clone());
+            self.check_outages();
+        }
+    }
+
+    fn check_outages(&mut self) {
+        let (Some(index), Some(defrags)) = (self.main_instance(), &self.defrags) else { return };
+        let stopped = |m: &M| {
+            self.etcd.processes.iter().any(|p| p.m == *m && p.apart)
+                || self.server.pod(*m).is_some_and(|pod| defrags.restarted.contains(&pod.view.uid))
+        };
+        let stopped: Vec<M> = self.etcd.instances[index].voters().map(|l| l.m).filter(stopped).collect();
+        if let [one, other, ..] = stopped[..] {
+            self.violated(|| format!("the operator has stopped m{one} and m{other} at once"));
+        }
+    }
+
+    /// What is left to do about EtcdDefrags and the alarm.
+    pub(crate) fn open_defrags(&self) -> Option<String> {
+        let open = self.defrags.as_ref()?.queue.first().map(|defrag| format!("{defrag:?}"));
+        open.or_else(|| self.has_alarm().then(|| "the NOSPACE alarm is raised".into()))
+    }
+}
