@@ -1,6 +1,8 @@
-//! Keeps a new StorageClass or a smaller size out of the target until the operator has checked that the data fits.
+//! Keeps an edit of `storage` that needs new volumes out of the target until the operator has checked that the data fits.
 
-use crate::{EtcdCluster, EtcdOptions, ObservedClusterSpec, VolumeReplacementStatus, bytes, quota_for};
+use crate::{
+    EtcdCluster, EtcdOptions, ObservedClusterSpec, StorageMedium, VolumeReplacementStatus, bytes, quota_for,
+};
 
 impl EtcdCluster {
     /// The member template with an edit of `storage` that needs new volumes, while that edit is not accepted.
@@ -39,7 +41,10 @@ impl EtcdCluster {
     pub(crate) fn held_storage(&self) -> Option<&ObservedClusterSpec> {
         let observed = self.status.as_ref()?.observed.as_ref()?;
         let other_class = observed.storage.storage_class_name != self.spec.storage.storage_class_name;
-        ((other_class || self.shrinks()) && self.is_formed() && self.accepted().is_none()).then_some(observed)
+        let resizes_tmpfs = self.spec.storage.medium == StorageMedium::Memory
+            && bytes(&self.spec.storage.size) != bytes(&observed.storage.size);
+        ((other_class || resizes_tmpfs || self.shrinks()) && self.is_formed() && self.accepted().is_none())
+            .then_some(observed)
     }
 
     fn lowered(&self, had: Option<i64>) -> Option<i64> {

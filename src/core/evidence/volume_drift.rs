@@ -11,7 +11,7 @@ use crate::{
 /// again, and neither is a migrated member.
 pub(crate) fn needs_another_volume(s: &ClusterSituation, m: &MemberFacts, wanted: &Blueprint) -> bool {
     let has = &m.member.blueprint;
-    if wanted.size.is_some() && has.size > wanted.size {
+    if wanted.size.is_some() && has.size > wanted.size || needs_larger_tmpfs(m, wanted) {
         return true;
     }
     if m.member.memory || has.class == wanted.class {
@@ -19,6 +19,11 @@ pub(crate) fn needs_another_volume(s: &ClusterSituation, m: &MemberFacts, wanted
     }
     let class = wanted.class.as_ref().or_else(|| default_class(s));
     class.is_none() || class_of(m) != class
+}
+
+/// The size limit of a Pod's tmpfs cannot change.
+pub(crate) fn needs_larger_tmpfs(m: &MemberFacts, wanted: &Blueprint) -> bool {
+    m.member.memory && m.member.blueprint.size < wanted.size
 }
 
 /// Whether an accepted edit of `storage` requires replacing this member. Without such an edit no member is replaced.

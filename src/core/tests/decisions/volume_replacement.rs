@@ -297,5 +297,7 @@ fn data_in_memory_has_a_size_and_no_class() {
         (m.member.memory, m.pvc, m.member.recorded.pvc_uid) = (true, Presence::Absent, None);
     }
     assert_eq!(decide(&moving(3, members.clone(), fast())), ClusterDecision::Settled);
-    assert_eq!(decide(&moving(3, members, of(None, 2))), ADD);
+    for gib in [2, 8] {
+        assert_eq!(decide(&moving(3, members.clone(), of(None, gib))), ADD);
+    }
 }

@@ -1,4 +1,4 @@
-//! How members move to another StorageClass or to smaller volumes.
+//! How members move to another StorageClass, to smaller volumes, or to a tmpfs of another size.
 //!
 //! The edit becomes part of the target only when the data is known to fit, so that a lost member never gets a volume that is
 //! too small. Then the cluster gets one extra member, the successor, and an old member is deleted once the successor votes.
@@ -10,7 +10,7 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
     condition::ReasonMessage,
     disk::{self, MIB},
-    evidence::volume_drift::{is_to_be_replaced, needs_another_volume},
+    evidence::volume_drift::{is_to_be_replaced, needs_another_volume, needs_larger_tmpfs},
     reason::Reason,
     record::VolumeReplacement,
     running::ready,
@@ -31,7 +31,7 @@ fn affected<'a>(s: &'a ClusterSituation, wanted: &'a Blueprint) -> impl Iterator
 /// Why the data would not fit on the wanted volumes. The file size counts, not the bytes in use: a successor receives the
 /// free pages too.
 fn does_not_fit(s: &ClusterSituation, wanted: &Blueprint) -> Option<String> {
-    affected(s, wanted).next()?;
+    affected(s, wanted).find(|m| !needs_larger_tmpfs(m, wanted))?;
     let files = s.members.iter().filter_map(|m| Some((m, m.probe.status()?.db_size)));
     let (m, file) = files.max_by_key(|(_, file)| *file)?;
     // A tenth stays free, or the next writes would raise the alarm NOSPACE.

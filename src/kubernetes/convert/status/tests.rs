@@ -462,6 +462,12 @@ fn other_volumes_and_their_quota_become_the_target_only_when_they_are_accepted()
 }
 
 #[test]
+fn a_larger_tmpfs_needs_new_volumes() {
+    let sized = |size: &str| json!({"storage": {"medium": "Memory", "size": size}});
+    assert_eq!(target_after(&mut edited(sized("1Gi"), sized("2Gi")), Some(false)).0, 2);
+}
+
+#[test]
 fn a_size_that_no_volume_ever_had_is_taken_back_without_a_lower_quota() {
     let mut object = edited(json!({"storage": {"size": "10Gi"}}), json!({"storage": {"size": "1Gi"}}));
     assert_eq!(target_after(&mut object, Some(false)), (1, None, 2048));
