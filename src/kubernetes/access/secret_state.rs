@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt, sync::Arc};
 
 use etcd_operator_api::EtcdCluster;
-use etcd_operator_api::labels::{CLUSTER, MANAGED_BY, PASSWORD_FOR};
+use etcd_operator_api::labels::{CLUSTER, INSTANCE, MANAGED_BY, NAME, PASSWORD_FOR};
 use etcd_operator_pki::{CA_CRT, PackedFile, TLS_CRT, TLS_KEY};
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::ResourceExt as _;
@@ -13,6 +13,7 @@ use crate::{
     cache::ENTRY,
     client::{decode::identity, error::ApiFailure},
     resources::{
+        additional_metadata,
         owners::{NOT_PRUNED, is_of_cluster},
         secret::{NEXT_CA, NEXT_PASSWORD, PASSWORD},
     },
@@ -99,6 +100,8 @@ fn is_used(key: &str) -> bool {
 pub struct SecretData {
     /// An `ObjectMeta` as JSON, in a fifth of the memory.
     metadata: Box<str>,
+    /// The bytes of `additionalMetadata` in it.
+    tracked: usize,
     password_for: Option<Box<str>>,
     /// Whether cert-manager may overwrite the Secret: it is empty, or was issued for the Certificate that its name belongs
     /// to.
@@ -121,19 +124,27 @@ impl SecretData {
     pub(crate) fn of(secret: Secret) -> Self {
         let password_for = secret.labels().get(PASSWORD_FOR).map(|cluster| cluster.as_str().into());
         let is_issuable = crate::resources::certificate::may_overwrite(&secret);
-        let mut labels = secret.labels().clone();
-        labels.retain(|key, _| [CLUSTER, MANAGED_BY].contains(&key.as_str()));
+        let [mut labels, mut annotations] = additional_metadata::tracked(&secret.metadata);
+        let tracked = labels.iter().chain(&annotations).map(|(key, value)| key.len() + value.len()).sum();
+        let own = secret
+            .labels()
+            .iter()
+            .filter(|(key, _)| [CLUSTER, INSTANCE, MANAGED_BY, NAME].contains(&key.as_str()));
+        labels.extend(own.map(|(key, value)| (key.clone(), value.clone())));
         // Only the presence of these annotations matters.
-        let not_pruned = NOT_PRUNED.iter().filter(|(key, _)| secret.annotations().contains_key(*key));
-        let annotations = Some(not_pruned.map(|(key, _)| ((*key).to_owned(), String::new())).collect());
+        for (key, _) in NOT_PRUNED.iter().filter(|(key, _)| secret.annotations().contains_key(*key)) {
+            annotations.entry((*key).to_owned()).or_default();
+        }
         let data = secret.data.unwrap_or_default();
         let packed = |key: &'static str| {
             data.get(key).filter(|value| !value.0.is_empty()).map(|value| (key, PackedFile::new(&value.0)))
         };
-        let metadata = ObjectMeta { labels: Some(labels), annotations, ..identity(secret.metadata) };
+        let metadata =
+            ObjectMeta { labels: Some(labels), annotations: Some(annotations), ..identity(secret.metadata) };
         Self {
             // Cannot fail: it has only strings and booleans.
             metadata: serde_json::to_string(&metadata).unwrap_or_default().as_str().into(),
+            tracked,
             password_for,
             is_issuable,
             data: USED_KEYS.into_iter().filter_map(packed).collect(),
@@ -142,7 +153,7 @@ impl SecretData {
 
     /// Approximate memory use in bytes.
     pub(super) fn size(&self) -> usize {
-        ENTRY + self.data.iter().map(|(_, value)| value.size()).sum::<usize>()
+        ENTRY + self.tracked + self.data.iter().map(|(_, value)| value.size()).sum::<usize>()
     }
 
     /// Whether the Secret's label allows this cluster to give the password to a user.
@@ -150,7 +161,7 @@ impl SecretData {
         self.password_for.as_deref() == Some(cluster)
     }
 
-    /// The metadata that identifies the Secret and its owner.
+    /// The metadata that identifies the Secret and its owner, and what it has of `additionalMetadata`.
     pub(crate) fn metadata(&self) -> ObjectMeta {
         serde_json::from_str(&self.metadata).unwrap_or_default()
     }

@@ -70,7 +70,7 @@ impl KubeWrites for Kubernetes {
                 | ClusterAction::SetPassword(_)
                 | ClusterAction::Downgrade(_)
                 | ClusterAction::PadLog { .. } => Ok(Outcome::Outdated),
-                ClusterAction::RepairMetadata(Owned::Secrets) => this.repair_secret_owners(&key).await,
+                ClusterAction::RepairMetadata(Owned::Secrets) => this.repair_secret_metadata(&key).await,
                 ClusterAction::RepairMetadata(object) => this.repair_metadata(&key, object).await,
             }
         }

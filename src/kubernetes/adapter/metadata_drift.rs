@@ -85,9 +85,10 @@ impl Repair {
     }
 
     fn of_secret(live: &ObjectMeta, cluster: &EtcdCluster) -> Self {
-        let mut wanted = live.clone();
-        owners::set_or_retain(&mut wanted, owners::of_secret(cluster));
-        Self::new(live, None, &wanted)
+        let mut owned = live.clone();
+        owners::set_or_retain(&mut owned, owners::of_secret(cluster));
+        let labelled = resources::secret::metadata(cluster, live.name.clone().unwrap_or_default());
+        Self::new(live, labelled.ok().as_ref(), &owned)
     }
 
     /// The changes as core's values.
@@ -107,15 +108,17 @@ pub(super) fn written_secrets(cluster: &EtcdCluster, get: impl GetSecret) -> Vec
     secret_names::written(cluster).filter_map(|name| get(&name).owned_by(cluster)).collect()
 }
 
-/// The drift of those Secrets that have the wrong owner.
+/// The drift of those Secrets.
 pub(super) fn secret_drift(cluster: &EtcdCluster, secrets: &[Arc<SecretData>]) -> Vec<MetadataDrift> {
-    let wrong =
-        secrets.iter().filter(|secret| Repair::of_secret(&secret.metadata(), cluster).change.is_some());
-    let what = if cluster.spec.storage.retains() { "no owner" } else { "an owner" };
-    let entry = |secret: &Arc<SecretData>| {
-        format!("{what} of Secret {}", secret.metadata().name.as_deref().unwrap_or_default())
+    let drift = |secret: &Arc<SecretData>| {
+        let live = secret.metadata();
+        let mut repair = Repair::of_secret(&live, cluster);
+        for entry in &mut repair.entries {
+            *entry = format!("{entry} on Secret {}", live.name.as_deref().unwrap_or_default());
+        }
+        repair.metadata_drift(Owned::Secrets)
     };
-    wrong.map(|secret| MetadataDrift { object: Owned::Secrets, entry: entry(secret) }).collect()
+    secrets.iter().flat_map(drift).collect()
 }
 
 impl Kubernetes {
@@ -161,8 +164,8 @@ impl Kubernetes {
         self.repair(K::PATCH, &*live, Repair::of_cluster_object(live.meta(), wanted.meta(), &cluster)).await
     }
 
-    /// Repairs the owner of each Secret that the operator has written.
-    pub(super) async fn repair_secret_owners(&self, key: &ClusterKey) -> ActionResult {
+    /// Repairs the metadata of each Secret that the operator has written.
+    pub(super) async fn repair_secret_metadata(&self, key: &ClusterKey) -> ActionResult {
         let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
         if !cluster.spec.storage.retains() && !self.cluster_is_live(key).await? {
             return Ok(Outcome::Outdated);

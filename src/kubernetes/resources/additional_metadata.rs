@@ -25,6 +25,12 @@ impl Keys {
         Self { labels: keys(&extra.labels), annotations: keys(&extra.annotations) }
     }
 
+    /// Empty if the record is missing or damaged.
+    fn noted(live: &ObjectMeta) -> Self {
+        let note = live.annotations.as_ref().and_then(|all| all.get(labels::ADDITIONAL_METADATA));
+        note.and_then(|note| serde_json::from_str(note).ok()).unwrap_or_default()
+    }
+
     /// The keys of `noted` that the object still has and the spec no longer wants. Never a key of the operator.
     fn gone(noted: &[String], has: Option<&Entries>, wants: &Entries) -> Vec<String> {
         let gone = |key: &&String| {
@@ -48,6 +54,17 @@ pub(super) fn annotations(extra: &AdditionalMetadata) -> Entries {
     all
 }
 
+/// The object's labels and annotations that came from the spec, with the record of their keys.
+pub(crate) fn tracked(live: &ObjectMeta) -> [Entries; 2] {
+    let mut keys = Keys::noted(live);
+    keys.annotations.push(labels::ADDITIONAL_METADATA.to_owned());
+    [(&live.labels, keys.labels), (&live.annotations, keys.annotations)].map(|(has, keys)| {
+        keys.into_iter()
+            .filter_map(|key| has.as_ref()?.get(&key).cloned().map(|value| (key, value)))
+            .collect()
+    })
+}
+
 /// The merge patches that remove the labels, and the annotations, that have left the spec. An object whose record of keys is
 /// missing or damaged keeps everything.
 pub fn stale(
@@ -55,11 +72,11 @@ pub fn stale(
     wanted_labels: &Entries,
     wanted_annotations: &Entries,
 ) -> [Map<String, Value>; 2] {
-    let note = live.annotations.as_ref().and_then(|all| all.get(labels::ADDITIONAL_METADATA));
-    let keys: Keys = note.and_then(|note| serde_json::from_str(note).ok()).unwrap_or_default();
+    let has_note = live.annotations.as_ref().is_some_and(|all| all.contains_key(labels::ADDITIONAL_METADATA));
+    let keys = Keys::noted(live);
     let taken = |keys: Vec<String>| keys.into_iter().map(|key| (key, Value::Null)).collect::<Map<_, _>>();
     let mut annotations = taken(Keys::gone(&keys.annotations, live.annotations.as_ref(), wanted_annotations));
-    if note.is_some() && !wanted_annotations.contains_key(labels::ADDITIONAL_METADATA) {
+    if has_note && !wanted_annotations.contains_key(labels::ADDITIONAL_METADATA) {
         annotations.insert(labels::ADDITIONAL_METADATA.to_owned(), Value::Null);
     }
     [taken(Keys::gone(&keys.labels, live.labels.as_ref(), wanted_labels)), annotations]

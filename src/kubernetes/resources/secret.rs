@@ -1,7 +1,7 @@
 //! The keys of the operator's Secrets, and the Secret that the spec names for root.
 
 use etcd_operator_api::{EtcdCluster, labels};
-use k8s_openapi::{ByteString, api::core::v1::Secret};
+use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 
 use super::{BuildError, Owner};
 
@@ -25,10 +25,15 @@ pub(crate) const NEXT_CA: [&str; 2] = ["next.crt", "next.key"];
 
 type Entry = (&'static str, Vec<u8>);
 
+/// The metadata of a Secret that the operator writes for `cluster`.
+pub(crate) fn metadata(cluster: &EtcdCluster, name: String) -> Result<ObjectMeta, BuildError> {
+    let (owner, extra) = (Owner::of(cluster)?, cluster.spec.additional_metadata.as_ref());
+    Ok(owner.meta(name, labels::for_cluster(owner.name), Default::default(), extra))
+}
+
 /// A Secret that the operator writes for `cluster`.
 pub(crate) fn opaque(cluster: &EtcdCluster, name: String, data: Vec<Entry>) -> Result<Secret, BuildError> {
-    let (owner, extra) = (Owner::of(cluster)?, cluster.spec.additional_metadata.as_ref());
-    let metadata = owner.meta(name, labels::for_cluster(owner.name), Default::default(), extra);
+    let metadata = metadata(cluster, name)?;
     let data = data.into_iter().map(|(key, value)| (key.to_owned(), ByteString(value)));
     Ok(Secret { metadata, data: Some(data.collect()), ..Secret::default() })
 }

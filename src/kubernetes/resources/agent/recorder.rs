@@ -88,7 +88,10 @@ pub(crate) fn recorder_pod(
         .iter_mut()
         .flat_map(|agent| &mut agent.env)
         .for_each(|env| env.retain(|own| own.name != "ETCD_ENDPOINTS"));
-    let hash = digest(&json!([spec, pod.metadata.labels]).to_string());
+    // Webhooks read annotations when a Pod is created, so a change of these needs a new Pod too.
+    let mut annotations = pod.annotations().clone();
+    annotations.retain(|key, _| !labels::is_reserved(key));
+    let hash = digest(&json!([spec, pod.metadata.labels, annotations]).to_string());
     let words: Vec<String> =
         [hash].into_iter().chain(members.iter().map(|member| member.name_any())).collect();
     pod.annotations_mut().insert(labels::RECORDS.to_owned(), words.join(" "));
