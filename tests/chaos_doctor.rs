@@ -58,6 +58,7 @@ fn inject(fault: ClusterFault, observed: &mut Observation, environment: &mut Env
         ClusterFault::Scaled(_) | ClusterFault::ScaledTwice(..) | ClusterFault::Edited(_) => {
             set_condition(observed, 1, "True", Reason::SpecChanged)
         }
+        ClusterFault::CaRotated { .. } => set_condition(observed, 1, "True", Reason::CertificatesChanged),
         ClusterFault::MemberDeleted(_) | ClusterFault::TwoMembersDeleted(_) => {
             observed.members[2].metadata.deletion_timestamp = now;
             "Its EtcdMember was deleted"
@@ -160,6 +161,7 @@ fn the_cause_of_each_fault_of_the_chaos_run_is_named() {
         [false, true].map(|client| [ServiceEdited { client }, ServiceDeleted { client }]).concat();
     let others = [Scaled(5), Edited(Edit::Resources(1)), TwoMembersDeleted(0), AllPodsDeleted, VolumeLost(0)];
     let blows = of_members.map(|fault| fault(who)).into_iter().chain(of_services).chain(others);
+    let blows = blows.chain([CaRotated { new: true }]);
     let lastings = [
         CutOff(0, who),
         Frozen(0, who),

@@ -176,6 +176,31 @@ fn a_cluster_on_its_way_to_another_version_is_left_to_the_operator() {
     });
 }
 
+// With OnDelete, a rotation would wait for a person three times.
+#[test]
+fn each_rotation_goes_to_the_other_ca_and_is_left_to_the_operator() {
+    every_round(|seed, round, before, after| {
+        for cluster in 0..3 {
+            let (before, after) = (&before[cluster], &after[cluster]);
+            let rotation = Fault::Cluster(cluster, ClusterFault::CaRotated { new: !before.new_ca });
+            let rotated = round.iter().any(|(_, fault)| *fault == rotation);
+            assert_eq!(rotated, before.new_ca != after.new_ca, "seed {seed}: {round:?}");
+            assert!(!(rotated && after.on_delete), "seed {seed}: {round:?}");
+        }
+    });
+}
+
+// A defragmentation is requested before every fault.
+#[test]
+fn the_first_five_rounds_scale_upgrade_and_rotate_a_ca() {
+    for seed in 0..SEEDS {
+        let mut plan = Plan::new(seed);
+        let seen: BTreeSet<_> = (0..5).flat_map(|_| plan.round()).map(|(_, fault)| fault.kind()).collect();
+        let wanted = BTreeSet::from(["scaled", "upgrade to the next minor", "CA rotated"]);
+        assert!(seen.is_superset(&wanted), "seed {seed}: {seen:?}");
+    }
+}
+
 #[test]
 fn what_a_spec_should_say_is_what_its_edits_make_of_it() {
     for seed in 0..SEEDS {

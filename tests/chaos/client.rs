@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::Api;
 use tokio::time::{Instant, timeout};
 
-use crate::support::{Scene, etcd};
+use crate::support::{Scene, etcd, tls};
 
 /// Between two requests: enough of them to meet every moment of a change, and the machine is left to the clusters.
 const PAUSE: Duration = Duration::from_millis(40);
@@ -157,8 +157,8 @@ impl Drop for Client {
 #[expect(clippy::disallowed_methods, reason = "a client as a user has it: one address, that of the Service")]
 async fn connect(endpoint: &str) -> Result<KvClient, String> {
     let options = ConnectOptions::new().with_timeout(LIMIT).with_connect_timeout(Duration::from_secs(1));
-    let client = etcd_client::Client::connect([endpoint], Some(options)).await.map_err(|e| e.to_string())?;
-    Ok(client.kv_client())
+    let client = etcd_client::Client::connect([endpoint], Some(tls::options(options))).await;
+    Ok(client.map_err(|e| e.to_string())?.kv_client())
 }
 
 async fn work(services: Api<Service>, service: String, book: Arc<Mutex<Book>>) {
@@ -217,7 +217,8 @@ async fn write(
         None => {
             let found = services.get(service).await.map_err(|e| e.to_string())?;
             let address = found.spec.and_then(|s| s.cluster_ip).ok_or("the Service has no address")?;
-            timeout(LIMIT, connect(&format!("http://{address}:2379"))).await.map_err(|e| e.to_string())??
+            let url = format!("{}://{address}:2379", tls::scheme().as_str());
+            timeout(LIMIT, connect(&url)).await.map_err(|e| e.to_string())??
         }
     };
     let answer = timeout(LIMIT, kv.put(key(number), number.to_string(), None)).await;

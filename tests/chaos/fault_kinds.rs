@@ -56,6 +56,11 @@ pub(crate) enum ClusterFault {
     VolumeLost(usize),
     /// The spec is edited.
     Edited(Edit),
+    /// The Secrets of both ports get certificates from the other CA, and trust only that CA.
+    CaRotated {
+        /// To the second CA, or back to the first.
+        new: bool,
+    },
 }
 
 /// Something that lasts, and then ends by itself.
@@ -138,6 +143,7 @@ impl Fault {
                 ClusterFault::Edited(Edit::Metadata(_)) => "additionalMetadata edited",
                 ClusterFault::Edited(Edit::Strategy { .. }) => "updateStrategy edited",
                 ClusterFault::Edited(Edit::Version(_)) => "upgrade to the next minor",
+                ClusterFault::CaRotated { .. } => "CA rotated",
             },
             Fault::Timed(lasting, _) => match lasting {
                 TimedFault::CutOff(_, Victim::Leader) => "leader cut off from its peers",

@@ -12,6 +12,7 @@ use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::authorities;
 use crate::data_loss;
 use crate::drain::{Answer, Drain, evict};
 use crate::fault_kinds::{ClusterFault, Fault, OperatorFault, TimedFault, Victim};
@@ -291,6 +292,7 @@ async fn strike(scene: &Scene, cluster: &str, blow: ClusterFault) -> Result<Outc
         ClusterFault::DataWiped(who) => return Ok(data_loss::wipe(scene, cluster, who).await),
         ClusterFault::VolumeDeleted(who) => return data_loss::delete_volume(scene, cluster, who).await,
         ClusterFault::VolumeLost(n) => return data_loss::lose(scene, cluster, Victim::Nth(n)).await,
+        ClusterFault::CaRotated { new } => return Ok(authorities::rotate(scene, cluster, new).await),
         ClusterFault::Edited(edit) => {
             say(&format!("spec of {cluster} edited: {}", edit.patch()));
             scene.edit(cluster, json!({"spec": edit.patch()})).await;

@@ -2,7 +2,9 @@
 //!
 //! Each cluster has a client that writes and reads all the time. In a round one fault happens, or a few that overlap;
 //! then everything must become whole again by itself, and is looked at from every side. `SEED=n` repeats the choices
-//! of a run; how they fall out also depends on how fast the machine is.
+//! of a run; how they fall out also depends on how fast the machine is. The clusters have mTLS, unless `TLS=0`.
+//!
+//! The clients of etcd's robustness tests run too, and etcd's own model judges their histories.
 //!
 //! Not a test of any level: it runs until its time is over.
 
@@ -14,11 +16,14 @@
     reason = "a run ends at its first surprise, and its output is for people"
 )]
 
+mod authorities;
+mod checker;
 mod client;
 mod data_loss;
 mod drain;
 mod fault_kinds;
 mod faults;
+mod histories;
 mod maintenance;
 mod operators;
 mod plan;
@@ -51,6 +56,9 @@ fn main() -> ExitCode {
     };
     let seed = number("SEED").unwrap_or_else(|| u64::from(rand::random::<u32>()));
     println!("SEED={seed}");
+    if number("TLS") != Some(0) {
+        support::tls::on();
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     runtime.block_on(run(seed, Duration::from_secs(60 * minutes)))
 }
@@ -69,6 +77,10 @@ async fn run(seed: u64, time: Duration) -> ExitCode {
     let mut figures = Report::default();
     let rounds = AssertUnwindSafe(rounds(&mut world, &mut plan, &mut figures, end)).catch_unwind().await;
     let outcome = rounds.unwrap_or_else(|_| Err("a surprise; its message is above".to_owned()));
+    // Also after a failure: what clients saw tells how bad the failure is.
+    let histories = world.histories.finish().await;
+    let verdict = world.histories.check().await;
+    let outcome = outcome.and_then(|summary| verdict.map(|()| summary));
     print!("\n{}", figures.table());
     println!(
         "the operator ended {} times at a failpoint, and lost its Lease {} times",
@@ -77,6 +89,7 @@ async fn run(seed: u64, time: Duration) -> ExitCode {
     let done: Vec<_> = world.clients.iter().map(client::Client::done).collect();
     print!("{}", report::clients(&done));
     println!("{}", world.maintenance.summary());
+    println!("{histories}");
     world.operators.end().await;
     match outcome {
         Ok(summary) => {

@@ -2,8 +2,9 @@
 //! time of injection.
 //!
 //! In the first two rounds a seed loses its data, once in each way: two clusters still have theirs and bear the loss, which
-//! later nobody can be sure of. Then every second round has a theme. They come in an order of their own until each was
-//! there, so that no run of some length goes without one. The other rounds are whatever the seed says.
+//! later nobody can be sure of. The next three rounds scale, upgrade and rotate a CA, so that a short run has these too.
+//! Then every second round has a theme. They come in an order of their own until each was there, so that no run of some
+//! length goes without one. The other rounds are whatever the seed says.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -40,13 +41,20 @@ enum Theme {
     Drained,
     Edited,
     Rolled,
+    Scaled,
     Upgraded,
+    Rotated,
     Paused,
     Alone,
 }
 
+/// The themes that come first.
+const EARLY: [Theme; 3] = [Theme::Scaled, Theme::Upgraded, Theme::Rotated];
+/// Rounds in which a seed loses its data.
+const OPENING: usize = 2;
+
 /// All of them, and twice what is hard.
-const THEMES: [Theme; 11] = [
+const THEMES: [Theme; 13] = [
     Theme::Wiped,
     Theme::Wiped,
     Theme::VolumeDeleted,
@@ -56,13 +64,15 @@ const THEMES: [Theme; 11] = [
     Theme::Edited,
     Theme::Rolled,
     Theme::Alone,
+    Theme::Scaled,
     Theme::Upgraded,
+    Theme::Rotated,
     Theme::Paused,
 ];
 
-/// Effects that get no failpoint. No cluster here has a schedule, a policy or TLS, and a defragmentation must be able to
-/// succeed between two rounds.
-const NEVER: [Failpoint; 9] = [
+/// Effects that get no failpoint. No cluster here has a schedule or a policy, or turns TLS on or off, and a defragmentation
+/// must be able to succeed between two rounds.
+const NEVER: [Failpoint; 8] = [
     Failpoint::MemberUpdate,
     Failpoint::OtherStatus,
     Failpoint::CreateDefrag,
@@ -71,7 +81,6 @@ const NEVER: [Failpoint; 9] = [
     Failpoint::Downgrade,
     Failpoint::CreateSnapshot,
     Failpoint::DeleteSnapshot,
-    Failpoint::PutSecret,
 ];
 
 /// What a roll does to the world, beside which an operator may end.
@@ -95,7 +104,7 @@ pub(crate) struct Plan {
     edits: u32,
     /// How the seeds lose their data, the next one last.
     opening: Vec<ClusterFault>,
-    /// The cluster that goes to another version in this round, which no other edit may stop.
+    /// The cluster that goes to another version or CA in this round, which no other edit may stop.
     moving: Option<usize>,
 }
 
@@ -124,7 +133,7 @@ impl Plan {
         let faults = if let Some(blow) = self.opening.pop() {
             let blow = Fault::Cluster(self.tolerant(), blow);
             self.destroyed(blow)
-        } else if self.rounds.is_multiple_of(2) {
+        } else if self.rounds > OPENING + EARLY.len() && self.rounds.is_multiple_of(2) {
             self.anything()
         } else {
             self.theme()
@@ -136,6 +145,9 @@ impl Plan {
         if self.themes.is_empty() {
             self.themes = THEMES.to_vec();
             self.themes.shuffle(&mut self.random);
+            if self.rounds == OPENING + 1 {
+                self.themes.sort_by_key(|theme| EARLY.contains(theme));
+            }
         }
         let theme = self.themes.pop().unwrap_or(Theme::Edited);
         let cluster = self.number(3);
@@ -178,7 +190,15 @@ impl Plan {
                 let cluster = if self.one_in(4) { cluster } else { self.tolerant() };
                 self.rolled(cluster)
             }
+            Theme::Scaled => {
+                let blow = ClusterFault::Scaled(self.size(cluster));
+                vec![Fault::Cluster(cluster, blow)]
+            }
             Theme::Upgraded => self.upgraded(),
+            Theme::Rotated => {
+                let cluster = if self.one_in(4) { cluster } else { self.tolerant() };
+                self.rotated(cluster)
+            }
             // An edit is what an operator that takes silence for death would do harm with.
             Theme::Alone => {
                 let alone = Fault::Timed(TimedFault::OperatorCutOffFromMembers, self.millis(20_000, 75_000));
@@ -245,12 +265,29 @@ impl Plan {
             let cluster = self.tolerant();
             return self.rolled(cluster);
         };
+        let faults = vec![self.edited(cluster, step)];
+        self.moved(cluster, faults)
+    }
+
+    /// A change to the other CA.
+    fn rotated(&mut self, cluster: usize) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        if self.wanted[cluster].on_delete {
+            faults.push(self.edited(cluster, Edit::Strategy { on_delete: false }));
+        }
+        let new = !self.wanted[cluster].new_ca;
+        self.wanted[cluster].new_ca = new;
+        faults.push(Fault::Cluster(cluster, ClusterFault::CaRotated { new }));
+        self.moved(cluster, faults)
+    }
+
+    /// Adds what happens during a change that the operator must roll to its end.
+    fn moved(&mut self, cluster: usize, mut faults: Vec<Fault>) -> Vec<Fault> {
         self.moving = Some(cluster);
-        let mut faults = vec![self.edited(cluster, step)];
         if self.one_in(2) {
             let trouble = self.in_the_middle();
             let first = matches!(trouble, OperatorFault::Failpoints(_));
-            faults.insert(usize::from(!first), Fault::Operator(trouble));
+            faults.insert(if first { 0 } else { faults.len() }, Fault::Operator(trouble));
         }
         if self.one_in(3) {
             faults.push(self.work());
@@ -339,7 +376,7 @@ impl Plan {
         FIRST_EDIT + self.edits % EDITS
     }
 
-    /// An edit of this cluster's spec. One that goes to another version is left to the operator, or it would not arrive.
+    /// An edit of this cluster's spec. One that goes to another version or CA is left to the operator, or it would not arrive.
     fn edit(&mut self, cluster: usize) -> Edit {
         let number = self.fresh();
         match self.number(if self.moving == Some(cluster) { 7 } else { 9 }) {

@@ -23,6 +23,8 @@ pub(crate) struct Spec {
     /// Whether Pods may have been made from an older spec by right: what changed under OnDelete reaches a Pod when that is
     /// made anew, and all of them with the next edit that the operator rolls.
     pub(crate) waits: bool,
+    /// Whether its Secrets are from the second of the two CAs.
+    pub(crate) new_ca: bool,
     rung: usize,
     goes_up: bool,
     cpu: Option<u32>,
@@ -73,6 +75,7 @@ impl Spec {
             replicas: FIRST_SIZES[cluster],
             on_delete: false,
             waits: false,
+            new_ca: false,
             rung: FIRST_RUNGS[cluster],
             goes_up: true,
             cpu: None,

@@ -10,7 +10,9 @@ use kube::api::ListParams;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
+use crate::authorities;
 use crate::client::Client;
+use crate::histories::Histories;
 use crate::maintenance::{Maintenance, is_agent};
 use crate::operators::Operators;
 use crate::plan::CLUSTERS;
@@ -33,6 +35,7 @@ pub(crate) struct World {
     pub(crate) scene: Scene,
     pub(crate) operators: Operators,
     pub(crate) clients: Vec<Client>,
+    pub(crate) histories: Histories,
     pub(crate) maintenance: Maintenance,
     /// What the spec of each cluster should say when what has begun is over.
     pub(crate) wanted: [Spec; 3],
@@ -59,6 +62,7 @@ impl World {
             scene,
             operators,
             clients: Vec::new(),
+            histories: Histories::default(),
             maintenance,
             wanted,
             cluster_ids: Vec::new(),
@@ -69,6 +73,7 @@ impl World {
             world.cluster_ids.push(world.scene.get(cluster).await.status_or_default().cluster_id);
             world.clients.push(Client::start(&world.scene, cluster));
         }
+        world.histories = Histories::start(&world.scene);
         Ok(world)
     }
 
@@ -120,6 +125,7 @@ impl World {
                 return Err(format!("{cluster} had the cluster ID {id:?} and has {now:?}"));
             }
         }
+        self.histories.check().await?;
         for client in &self.clients {
             client.check(&self.scene).await?;
         }
@@ -217,6 +223,7 @@ async fn look(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
         let looks = async {
             check_spec(scene, cluster, wanted).await?;
             check(scene, cluster, size).await?;
+            authorities::check(scene, cluster, wanted.new_ca).await?;
             propagation::check(scene, cluster, !wanted.waits).await
         };
         looks.await.map_err(|e| format!("{cluster}: {e}"))

@@ -13,9 +13,14 @@ mod certificate_table;
 #[path = "../support/certificates.rs"]
 mod certificates;
 #[cfg(test)]
+#[path = "../chaos/checker.rs"]
+mod checker;
+#[cfg(test)]
 mod credentials;
 #[cfg(test)]
 mod downgrade;
+#[cfg(test)]
+mod histories;
 #[cfg(test)]
 mod initial_cluster;
 #[cfg(test)]
@@ -42,5 +47,8 @@ mod server;
 mod tls;
 #[cfg(test)]
 mod tls_transition;
+#[cfg(test)]
+#[path = "../support/tools.rs"]
+mod tools;
 #[cfg(test)]
 mod users;

@@ -36,7 +36,7 @@ pub(crate) struct Server {
     child: Option<Child>,
 }
 
-/// The newest version that the testbed builds of this minor.
+/// The version that the testbed builds of this minor: its oldest supported patch if [`layout::oldest`].
 pub(crate) fn version(minor: &str) -> &'static str {
     layout::etcd_versions()
         .find(|v| v.starts_with(&format!("{minor}.")))
