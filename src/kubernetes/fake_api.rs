@@ -1,5 +1,5 @@
 //! An API server in memory, for tests: objects by path, label selectors, resourceVersions, preconditions,
-//! finalizers, merge patches; and faults on demand. It validates nothing.
+//! finalizers, merge patches; and faults on demand. It validates nothing by itself. `tests/fields` uses it too.
 
 use std::{
     collections::BTreeMap,
@@ -32,6 +32,9 @@ pub(crate) enum Fault {
 
 type Faults = Box<dyn FnMut(&RecordedRequest) -> Fault + Send>;
 
+/// Gets the path, the stored object and the object to store, which it may change or refuse.
+type Admission = dyn FnMut(&str, Option<&Value>, &mut Value) -> Result<(), String> + Send;
+
 #[derive(Debug, Clone)]
 pub(crate) struct RecordedRequest {
     pub(crate) method: Method,
@@ -46,6 +49,7 @@ struct Inner {
     version: u64,
     log: Vec<RecordedRequest>,
     faults: Option<Faults>,
+    admission: Option<Box<Admission>>,
     /// Objects that were given to readers.
     read: usize,
     /// Seconds by which its clock is ahead of ours.
@@ -102,6 +106,11 @@ impl FakeApi {
 
     pub(crate) fn faults(&self, faults: impl FnMut(&RecordedRequest) -> Fault + Send + 'static) {
         self.inner().faults = Some(Box::new(faults));
+    }
+
+    #[allow(dead_code, reason = "only tests/fields admits")]
+    pub(crate) fn admit_with(&self, admission: Box<Admission>) {
+        self.inner().admission = Some(admission);
     }
 
     /// Sets its clock, in seconds after ours.
@@ -302,6 +311,11 @@ impl Inner {
     fn store(&mut self, path: &str, mut object: Value) -> (u16, Value) {
         self.version += 1;
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
+        if let Some(admit) = &mut self.admission
+            && let Err(why) = admit(path, self.objects.get(path), &mut object)
+        {
+            return failure(422, "Invalid", &why);
+        }
         let metadata = &object["metadata"];
         let gone = !metadata["deletionTimestamp"].is_null()
             && metadata["finalizers"].as_array().is_none_or(|f| f.is_empty());

@@ -7,6 +7,7 @@ use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Refusal, quorum},
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     time::Time,
+    version::EtcdVersion,
     view::JoinInstruction,
 };
 
@@ -35,6 +36,7 @@ pub(crate) struct Process {
     pub(crate) instance: usize,
     pub(crate) id: MemberId,
     pub(crate) since: Time,
+    pub(crate) version: EtcdVersion,
     /// It runs and answers nobody.
     pub(crate) mute: bool,
 }
@@ -81,7 +83,9 @@ impl Etcd {
             return Err("the member has been permanently removed from the cluster".into());
         }
         self.volumes.insert(volume.clone(), (instance, id));
-        self.processes.insert(address, Process { pod, member, instance, id, since: now, mute: false });
+        let version = EtcdVersion::new(3, 6, 16);
+        self.processes
+            .insert(address, Process { pod, member, instance, id, since: now, version, mute: false });
         self.settle();
         Ok(())
     }
@@ -199,7 +203,7 @@ impl Etcd {
             applied_index: applied,
             db_size,
             db_size_in_use,
-            version: Some(etcd_operator_core::version::EtcdVersion::new(3, 6, 16)),
+            version: Some(p.version),
             storage_version: None,
             downgrade_to: None,
             errors: [(self.no_space, "NOSPACE"), (self.corrupt.is_some(), "CORRUPT")]

@@ -2,7 +2,7 @@
 //! timeout, and no call goes to an unexpected cluster or member. Each membership call is recorded from start to finish,
 //! and checked against the invariants.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::EtcdPorts;
 use etcd_operator_core::{
@@ -219,11 +219,18 @@ impl EtcdReads for Reads {
         })
     }
 
-    fn peers<'a>(
-        &'a self,
-        _: &'a Endpoint,
-    ) -> BoxFuture<'a, Result<std::collections::BTreeSet<MemberId>, EtcdFailure>> {
-        panic!("no cluster has certificates here")
+    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<BTreeSet<MemberId>, EtcdFailure>> {
+        Box::pin(async move {
+            let state = self.0.lock();
+            let Found::Here(own) = find(&state, target) else {
+                return Err(EtcdFailure::Unreachable("nobody answers".into()));
+            };
+            let all = state.etcd.processes.values();
+            Ok(all
+                .filter(|p| p.instance == own.instance && p.id != own.id && !p.mute)
+                .map(|p| p.id)
+                .collect())
+        })
     }
 
     fn probe<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Probe> {
@@ -268,11 +275,8 @@ impl EtcdReads for GuardReads {
         self.0.linearizable_read(target)
     }
 
-    fn peers<'a>(
-        &'a self,
-        _: &'a Endpoint,
-    ) -> BoxFuture<'a, Result<std::collections::BTreeSet<MemberId>, EtcdFailure>> {
-        panic!("no cluster has certificates here")
+    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<BTreeSet<MemberId>, EtcdFailure>> {
+        self.0.peers(target)
     }
 
     fn probe<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Probe> {

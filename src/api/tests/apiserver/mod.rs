@@ -1,28 +1,31 @@
 //! As much of an API server as a CRD's schema needs: pruning, defaults, structural validation and CEL.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use etcd_operator_api::crds;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::core::cel::{Validator, apply_defaults};
+use kube::core::cel::{CompiledSchema, Validator, apply_defaults, compile_schema};
 use serde_json::Value;
 
 /// The schemas of all kinds.
 pub(crate) struct ApiServer {
-    schemas: BTreeMap<String, Value>,
+    /// Each with its compiled rules, for a create and for an update.
+    schemas: BTreeMap<String, (Value, [OnceCell<CompiledSchema>; 2])>,
     validator: Validator,
 }
 
 impl ApiServer {
     pub(crate) fn new() -> Self {
-        let schemas =
-            crds().unwrap().iter().map(|crd| (crd.spec.names.kind.clone(), schema_of(crd))).collect();
+        let entry = |crd: CustomResourceDefinition| {
+            (crd.spec.names.kind.clone(), (schema_of(&crd), Default::default()))
+        };
+        let schemas = crds().unwrap().into_iter().map(entry).collect();
         Self { schemas, validator: Validator::new() }
     }
 
     /// What would be stored, or the refusal.
     pub(crate) fn admit(&self, object: &Value, old: Option<&Value>) -> Result<Value, String> {
-        let schema = &self.schemas[object["kind"].as_str().unwrap()];
+        let (schema, rules) = &self.schemas[object["kind"].as_str().unwrap()];
         let mut object = object.clone();
         prune(schema, &mut object);
         let object = apply_defaults(schema, &object);
@@ -32,12 +35,18 @@ impl ApiServer {
             return Err(errors.join("; "));
         }
         // On create, the API server drops the status before it evaluates the rules.
-        let (mut schema, mut sent) = (schema.clone(), object.clone());
+        let rules = rules[usize::from(old.is_some())].get_or_init(|| {
+            let mut schema = schema.clone();
+            if old.is_none() {
+                schema["properties"]["status"].as_object_mut().unwrap().remove("default");
+            }
+            compile_schema(&schema)
+        });
+        let mut sent = object.clone();
         if old.is_none() {
-            schema["properties"]["status"].as_object_mut().unwrap().remove("default");
             sent.as_object_mut().unwrap().remove("status");
         }
-        self.validator.validate(&schema, &sent, old).map_err(|errors| {
+        self.validator.validate_compiled(rules, &sent, old).map_err(|errors| {
             errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         })?;
         Ok(object)

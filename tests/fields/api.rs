@@ -1,0 +1,212 @@
+//! The API server of this test: the Kubernetes crate's fake, with the CRDs' rules, generations, graceful deletion and watches.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use etcd_operator_api::API_VERSION;
+use http::{Method, Request, Response};
+use k8s_openapi::jiff::Timestamp;
+use kube::client::Body;
+use serde_json::{Value, json};
+use tokio::{sync::watch, time::Instant};
+
+use crate::{actors_world::shared::Shared, apiserver::ApiServer, fake_api::FakeApi, outcome::entries};
+
+pub(crate) const NAMESPACE: &str = "tenant";
+
+thread_local! {
+    static RULES: ApiServer = ApiServer::new();
+}
+
+/// What the CRD makes of an object, or its refusal.
+pub(crate) fn validate(object: &Value, old: Option<&Value>) -> Result<Value, String> {
+    RULES.with(|rules| rules.admit(object, old))
+}
+
+/// How Kubernetes reacts to a bad value. Any value can be bad: a quota, a policy, a node or etcd decides.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Failure {
+    Refused,
+    Unschedulable,
+    CannotStart,
+    Crashes,
+}
+
+/// The entries that make an object fail, each as `kind entry`.
+pub(crate) struct Bad {
+    pub(crate) failure: Failure,
+    pub(crate) entries: BTreeSet<String>,
+    /// Whether an object of the cluster has failed.
+    pub(crate) has_struck: bool,
+}
+
+impl Bad {
+    /// Whether `new` has a bad entry that `old` lacks.
+    pub(crate) fn strikes(&mut self, new: &Value, old: Option<&Value>) -> bool {
+        let (kind, old) = (new["kind"].as_str().unwrap(), old.map(entries).unwrap_or_default());
+        let strikes =
+            entries(new).difference(&old).any(|entry| self.entries.contains(&format!("{kind} {entry}")));
+        self.has_struck |= strikes && new["metadata"]["ownerReferences"][0]["kind"] != "EtcdSnapshotSchedule";
+        strikes
+    }
+}
+
+pub(crate) struct State {
+    /// By path.
+    pub(crate) objects: BTreeMap<String, Arc<Value>>,
+    /// The resourceVersion, path and watch event of each change.
+    events: Vec<(u64, String, String)>,
+    pub(crate) last_change: Instant,
+    pub(crate) bad: Option<Bad>,
+    /// The Events that report a crash in the operator.
+    pub(crate) crashes: Vec<String>,
+}
+
+/// Clones share everything.
+#[derive(Clone)]
+pub(crate) struct Api {
+    store: kube::Client,
+    state: Arc<Mutex<State>>,
+    changed: watch::Sender<()>,
+}
+
+impl Api {
+    /// Each change wakes whoever waits for the news of `world`.
+    pub(crate) fn new(world: Arc<Shared>) -> Self {
+        let state = State {
+            objects: BTreeMap::new(),
+            events: Vec::new(),
+            last_change: Instant::now(),
+            bad: None,
+            crashes: Vec::new(),
+        };
+        let (state, changed, fake) =
+            (Arc::new(Mutex::new(state)), watch::Sender::new(()), FakeApi::default());
+        let api = Self { store: fake.client(), state: state.clone(), changed: changed.clone() };
+        fake.admit_with(Box::new(move |path, old, new| {
+            let now = Timestamp::from_second((world.now().0 / 1_000).cast_signed()).unwrap();
+            state.lock().unwrap().admit(path, old, new, now)?;
+            changed.send_replace(());
+            world.news.notify_one();
+            Ok(())
+        }));
+        api
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    pub(crate) fn client(&self) -> kube::Client {
+        let this = self.clone();
+        kube::Client::new(tower::service_fn(move |request| this.clone().serve(request)), NAMESPACE)
+    }
+
+    /// A write by the user or by Kubernetes itself.
+    pub(crate) async fn write(&self, method: Method, path: &str, body: &Value) -> Result<(), String> {
+        let request =
+            Request::builder().method(method).uri(path).body(Body::from(body.to_string().into_bytes()));
+        let response = self.store.send(request.unwrap()).await.unwrap();
+        if response.status().is_success() {
+            return Ok(());
+        }
+        Err(String::from_utf8_lossy(&response.into_body().collect_bytes().await.unwrap()).into_owned())
+    }
+
+    async fn serve(self, mut request: Request<Body>) -> Result<Response<Body>, kube::Error> {
+        // Time must pass, or a loop of requests would never meet a limit.
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        let (path, query) =
+            (request.uri().path().to_owned(), request.uri().query().unwrap_or_default().to_owned());
+        if query.contains("watch=true") {
+            let since = query.split('&').find_map(|part| part.strip_prefix("resourceVersion="));
+            let events = self.events(format!("{path}/"), since.unwrap().parse().unwrap());
+            let events = tokio::time::timeout(Duration::from_secs(45), events).await.unwrap_or_default();
+            return Ok(Response::new(Body::from(events.into_bytes())));
+        }
+        if let Some(pod) = path.strip_suffix("/eviction") {
+            let eviction: Value =
+                serde_json::from_slice(&request.into_body().collect_bytes().await?).unwrap();
+            let options = Body::from(eviction["deleteOptions"].to_string().into_bytes());
+            request = Request::delete(pod).body(options).unwrap();
+        }
+        self.store.send(request).await
+    }
+
+    /// A watch ends after its first events, and the client starts the next one.
+    async fn events(&self, collection: String, since: u64) -> String {
+        let mut changed = self.changed.subscribe();
+        loop {
+            let found: String = {
+                let events = &self.state().events;
+                let newer = events[events.partition_point(|(version, ..)| *version <= since)..].iter();
+                newer
+                    .filter(|(_, path, _)| path.starts_with(&collection))
+                    .map(|(.., event)| event.as_str())
+                    .collect()
+            };
+            if !found.is_empty() {
+                return found;
+            }
+            changed.changed().await.unwrap();
+        }
+    }
+}
+
+impl State {
+    fn admit(
+        &mut self,
+        path: &str,
+        old: Option<&Value>,
+        new: &mut Value,
+        now: Timestamp,
+    ) -> Result<(), String> {
+        let kind = new["kind"].as_str().unwrap().to_owned();
+        if kind == "Event" {
+            self.crashes.extend((new["reason"] == "OperatorFault").then(|| new["note"].to_string()));
+            return Ok(());
+        }
+        let is_edited = |new: &Value| old.is_none_or(|old| old["spec"] != new["spec"]);
+        if new["apiVersion"] == API_VERSION && is_edited(new) {
+            *new = validate(new, old)?;
+        }
+        if self.bad.as_mut().is_some_and(|bad| bad.failure == Failure::Refused && bad.strikes(new, old)) {
+            return Err("an admission policy refuses a value".to_owned());
+        }
+        let before = old.map_or(&Value::Null, |old| &old["metadata"]);
+        let is_edited = is_edited(new);
+        if kind == "PersistentVolumeClaim" && new["spec"]["storageClassName"].is_null() {
+            new["spec"]["storageClassName"] = json!("standard");
+        }
+        let meta = &mut new["metadata"];
+        meta["generation"] = json!(before["generation"].as_u64().unwrap_or_default() + u64::from(is_edited));
+        if old.is_none() {
+            (meta["namespace"], meta["creationTimestamp"]) = (json!(NAMESPACE), json!(now.to_string()));
+            // Keeps a Pod until its process has ended, and a PVC while a Pod uses it.
+            if ["Pod", "PersistentVolumeClaim"].contains(&kind.as_str()) {
+                meta["finalizers"] = json!(["kubernetes"]);
+            }
+        }
+        if !meta["deletionTimestamp"].is_null() {
+            meta["deletionTimestamp"] =
+                before.get("deletionTimestamp").cloned().unwrap_or(json!(now.to_string()));
+        }
+        let is_gone = !meta["deletionGracePeriodSeconds"].is_null() && meta["finalizers"][0].is_null();
+        let version = meta["resourceVersion"].as_str().unwrap().parse().unwrap();
+        let event = if is_gone { "DELETED" } else { "MODIFIED" };
+        self.events.push((version, path.to_owned(), format!("{{\"type\":\"{event}\",\"object\":{new}}}\n")));
+        if is_gone {
+            self.objects.remove(path);
+        } else {
+            self.objects.insert(path.to_owned(), Arc::new(new.clone()));
+        }
+        // No recorder runs here, so a schedule reports a growing lag.
+        if is_edited || kind != "EtcdSnapshotSchedule" {
+            self.last_change = Instant::now();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+# What the schemas cannot say about the generated edits. In patterns, `*` stands for any text.
+
+# The documents that edits start from. The seed selects one for each field. The Secrets `a` and `b` exist.
+starts:
+  plain:
+    EtcdCluster: {version: 3.6.16, replicas: 3}
+    EtcdSnapshotSchedule: &continuous
+      clusterRef: {name: db}
+      # No snapshot or defragmentation should be due during a test.
+      schedule: &rarely 0 0 29 2 *
+      destination: {gcs: {bucket: a}}
+      continuous: {}
+    EtcdDefragPolicy: &policy {clusterRef: {name: db}, schedule: *rarely}
+  single:
+    EtcdCluster: {version: 3.6.16, replicas: 1}
+    EtcdSnapshotSchedule: &periodic {clusterRef: {name: db}, schedule: *rarely, destination: {pvc: {claimName: a}}}
+    EtcdDefragPolicy: *policy
+  memory:
+    EtcdCluster: {version: 3.6.16, replicas: 3, storage: {medium: Memory, size: 1Gi}}
+    EtcdSnapshotSchedule: *periodic
+    EtcdDefragPolicy: *policy
+  secured:
+    EtcdCluster:
+      version: 3.6.16
+      replicas: 3
+      tls: {client: {selfSigned: {}}, peer: {selfSigned: {}}}
+      auth: {enabled: true, rootCredentialsSecretRef: {name: a}}
+    EtcdSnapshotSchedule: *continuous
+    EtcdDefragPolicy: *policy
+
+# Values instead of the generated ones, by the end of a field's name. The first is used where another field needs this one.
+values:
+  .version: [3.6.12, 9.9.9, 3.5.35, 3.7.3]
+  .replicas: [5, 2, 1, 3]
+  .storage.size: [8Gi, 2Gi, 1Mi]
+  .storage: [{medium: "", size: 2Gi}, {medium: Memory, size: 2Gi}]
+  .limits: &amounts [{memory: 2Gi}, {memory: 3Gi}, {cpu: 1}]
+  .requests: *amounts
+  .autoCompactionRetention: [1h, "0", 9999999999h]
+  .watchProgressNotifyInterval: [5s, 10m]
+  .heartbeatIntervalMs: [1, 200]
+  .electionTimeoutMs: [500, 50000]
+  .quotaBackendBytes: [100000000, 0]
+  .passwordSecretRef.name: [a, b, missing]
+  .permissions[]: [{access: read, key: a}]
+  .rangeEnd: [b, c]
+  .users[].roles[]: [root, missing]
+  .recipients: [[age1a], [age1a, age1b]]
+  .recipients[]: [age1a, age1b]
+  .continuous: [{intervalSeconds: 10}]
+  .destination.pvc: [{claimName: b}]
+  EtcdDefragPolicy.clusterRef: [{name: missing}]
+  .encryption: [{recipients: [age1a], secretRef: {name: a}}]
+  .source.s3: [{bucket: a, key: a, endpoint: a, credentialsSecretRef: {name: a}}]
+  .source.gcs: [{bucket: a, key: a}]
+  .source.azure: [{account: a, container: a, key: a}]
+  .source.pvc: [{claimName: a, subPath: a}]
+  .clusterRef.name: [db, missing]
+  EtcdSnapshotSchedule.schedule: [0 12 29 2 *, 0 0 32 1 *]
+  EtcdDefragPolicy.schedule: [{cron: 0 12 29 2 *}, 0 12 29 2 *, 0 0 32 1 *]
+  .cron: [0 12 29 2 *, 0 0 32 1 *]
+  .timeZone: &zones [Europe/Berlin, missing]
+  .timezone: *zones
+  .quotaUsageAbove: [50%, 80%]
+  .rule: [{quotaUsageAbove: 50%}, {all: true}]
+  # Kubernetes' own enums are strings in the schema.
+  .matchExpressions[]: [{key: a, operator: NotIn, values: [a]}]
+  .matchFields[]: [{key: metadata.name, operator: NotIn, values: [a]}]
+  .operator: [NotIn, In]
+  .tolerations[]: [{operator: Exists, key: a, effect: NoExecute}]
+  .tolerations[].operator: [Exists, Equal]
+  .effect: [NoSchedule, NoExecute]
+  .whenUnsatisfiable: [ScheduleAnyway, DoNotSchedule]
+  .topologyKey: [kubernetes.io/hostname, a]
+  .nodeAffinityPolicy: &honor [Honor, Ignore]
+  .nodeTaintsPolicy: *honor
+  .fsGroupChangePolicy: [Always, OnRootMismatch]
+  Profile.type: [RuntimeDefault, Unconfined]
+
+# The fields that are not edited. A change of TLS waits for confirmations and grace periods, which this test does not model.
+skipped: [EtcdCluster.tls*]
+
+# The fields of which the CRDs refuse every edit.
+immutable:
+  - EtcdCluster.bootstrap*
+  - EtcdCluster.auth
+  - EtcdCluster.auth.enabled
+  - EtcdCluster.auth.rootCredentialsSecretRef*
+  - EtcdSnapshotSchedule.clusterRef*
+
+# The values that the operator refuses, by the reason of Ready. `start` is the step back to the first spec.
+refused:
+  InvalidSpec: ["*.version=9.9.9", "*.autoCompactionRetention=9999999999h", "*.storage.size=1Mi"]
+  StorageChangeRefused: ["*.storage.size=1Mi"]
+  UserPasswordUnusable: ["*.passwordSecretRef.name=missing"]
+  UserRoleUnknown: ["*.users[].roles[]=*"]
+  VersionStepRefused: ["*.version=3.5.35", "*.version=start"]
+
+# The differences that an edit may leave, and where the manual says so. `+` is a line of the edited cluster, and `-` one of
+# the new cluster.
+intended:
+  - fields: [EtcdCluster.storage*, EtcdCluster.options.quotaBackendBytes, EtcdCluster.options.maxWals]
+    lines: ["*uotaB*", "*--quota-backend-bytes=*", "*cozystack.io/member-spec=*"]
+    page: docs/concepts.md
+    says: the quota rises once a database exceeds 80% of the current quota
+  - fields: [EtcdCluster.storage.size, EtcdCluster.options.quotaBackendBytes, EtcdCluster.options.maxWals]
+    lines: ["+*.conditions[SpecWarnings].*"]
+    page: docs/concepts.md
+    says: those that began with too little room (below 640Mi), and those whose spec once named a quota
+  - fields: [EtcdCluster.options.*]
+    lines: ["*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]
+    page: docs/maintenance.md
+    says: naming a default restarts nothing
+  - fields: [EtcdCluster.auth.users*, EtcdCluster.auth.roles*]
+    lines: ["+etcd.user *", "+etcd.role *", "+*.conditions[UsersReady].*"]
+    page: docs/auth.md
+    says: remove both lists, without `prune` | deletes nothing
+
+# The lines that are never compared.
+ignored:
+  # Identities and times.
+  - "*.uid=*"
+  - "* .metadata.resourceVersion=*"
+  - "* .metadata.generation=*"
+  - "* .metadata.creationTimestamp=*"
+  - "* .metadata.managedFields*"
+  - "*.observedGeneration=*"
+  - "*.lastTransitionTime=*"
+  - "*.message=*"
+  - "EtcdMember * .status.memberID=*"
+  - "EtcdMember * .status.p*UID=*"
+  - "EtcdCluster * .status.certificates.*"
+  - "EtcdCluster * .status.clientCAs*"
+  # No recorder runs here.
+  - "EtcdSnapshotSchedule * .status.continuous.*"
+  - "EtcdSnapshotSchedule *.reason=RecorderStarting"
+  - "EtcdSnapshotSchedule *.reason=BackupLagging"
+  # The same as absent.
+  - "EtcdCluster * .status.brokenMembers=0"
+  # How a member has joined, and how often it has changed since.
+  - "EtcdMember * .spec.bootstrap=*"
+  - "EtcdMember * .spec.initialCluster=*"
+  - "*cozystack.io/initial-cluster*"
+  - "*cozystack.io/*-generation=*"
+  - "*cozystack.io/certificate-versions=*"
+  - "*cozystack.io/records=*"
+  - "Pod * .spec.initContainers[publish-ip]*"
+  - "Pod HELPER *[ETCD_ENDPOINTS].value=*"

@@ -1,0 +1,195 @@
+//! What reacts to the operator's objects: the kubelet, and the volume, disruption and garbage collection controllers.
+
+use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
+
+use etcd_operator_api::labels;
+use etcd_operator_core::{
+    ids::{ClusterId, Uid},
+    observed::CLIENT_PORT,
+};
+use etcd_operator_kubernetes::resources::{read_instruction, seed_cluster_id};
+use http::Method;
+use k8s_openapi::ByteString;
+use serde_json::{Value, json};
+
+use crate::{
+    actors_world::shared::Shared,
+    api::{Api, Failure, NAMESPACE},
+    edits::NAME,
+};
+
+type Objects = BTreeMap<String, Arc<Value>>;
+
+/// Creates a Secret that serves as any password.
+pub(crate) async fn create_secret(api: &Api, name: &str) {
+    let bytes = |text: &str| ByteString(text.into());
+    let secret = json!({"apiVersion": "v1", "kind": "Secret",
+        "metadata": {"name": name, "labels": {labels::PASSWORD_FOR: NAME}},
+        "data": {"username": bytes("root"), "password": bytes(name)}});
+    api.write(Method::POST, &format!("/api/v1/namespaces/{NAMESPACE}/secrets"), &secret).await.unwrap();
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn of_kind<'a>(objects: &'a Objects, kind: &'a str) -> impl Iterator<Item = &'a Value> {
+    objects.values().map(|object| &**object).filter(move |object| object["kind"] == kind)
+}
+
+fn find<'a>(objects: &'a Objects, kind: &'a str, name: &Value) -> Option<&'a Value> {
+    of_kind(objects, kind).find(|object| object["metadata"]["name"] == *name)
+}
+
+fn claim(pod: &Value) -> Option<&Value> {
+    list(&pod["spec"]["volumes"]).find_map(|volume| volume["persistentVolumeClaim"].get("claimName"))
+}
+
+pub(crate) struct Platform {
+    pub(crate) api: Api,
+    pub(crate) world: Arc<Shared>,
+}
+
+impl Platform {
+    pub(crate) async fn run(self) {
+        loop {
+            self.world.news.notified().await;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            let objects = self.api.state().objects.clone();
+            for (path, object) in &objects {
+                self.reconcile(path, object, &objects).await;
+            }
+        }
+    }
+
+    /// A write that fails has met another change, which starts the next round.
+    async fn reconcile(&self, path: &str, object: &Value, objects: &Objects) {
+        let (meta, spec, kind) = (&object["metadata"], &object["spec"], text(&object["kind"]));
+        let exists = |owner: &Value| objects.values().any(|other| other["metadata"]["uid"] == owner["uid"]);
+        if !meta["deletionTimestamp"].is_null() {
+            let is_used = || of_kind(objects, "Pod").any(|pod| claim(pod) == Some(&meta["name"]));
+            if kind == "Pod" || (kind == "PersistentVolumeClaim" && !is_used()) {
+                self.stop(text(&meta["uid"]));
+                let _ = self.api.write(Method::PATCH, path, &json!({"metadata": {"finalizers": null}})).await;
+            }
+            return;
+        }
+        if !meta["ownerReferences"][0].is_null() && !list(&meta["ownerReferences"]).any(exists) {
+            let _ = self.api.write(Method::DELETE, path, &json!({})).await;
+            return;
+        }
+        let status = match kind {
+            "Pod" => self.pod_status(object, objects),
+            "PersistentVolumeClaim" => json!({"phase": "Bound", "capacity": spec["resources"]["requests"]}),
+            "PodDisruptionBudget" => {
+                let votes = |pod: &&Value| pod["metadata"]["labels"][labels::ROLE] == labels::ROLE_VOTER;
+                let is_ready = |pod: &&Value| pod["status"]["containerStatuses"][0]["ready"] == true;
+                let healthy = of_kind(objects, "Pod").filter(votes).filter(is_ready).count() as u64;
+                let least = spec["minAvailable"].as_u64().unwrap();
+                json!({"observedGeneration": meta["generation"], "currentHealthy": healthy, "desiredHealthy": least,
+                    "expectedPods": healthy, "disruptionsAllowed": healthy.saturating_sub(least)})
+            }
+            _ => return,
+        };
+        if status != object["status"] {
+            let mut object = object.clone();
+            if kind == "Pod" && status["conditions"][0]["type"] == "Ready" {
+                object["spec"]["nodeName"] = json!("node");
+            }
+            object["status"] = status;
+            let _ = self.api.write(Method::PUT, path, &object).await;
+        }
+    }
+
+    fn stop(&self, pod: &str) {
+        let etcd = &mut self.world.lock().etcd;
+        etcd.processes.retain(|_, process| process.pod.as_str() != pod);
+        etcd.settle();
+    }
+
+    /// Starts the Pod's etcd unless it runs.
+    fn pod_status(&self, pod: &Value, objects: &Objects) -> Value {
+        let (uid, container) = (text(&pod["metadata"]["uid"]), &pod["spec"]["containers"][0]);
+        let status = |ready: bool, state: Value| {
+            json!({"phase": "Running", "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}],
+                "containerStatuses": [{"name": container["name"], "image": container["image"], "imageID": "",
+                    "ready": ready, "started": state.get("running").is_some(), "restartCount": 0, "state": state}]})
+        };
+        let Some(member) = find(objects, "EtcdMember", &pod["metadata"]["name"]) else {
+            // A helper Pod gets no IP, because the operator would connect to it.
+            return status(true, json!({"running": {}}));
+        };
+        let ip = Ipv4Addr::from_bits(0x0a00_0000 + uid.trim_start_matches("uid-").parse::<u32>().unwrap());
+        let with_ip = |mut status: Value| {
+            status["podIP"] = json!(ip);
+            status
+        };
+        let crashes = |message: &str, restarts: u32| {
+            let log = json!({"level": "fatal", "msg": message}).to_string();
+            let mut status = with_ip(status(false, json!({"terminated": {"exitCode": 1, "message": log}})));
+            status["containerStatuses"][0]["restartCount"] = json!(restarts);
+            status
+        };
+        let serves = || {
+            let etcd = &self.world.lock().etcd;
+            etcd.processes.values().find(|p| p.pod.as_str() == uid).map(|process| etcd.serves(process))
+        };
+        if serves().is_none() {
+            let pvc = claim(pod).map(|name| find(objects, "PersistentVolumeClaim", name));
+            let failure = self.api.state().bad.as_mut().and_then(|bad| {
+                let class = pvc.flatten().map(|pvc| &pvc["spec"]["storageClassName"]);
+                let class = json!({"kind": "PersistentVolumeClaim", "spec": {"storageClassName": class}});
+                if bad.failure == Failure::Refused {
+                    None
+                } else if bad.strikes(&class, None) {
+                    Some(Failure::Unschedulable)
+                } else {
+                    bad.strikes(&json!({"kind": "Pod", "spec": pod["spec"]}), None).then_some(bad.failure)
+                }
+            });
+            if failure == Some(Failure::Unschedulable) || pvc == Some(None) {
+                return json!({"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False",
+                    "reason": "Unschedulable", "message": "0/3 nodes are available"}]});
+            }
+            let mut secrets = list(&pod["spec"]["volumes"]).filter_map(|v| v["secret"].get("secretName"));
+            if secrets.any(|name| find(objects, "Secret", name).is_none()) {
+                return status(false, json!({"waiting": {"reason": "ContainerCreating"}}));
+            }
+            match failure {
+                Some(Failure::Crashes) => return crashes("error verifying flags", 6),
+                Some(_) => {
+                    return with_ip(status(false, json!({"waiting": {"reason": "CreateContainerError"}})));
+                }
+                None => {}
+            }
+            let volume = text(&pvc.flatten().unwrap_or(pod)["metadata"]["uid"]);
+            if let Err(message) = self.boot(pod, member, volume, ip) {
+                return crashes(&message, 1);
+            }
+        }
+        with_ip(status(serves() == Some(true), json!({"running": {}})))
+    }
+
+    fn boot(&self, pod: &Value, member: &Value, volume: &str, ip: Ipv4Addr) -> Result<(), String> {
+        let (meta, container) = (&pod["metadata"], &pod["spec"]["containers"][0]);
+        let url =
+            list(&container["args"]).find_map(|arg| text(arg).strip_prefix("--initial-advertise-peer-urls="));
+        let instruction =
+            read_instruction(Some(&serde_json::from_value(meta["annotations"].clone()).unwrap()));
+        let (address, now) = ((ip, CLIENT_PORT).into(), self.world.now());
+        let process = (text(&meta["uid"]).into(), text(&meta["name"]).into(), volume.into());
+        let etcd = &mut self.world.lock().etcd;
+        let formed = etcd.instances.len();
+        etcd.boot(address, process, &url.unwrap().into(), &Uid::from(NAME), &instruction.unwrap(), now)?;
+        if let Some(new) = etcd.instances.get_mut(formed) {
+            new.cluster_id = ClusterId(seed_cluster_id(&serde_json::from_value(member.clone()).unwrap()));
+        }
+        let (_, version) = text(&container["image"]).rsplit_once(":v").unwrap();
+        etcd.processes.get_mut(&address).unwrap().version = version.parse().unwrap();
+        Ok(())
+    }
+}

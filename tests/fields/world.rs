@@ -1,0 +1,186 @@
+//! The operator's actors, controllers, cache and builders on paused time, between a fake API server and the actors' fake etcd.
+
+use std::{
+    num::NonZeroU32,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use etcd_operator_actors::{
+    Clock, Context, Metrics, Queues, ReplacementLimit, Running, Series, StartRateLimit,
+};
+use etcd_operator_api::{API_VERSION, names::suffix};
+use etcd_operator_kubernetes::{
+    Kubernetes,
+    access::{reader::Reader, scope::Scope, secrets::Secrets, writer::Writer},
+    cache::Stores,
+    client::{events::Events, limit::CallLimiter},
+    controllers::{
+        defrag_policy::DefragPolicyReconciler,
+        runtime::{Controller, ControllerContext},
+        snapshot_schedule::ScheduleReconciler,
+    },
+    leader::{lease::Ownership, shards::Shards},
+    resources::PodSettings,
+};
+use http::Method;
+use prometheus_client::registry::Registry;
+use serde_json::{Value, json};
+use tokio::{runtime::Runtime, time::Instant};
+
+use crate::{
+    actors_world::{etcd_ports::FakeEtcd, shared::Shared},
+    api::{Api, NAMESPACE},
+    edits::{NAME, manifest},
+    outcome::Outcome,
+    platform::{Platform, create_secret},
+};
+
+/// A Ready cluster is at rest after this long without a write. Repairs of labels back off for 10 s, then 20 s.
+const REST: Duration = Duration::from_secs(45);
+/// Any other cluster may wait longer than that: two minutes for the kubelet to update a mounted Secret.
+const STUCK: Duration = Duration::from_secs(150);
+/// Far more than the longest change, which is a rotation of both CAs.
+const LIMIT: Duration = Duration::from_secs(3_600);
+
+/// Its time passes only during [`World::apply`].
+pub(crate) struct World {
+    pub(crate) api: Api,
+    shared: Arc<Shared>,
+    runtime: Runtime,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64) -> Self {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let (api, shared) = runtime.block_on(async {
+            // The operator signs certificates by the system clock.
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+            let shared = Shared::new(seed, Clock::seeded(now, seed));
+            let api = Api::new(shared.clone());
+            for name in ["a", "b"] {
+                create_secret(&api, name).await;
+            }
+            tokio::spawn(Platform { api: api.clone(), world: shared.clone() }.run());
+            tokio::spawn(operator(api.client(), shared.clone()));
+            (api, shared)
+        });
+        Self { api, shared, runtime }
+    }
+
+    /// Creates or edits the objects of the document, and waits until the operator rests. An error is the API server's refusal.
+    pub(crate) fn apply(&self, specs: &Value) -> Result<Outcome, String> {
+        self.runtime.block_on(async {
+            for kind in specs.as_object().unwrap().keys() {
+                let plural = format!("{}s", kind.to_lowercase().replace("policy", "policie"));
+                let collection = format!("/apis/{API_VERSION}/namespaces/{NAMESPACE}/{plural}");
+                let (path, mut wanted) = (format!("{collection}/{NAME}"), manifest(specs, kind));
+                let old = self.api.state().objects.get(&path).cloned();
+                let Some(old) = old else {
+                    self.api.write(Method::POST, &collection, &wanted).await?;
+                    continue;
+                };
+                let mut new = Value::clone(&old);
+                new["spec"] = wanted["spec"].take();
+                self.api.write(Method::PUT, &path, &new).await?;
+            }
+            Ok(self.rest().await)
+        })
+    }
+
+    async fn rest(&self) -> Outcome {
+        let began = Instant::now();
+        let quiet_for = async |time: Duration| loop {
+            let until = self.api.state().last_change + time;
+            if until <= Instant::now() {
+                break self.outcome();
+            }
+            assert!(began.elapsed() < LIMIT, "the operator keeps writing{}", self.outcome().conditions());
+            tokio::time::sleep_until(until).await;
+        };
+        let mut outcome = quiet_for(REST).await;
+        if !outcome.is_ready() {
+            outcome = quiet_for(STUCK).await;
+        }
+        let faults =
+            [self.api.state().crashes.clone(), self.shared.lock().journal.violations.clone()].concat();
+        assert!(faults.is_empty(), "{faults:#?}");
+        outcome
+    }
+
+    /// The Kubernetes objects, and etcd's members, users and roles in the same form.
+    fn outcome(&self) -> Outcome {
+        let (api, world) = (self.api.state(), self.shared.lock());
+        let object =
+            |kind: &str, name: &str, is: String| json!({"kind": kind, "metadata": {"name": name}, "is": is});
+        let members = world.etcd.instances.iter().flat_map(|instance| &instance.members);
+        let members =
+            members.map(|m| object("etcd.member", &m.name, format!("{:?}", (&m.peer_urls, m.is_learner))));
+        let users = world.auth.store.users.iter();
+        let users = users.map(|(name, (password, roles))| {
+            object("etcd.user", name, format!("{:?}", (password.is_some(), roles)))
+        });
+        let roles =
+            world.auth.store.roles.iter().map(|(name, keys)| object("etcd.role", name, format!("{keys:?}")));
+        let etcd: Vec<Value> = members.chain(users).chain(roles).collect();
+        Outcome::of(&api.objects.values().map(|object| &**object).chain(&etcd).collect::<Vec<_>>())
+    }
+}
+
+/// As the binary's manager runs a shard.
+async fn operator(client: kube::Client, world: Arc<Shared>) {
+    let (namespaces, calls) = ([NAMESPACE.to_owned()], CallLimiter::new(50, || {}));
+    let stores = Stores::start(client.clone(), &namespaces);
+    stores.ready().await;
+    let secrets = Secrets::new(client.clone(), calls.clone(), &namespaces, stores.clone());
+    let settings = PodSettings { operator_image: Some("etcd-operator".to_owned()), ..PodSettings::default() };
+    let parts = ControllerContext {
+        stores: stores.clone(),
+        reader: Reader::new(client.clone(), calls.clone()),
+        writer: Writer::new(client.clone(), Ownership::without_lease(), calls).with_cache(stores.clone()),
+        events: Events::start(client, "operator".to_owned()),
+        image: settings.operator_image.clone(),
+        clock: world.clock.wall(),
+    };
+    let ControllerContext { reader, writer, events, .. } = parts.clone();
+    let kubernetes =
+        Arc::new(Kubernetes::new(stores.clone(), secrets, reader, writer, events, settings.clone()));
+    let context = Context {
+        reads: kubernetes.clone(),
+        writes: kubernetes,
+        etcd: Arc::new(FakeEtcd(world.clone())),
+        clock: world.clock.clone(),
+        metrics: Metrics::register(
+            &mut Registry::default(),
+            Series { per_cluster: false, deprecated: false },
+        ),
+        owns_for: Arc::new(|_| true),
+        replacements: ReplacementLimit::new(1),
+        creations: Queues::new(1, LIMIT),
+        creations_in_namespace: Queues::new(1, LIMIT),
+        rollouts: Queues::new(1, LIMIT),
+        starts: StartRateLimit::new(NonZeroU32::MIN),
+        lost_node_after: None,
+        names: Arc::new(move |cluster| {
+            let number = world.lock().next();
+            format!(
+                "{cluster}-{}",
+                suffix([4, 3, 2, 1, 0].map(|place| (number / 27_u64.pow(place) % 27) as u8))
+            )
+            .into()
+        }),
+    };
+    let actors = Running::launch(Arc::new(context), Arc::new(|_| true)).await.unwrap().sender();
+    let scope =
+        Scope { stores: stores.clone(), selector: Default::default(), shards: Shards::default(), shard: 0 };
+    let mut schedules = Controller::new(ScheduleReconciler(parts.clone(), settings), scope.clone());
+    let mut policies = Controller::new(DefragPolicyReconciler(parts), scope);
+    loop {
+        for event in stores.queue().next().await {
+            schedules.on_event(&event);
+            policies.on_event(&event);
+            actors.enqueue(event.cluster.clone().map(|name| (event.namespace.clone(), name)));
+        }
+    }
+}
