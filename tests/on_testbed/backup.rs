@@ -8,7 +8,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::support::converged::converged;
-use crate::support::{LIMIT, Scene, VERSION, etcd, tls};
+use crate::support::{LIMIT, Scene, etcd, spec, tls};
 
 /// The machine's own address in the testbed, which Pods reach.
 const HERE: [u8; 4] = [10, 99, 0, 1];
@@ -100,13 +100,14 @@ async fn snapshots_in_a_bucket_and_on_a_volume_become_clusters_with_every_key_an
         let artifact = complete(&scene, name).await.artifact.expect("what was stored");
         assert_eq!(artifact.uri, uri);
         assert_eq!(artifact.cluster_id, db.status_or_default().cluster_id);
-        assert_eq!(artifact.etcd_version.as_deref(), Some(VERSION));
+        assert_eq!(artifact.etcd_version, Some(spec::version()));
         assert!(artifact.revision > Some(20) && artifact.checksum.is_some(), "{artifact:?}");
     }
 
     let restored = |name: &str, replicas: i32, source: Value| {
+        let version = spec::version();
         let spec =
-            json!({"version": VERSION, "replicas": replicas, "bootstrap": {"restore": {"source": source}}});
+            json!({"version": version, "replicas": replicas, "bootstrap": {"restore": {"source": source}}});
         let manifest = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdCluster",
             "metadata": {"name": name}, "spec": spec});
         serde_json::from_value::<EtcdCluster>(manifest).unwrap()

@@ -69,7 +69,7 @@ async fn a_member_whose_data_directory_was_emptied_is_replaced_the_first_one_as_
 
 #[tokio::test]
 async fn a_member_whose_log_is_damaged_is_replaced_and_its_words_are_passed_on() {
-    one_damaged("3.6.16").await;
+    one_damaged(&spec::version()).await;
 }
 
 async fn one_damaged(version: &str) {

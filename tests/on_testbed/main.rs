@@ -1,7 +1,7 @@
 //! End-to-end tests on a real Kubernetes, one file per feature. Each test has its own namespace and operator, so tests run in
 //! parallel in one testbed. Tests in [`serial`] need whole nodes or all namespaces.
 //!
-//! Tests in a module named `slow` run only in `make test-slow`: see docs/development.md.
+//! Tests in a module named `slow` run only in `make test-slow`: see docs/testing.md.
 //!
 //! `make testbed` starts a testbed; `make on-testbed TEST=name` then runs the tests whose name contains `name`.
 

@@ -15,7 +15,7 @@ use crate::support::{LIMIT, Scene};
 const HERE: [u8; 4] = [10, 99, 0, 1];
 
 /// Lets the operator find a time that it has missed, and returns the snapshot that it takes instead of `before`.
-async fn missed(scene: &Scene, before: Option<&str>) -> StoredSnapshot {
+pub(crate) async fn missed(scene: &Scene, before: Option<&str>) -> StoredSnapshot {
     let api = scene.api::<EtcdSnapshotSchedule>();
     let past = Patch::Merge(json!({"status": {"nextScheduleTime": "2020-01-01T00:00:00Z"}}));
     api.patch_status("yearly", &PatchParams::default(), &past).await.unwrap();

@@ -171,6 +171,8 @@ fn applied(pods: &[String]) -> Result<Vec<Applied>, String> {
                 let learner = value["added-peer-is-learner"].as_bool().unwrap_or_default();
                 learner.then(|| ("ConfChangeAddLearnerNode", id("added-peer-id")))
             }
+            // Old patches do not say which.
+            "promote member" if text("promoted-member-id").is_empty() => None,
             "promote member" => Some(("ConfChangeAddNode", id("promoted-member-id"))),
             "updated member" => Some(("ConfChangeUpdateNode", id("updated-remote-peer-id"))),
             "removed member" => Some(("ConfChangeRemoveNode", id("removed-remote-peer-id"))),

@@ -32,7 +32,7 @@ pub mod tools;
 pub mod velero;
 pub mod writer;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, crds};
@@ -125,6 +125,14 @@ impl Scene {
 
     /// One more operator for this namespace, beside the one that there may be.
     pub fn another(&mut self, env: &[(&str, &str)]) -> OperatorProcess {
+        // A long run uses a copy, which the next build does not replace.
+        let binary = std::env::var("ETCD_OPERATOR_BINARY");
+        let binary = binary.unwrap_or_else(|_| env!("CARGO_BIN_EXE_etcd-operator").to_owned());
+        self.another_build(Path::new(&binary), env)
+    }
+
+    /// As [`Scene::another`], from this binary.
+    pub fn another_build(&mut self, binary: &Path, env: &[(&str, &str)]) -> OperatorProcess {
         let namespace = self.namespace.name();
         let lease_namespace = self.lease_namespace.as_deref().unwrap_or(namespace);
         let args = [
@@ -134,9 +142,6 @@ impl Scene {
             "--health-probe-bind-address=0",
             "--log=info,etcd_operator=debug",
         ];
-        // A long run uses a copy, which the next build does not replace.
-        let binary = std::env::var("ETCD_OPERATOR_BINARY");
-        let binary = binary.unwrap_or_else(|_| env!("CARGO_BIN_EXE_etcd-operator").to_owned());
         let operator = OperatorProcess::start(&self.testbed, binary, &args, env).unwrap();
         self.operator_logs.paths.push(operator.log_path().to_owned());
         operator
@@ -294,7 +299,7 @@ impl Drop for OperatorLogs {
 /// Applies the CRDs, unless a test has done so since the testbed began: the API server takes its time with them.
 pub async fn apply_crds(testbed: &Testbed) {
     let crds: Vec<String> = crds().unwrap().iter().map(|crd| serde_json::to_string(crd).unwrap()).collect();
-    let (applied, all) = (testbed.logs().join("applied-crds.json"), crds.join("\n"));
+    let (applied, all) = (applied_crds(testbed), crds.join("\n"));
     if std::fs::read_to_string(&applied).is_ok_and(|before| before == all) {
         return;
     }
@@ -303,6 +308,18 @@ pub async fn apply_crds(testbed: &Testbed) {
     let whole = applied.with_extension(std::process::id().to_string());
     std::fs::write(&whole, all).unwrap();
     std::fs::rename(whole, applied).unwrap();
+}
+
+fn applied_crds(testbed: &Testbed) -> PathBuf {
+    testbed.logs().join("applied-crds.json")
+}
+
+/// Applies the CRDs in this folder instead of ours, until the next [`apply_crds`]. No other test may run in the testbed.
+pub async fn replace_crds(testbed: &Testbed, folder: &Path) {
+    std::fs::write(applied_crds(testbed), "").unwrap();
+    for file in std::fs::read_dir(folder).unwrap() {
+        testbed.apply(&std::fs::read_to_string(file.unwrap().path()).unwrap()).await.unwrap();
+    }
 }
 
 /// Applies the CRDs, and returns when the API server serves their kinds.

@@ -9,6 +9,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::VERSION;
 
+/// The etcd version of a cluster whose test names none: `$ETCD_OPERATOR_TEST_ETCD`, or [`VERSION`].
+pub fn version() -> String {
+    std::env::var("ETCD_OPERATOR_TEST_ETCD").unwrap_or_else(|_| VERSION.to_owned())
+}
+
 /// A cluster with every default but for the number of replicas.
 pub fn cluster(name: &str, replicas: i32) -> EtcdCluster {
     cluster_with(name, replicas, |_| {})
@@ -16,7 +21,7 @@ pub fn cluster(name: &str, replicas: i32) -> EtcdCluster {
 
 /// A cluster with a changed spec.
 pub fn cluster_with(name: &str, replicas: i32, change: impl FnOnce(&mut EtcdClusterSpec)) -> EtcdCluster {
-    let mut spec = EtcdClusterSpec::new(VERSION);
+    let mut spec = EtcdClusterSpec::new(version());
     spec.replicas = replicas;
     change(&mut spec);
     EtcdCluster::new(name, spec)

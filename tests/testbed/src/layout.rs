@@ -188,13 +188,18 @@ fn open_lock(path: &Path) -> Result<File> {
 const VERSIONS: &str = include_str!("../versions.env");
 
 /// The value of a line of `versions.env`; empty when there is none.
-fn version(key: &str) -> &'static str {
+pub fn version(key: &str) -> &'static str {
     VERSIONS.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix('=')).map_or("", |v| v.trim_matches('"'))
 }
 
-/// The etcd versions of which the testbed has binaries and images, oldest first.
+/// Whether `$ETCD_OPERATOR_TESTBED_OLDEST` asks for the oldest supported versions of Kubernetes and etcd.
+pub fn oldest() -> bool {
+    env::var_os("ETCD_OPERATOR_TESTBED_OLDEST").is_some_and(|value| !value.is_empty())
+}
+
+/// The etcd versions of which the testbed has binaries and images. The first of a minor is its oldest, and the last is the newest.
 pub fn etcd_versions() -> impl Iterator<Item = &'static str> {
-    version("ETCD").split(' ')
+    oldest().then(|| version("OLDEST_ETCD")).into_iter().chain([version("ETCD")]).flat_map(|v| v.split(' '))
 }
 
 /// Those that are built. A demo needs one only.
@@ -211,8 +216,8 @@ pub fn cache_dir() -> PathBuf {
     });
     base.join(format!(
         "testbed-k8s{}-etcd{}-coredns{}-r{}",
-        version("KUBERNETES"),
-        version("ETCD").replace(' ', "_"),
+        version(if oldest() { "OLDEST_KUBERNETES" } else { "KUBERNETES" }),
+        Vec::from_iter(etcd_versions()).join("_"),
         version("COREDNS"),
         version("RECIPE")
     ))

@@ -49,6 +49,8 @@ pub(crate) async fn up(nodes: u32) -> Result<()> {
     if !(1..=9).contains(&nodes) {
         return Err(Error::new("a testbed has 1 to 9 nodes"));
     }
+    // Before 1.30 the folder of Pod logs is fixed, and each kubelet would delete the logs of the other nodes.
+    let nodes = if layout::oldest() { 1 } else { nodes };
     root()?;
     let state = StateDir::from_env()?;
     let _lock = state.lock()?;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use etcd_operator_testbed::control::{Answer, Order};
-use etcd_operator_testbed::layout::{CONTROL_SOCKET, INFO, Info, StateDir, cluster_domain};
+use etcd_operator_testbed::layout::{CONTROL_SOCKET, INFO, Info, StateDir, cluster_domain, oldest};
 use etcd_operator_testbed::{Context, Error, Result};
 use k8s_openapi::api::core::v1::{Node, ServiceAccount};
 use kube::api::PostParams;
@@ -136,7 +136,9 @@ impl Supervisor {
     fn configure(&self, file: &str, template: &str, n: u32) -> Result<()> {
         let folder = if n == 0 { self.state.run() } else { self.state.node(n) };
         let path = folder.join(file);
-        let text = template
+        let lines =
+            template.split_inclusive('\n').filter(|line| !(oldest() && line.contains("# newest only")));
+        let text = String::from_iter(lines)
             .replace("@PKI@", &self.state.pki().to_string_lossy())
             .replace("@RUN@", &self.state.run().to_string_lossy())
             .replace("@NODE@", &folder.to_string_lossy())

@@ -1,0 +1,154 @@
+//! Clusters that have nothing to do when the operator is upgraded.
+
+use etcd_operator_api::{EtcdCluster, conditions, labels};
+use etcd_operator_testbed::eventually;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+use serde_json::{Value, json};
+
+use super::{Release, Restarts, ask, rests};
+use crate::backup::create;
+use crate::support::converged::{converged, wait_condition};
+use crate::support::identity::identities;
+use crate::support::writer::Writer;
+use crate::support::{LIMIT, Scene, VERSION, apply_crds, tls};
+
+fn cluster(name: &str, mut spec: Value) -> EtcdCluster {
+    spec["version"] = json!(VERSION);
+    EtcdCluster::new(name, serde_json::from_value(spec).unwrap())
+}
+
+/// The fields of the first release that reach a Pod.
+fn many_fields() -> Value {
+    let own = json!({"matchLabels": {labels::CLUSTER: "db"}});
+    json!({
+        "replicas": 3,
+        "storage": {"size": "2Gi", "storageClassName": "testbed-net"},
+        "resources": {"requests": {"cpu": "0.01", "memory": "64Mi"}, "limits": {"memory": "1Gi"}},
+        "additionalMetadata": {"labels": {"team": "blue"}, "annotations": {"owner": "shop"}},
+        "imagePullSecrets": [{"name": "registry"}],
+        "nodeSelector": {"kubernetes.io/os": "linux"},
+        "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+        "affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [
+            {"weight": 1, "podAffinityTerm": {"topologyKey": labels::HOSTNAME, "labelSelector": own}}]}},
+        "topologySpreadConstraints": [
+            {"maxSkew": 1, "topologyKey": labels::ZONE, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": own}],
+        "options": {"autoCompactionMode": "periodic", "autoCompactionRetention": "1h", "electionTimeoutMs": 2000,
+            "heartbeatIntervalMs": 200, "logLevel": "info", "maxRequestBytes": 2_000_000, "maxSnapshots": 3, "maxTxnOps": 256,
+            "maxWals": 3, "metrics": "extensive", "quotaBackendBytes": 1 << 29, "snapshotCount": 5000},
+    })
+}
+
+/// Upgrades as a Deployment does: the CRDs change under the old operator, and the new one starts before the old one stops.
+async fn upgrade(scene: &mut Scene) {
+    let leases = scene.api::<Lease>();
+    let [lease] = &leases.list(&ListParams::default()).await.unwrap().items[..] else { panic!("one Lease") };
+    let holder = |lease: &Lease| lease.spec.clone().and_then(|spec| spec.holder_identity).unwrap_or_default();
+    apply_crds(&scene.testbed).await;
+    let new = scene.another(&[]);
+    scene.stop().await;
+    scene.operator = Some(new);
+    // With another Lease, both would have acted at once.
+    eventually("today's operator holds the same Lease", LIMIT, async || {
+        let now = holder(&leases.get(&lease.name_any()).await.unwrap());
+        if now.is_empty() || now == holder(lease) { Err(now) } else { Ok(()) }
+    })
+    .await
+    .unwrap();
+}
+
+/// Gives `db` a user, and returns the flag to log in.
+async fn add_user(scene: &Scene) -> &'static str {
+    let metadata = json!({"name": "app", "labels": {labels::PASSWORD_FOR: "db"}});
+    create::<Secret>(scene, json!({"metadata": metadata, "stringData": {"password": "of-app"}})).await;
+    let users = json!([{"name": "app", "passwordSecretRef": {"name": "app"}, "roles": ["reader"]}]);
+    let roles = json!([{"name": "reader", "permissions": [{"key": "key", "access": "read"}]}]);
+    scene.edit("db", json!({"spec": {"auth": {"users": users, "roles": roles}}})).await;
+    wait_condition(scene, "db", [conditions::USERS_READY, "True", "UsersApplied", ""]).await;
+    "--user=app:of-app"
+}
+
+#[tokio::test]
+async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
+    for release in Release::all() {
+        let mut scene = release.scenes(&["rest"]).await.remove(0);
+        release.start(&mut scene, "").await;
+        let in_memory = json!({"replicas": 1, "storage": {"medium": "Memory", "size": "1Gi"}});
+        let all = [
+            ("db", many_fields(), 3),
+            ("defaults", json!({"replicas": 1}), 1),
+            ("memory", in_memory, 1),
+            ("paused", json!({"replicas": 1}), 1),
+        ];
+        for (name, spec, _) in &all {
+            scene.create(&cluster(name, spec.clone())).await;
+        }
+        for (name, _, n) in &all {
+            rests(&scene, name, *n).await;
+            ask(&scene, name, &["put", "key", name]).await;
+        }
+        let user = if tls::with_auth() { Some(add_user(&scene).await) } else { None };
+        // A change of a user ends its clients' sessions.
+        let auth_revision =
+            async |scene: &Scene| ask(scene, "db", &["auth", "status"]).await["authRevision"].clone();
+        scene.scale("paused", 0).await;
+        eventually("the paused cluster has no Pod", LIMIT, async || {
+            let left = scene.pods().await.iter().any(|pod| pod.name_any().starts_with("paused-"));
+            if left { Err("it has one".to_owned()) } else { Ok(()) }
+        })
+        .await
+        .unwrap();
+        let (members, revision) = (identities(&scene).await, auth_revision(&scene).await);
+        let (restarts, writer) = (Restarts::watch(&scene).await, Writer::start(&scene, "db").await);
+
+        upgrade(&mut scene).await;
+        // Only today's operator can report on the new generation, and only after any rollout that it finds necessary.
+        for (name, _, n) in &all {
+            scene.scale(name, i32::try_from(n + 1).unwrap()).await;
+        }
+        for (name, _, n) in &all {
+            converged(&scene, name, n + 1, LIMIT).await;
+            restarts.check(&scene, name, 0).await;
+            assert_eq!(ask(&scene, name, &["get", "key"]).await["count"], 1, "{name}");
+        }
+        assert_eq!(auth_revision(&scene).await, revision);
+        if let Some(user) = user {
+            assert_eq!(ask(&scene, "db", &["get", "key", user]).await["count"], 1);
+        }
+
+        // Today's Pods start on the release's volumes.
+        scene.edit("db", json!({"spec": {"options": {"maxWals": 4}}})).await;
+        converged(&scene, "db", 4, LIMIT).await;
+        restarts.check(&scene, "db", 1).await;
+        let now = identities(&scene).await;
+        assert!(members.iter().all(|(name, was)| now.get(name) == Some(was)), "{members:?}, then {now:?}");
+        writer.finish(&scene).await;
+        scene.finish().await;
+    }
+}
+
+#[tokio::test]
+async fn certificates_that_a_release_signed_stay_in_use() {
+    for release in Release::all().into_iter().filter(|release| !release.is_first()) {
+        let mut scene = release.scenes(&["signed"]).await.remove(0);
+        release.start(&mut scene, "").await;
+        let tls = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
+        scene.create(&cluster("db", json!({"replicas": 2, "tls": tls}))).await;
+        rests(&scene, "db", 2).await;
+        let secrets = scene.api::<Secret>().list(&ListParams::default()).await.unwrap();
+        let restarts = Restarts::watch(&scene).await;
+
+        upgrade(&mut scene).await;
+        scene.scale("db", 3).await;
+        rests(&scene, "db", 3).await;
+        restarts.check(&scene, "db", 0).await;
+        assert!(secrets.iter().any(|secret| secret.name_any() == "db-peer-ca"));
+        for was in secrets {
+            let now = scene.api::<Secret>().get(&was.name_any()).await.unwrap();
+            assert!(now.data == was.data, "Secret {} has changed", was.name_any());
+        }
+        scene.finish().await;
+    }
+}

@@ -1,0 +1,46 @@
+//! The versions of Kubernetes and etcd that we name are those in `tests/testbed/versions.env`, on which the tests run.
+
+#![allow(clippy::unwrap_used, reason = "a helper of a test fails the test")]
+
+use std::fs;
+use std::path::Path;
+
+use etcd_operator_api::EtcdClusterSpec;
+use etcd_operator_testbed::layout::version;
+
+fn read(path: impl AsRef<Path>) -> String {
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
+fn minor(version: &str) -> &str {
+    version.rsplit_once('.').unwrap().0
+}
+
+#[test]
+fn the_oldest_accepted_patch_of_each_etcd_minor_is_tested() {
+    let accepted = |version: &String| EtcdClusterSpec::new(version).invalid().is_empty();
+    let oldest = |minor| (0..100).map(|patch| format!("3.{minor}.{patch}")).find(accepted);
+    let oldest = Vec::from_iter((0..20).filter_map(oldest));
+    assert_eq!(oldest.join(" "), version("OLDEST_ETCD"));
+    assert!(version("ETCD").split(' ').map(minor).eq(oldest.iter().map(|version| minor(version))));
+}
+
+#[test]
+fn the_manual_and_the_chart_name_the_tested_versions() {
+    let (oldest, newest) = (version("OLDEST_KUBERNETES"), version("KUBERNETES"));
+    let (mut first, mut last) = (version("OLDEST_ETCD").split(' '), version("ETCD").split(' '));
+    let range = format!("etcd {} to {}", first.next().unwrap(), minor(last.next_back().unwrap()));
+    let listed = |key| version(key).replace(' ', ", ");
+    for (file, text) in [
+        ("README.md", format!("Kubernetes {} or newer", minor(oldest))),
+        ("README.md", range),
+        ("docs/install.md", format!("Kubernetes {} or newer", minor(oldest))),
+        ("docs/versions.md", format!("| oldest | {oldest} | {} |", listed("OLDEST_ETCD"))),
+        ("docs/versions.md", format!("| newest | {newest} | {} |", listed("ETCD"))),
+        ("deploy/helm/etcd-operator/Chart.yaml", format!("kubeVersion: \">={}.0-0\"", minor(oldest))),
+        ("hack/demo", format!("needs {} or newer", minor(oldest))),
+    ] {
+        assert!(read(file).contains(&text), "{file} does not say: {text}");
+    }
+}
