@@ -4,7 +4,7 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-life bench-data bench-fleet
+.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-life bench-data bench-fleet
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
@@ -22,7 +22,7 @@ demo-draw: ## Draw docs/demo.svg from the recording of the last make demo
 demo-down: ## Remove the demo
 	@hack/demo down
 
-test: ## Run everything that CI runs (root)
+test: ## Run everything that CI runs. Without root, Go, Node.js or conda, it runs test-fast and says so
 	@hack/test all
 
 test-fast: ## Run lints, unit tests, a short simulation and the check of generated files. Needs no Kubernetes
@@ -30,6 +30,9 @@ test-fast: ## Run lints, unit tests, a short simulation and the check of generat
 
 test-slow: ## Run the slow end-to-end tests, the main ones again with mTLS and auth, and a million simulated schedules (root)
 	@hack/test slow
+
+test-release: ## Build a release, push it to a local registry, and use it. ARCHES=amd64 leaves out arm64 (root)
+	@hack/rehearse
 
 test-testbed: ## Run only the end-to-end tests (root)
 	@hack/test testbed
