@@ -34,8 +34,19 @@ async fn end_around(scene: &mut Scene, effects: &[&str]) {
     }
 }
 
-async fn ask(scene: &Scene, cluster: &str, args: &[&str]) -> Value {
+pub(super) async fn ask(scene: &Scene, cluster: &str, args: &[&str]) -> Value {
     eventually("etcd answers", LIMIT, async || etcd::ask(scene, cluster, args).await).await.unwrap()
+}
+
+/// Waits until the EtcdDefrag `all` has ended, and checks that it is complete with so many members.
+pub(super) async fn defragmented(scene: &Scene, members: i32) {
+    let ended = |defrag: Option<&EtcdDefrag>| {
+        let status = defrag.and_then(|d| d.status.clone()).unwrap_or_default();
+        let ended = matches!(status.phase, Some(DefragPhase::Complete | DefragPhase::Failed));
+        if ended { Ok(status) } else { Err(format!("{status:?}")) }
+    };
+    let status = object(scene.api::<EtcdDefrag>(), "all", "it has ended", LIMIT, ended).await.unwrap();
+    assert_eq!((status.phase, status.defragmented), (Some(DefragPhase::Complete), members), "{status:?}");
 }
 
 async fn same_data(scene: &Scene, cluster: &str) {
@@ -164,13 +175,7 @@ async fn every_member_is_defragmented_and_kept_although_one_is_killed_and_the_op
     frozen::kill(&members[..1]);
 
     start(&mut scene, "").await;
-    let ended = |defrag: Option<&EtcdDefrag>| {
-        let status = defrag.and_then(|d| d.status.clone()).unwrap_or_default();
-        let ended = matches!(status.phase, Some(DefragPhase::Complete | DefragPhase::Failed));
-        if ended { Ok(status) } else { Err(format!("{status:?}")) }
-    };
-    let status = object(scene.api::<EtcdDefrag>(), "all", "it has ended", LIMIT, ended).await.unwrap();
-    assert_eq!((status.phase, status.defragmented), (Some(DefragPhase::Complete), 3), "{status:?}");
+    defragmented(&scene, 3).await;
     eventually("three voters again", LIMIT, async || check(&scene, "db", 3).await).await.unwrap();
     same_data(&scene, "db").await;
     assert_eq!(ask(&scene, "db", &["get", "key-before"]).await["count"], 1);

@@ -1,13 +1,14 @@
 //! A release crashes in the middle of a change, and today's operator finishes it.
 
-use etcd_operator_api::{DefragPhase, EtcdDefrag, EtcdMember};
-use etcd_operator_testbed::{eventually, object};
+use etcd_operator_api::EtcdMember;
+use etcd_operator_testbed::eventually;
 use futures::future::join_all;
 use kube::ResourceExt as _;
 use kube::api::DeleteParams;
 use serde_json::{Value, json};
 
 use super::{Release, Restarts, rests};
+use crate::slow::operation_failpoints::defragmented;
 use crate::support::converged::check;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, apply_crds, etcd, snapshots, spec, tls};
@@ -86,13 +87,7 @@ async fn finish(mut scene: Scene, change: &Change, (restarts, writer): (Restarts
     let voters = change.voters[1].into();
     scene.start(&[]).await;
     if matches!(change.request, Request::Defragment) {
-        let ended = |defrag: Option<&EtcdDefrag>| {
-            let status = defrag.and_then(|defrag| defrag.status.clone()).unwrap_or_default();
-            let ended = matches!(status.phase, Some(DefragPhase::Complete | DefragPhase::Failed));
-            if ended { Ok(status) } else { Err(format!("{status:?}")) }
-        };
-        let status = object(scene.api::<EtcdDefrag>(), "all", "it has ended", LIMIT, ended).await.unwrap();
-        assert_eq!((status.phase, status.defragmented), (Some(DefragPhase::Complete), 2), "{status:?}");
+        defragmented(&scene, 2).await;
     }
     if matches!(change.request, Request::PeerTls) {
         // `check` expects the same scheme on both ports.

@@ -10,15 +10,15 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember};
-use etcd_operator_testbed::{eventually, object};
+use etcd_operator_testbed::object;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use serde_json::Value;
 
+use super::operation_failpoints::ask;
 use crate::support::converged::settled;
 use crate::support::failpoint_chain::IDENTITY;
 use crate::support::history::History;
-use crate::support::{LIMIT, Scene, etcd, replace_crds, tls};
+use crate::support::{LIMIT, Scene, replace_crds, tls};
 
 struct Release {
     name: String,
@@ -75,10 +75,6 @@ async fn rests(scene: &Scene, name: &str, n: usize) {
     let rests = |cluster: Option<&EtcdCluster>| settled(cluster.ok_or("it is absent")?, n).map(drop);
     let what = format!("{name} in {} rests with {n} members", scene.namespace.name());
     object(scene.api::<EtcdCluster>(), name, &what, LIMIT, rests).await.unwrap();
-}
-
-async fn ask(scene: &Scene, cluster: &str, args: &[&str]) -> Value {
-    eventually("etcd answers", LIMIT, async || etcd::ask(scene, cluster, args).await).await.unwrap()
 }
 
 /// Records the Pods of a namespace, to tell how often each member was restarted.
