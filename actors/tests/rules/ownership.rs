@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use etcd_operator_core::guard::Call;
 use etcd_operator_kubernetes::client::error::ApiFailure;
 
 use crate::world::{Fault, World, secs};
@@ -113,7 +114,7 @@ async fn a_member_that_no_object_accounts_for_stops_all_effects_until_a_person_a
     let uid = world.key("c").uid;
     let stranger = world.at(|s| {
         let n = s.etcd.instances.iter().position(|i| i.of == uid).unwrap();
-        s.etcd.add_learner(n, &"http://stranger.elsewhere:2380".into(), now).unwrap()
+        s.etcd.land(n, &Call::Add("http://stranger.elsewhere:2380".into()), now).unwrap()
     });
     world.until("it is told", secs(120), |w| w.degraded("c") == "UnexplainedMember").await;
     world.scale("c", 5);
@@ -122,7 +123,7 @@ async fn a_member_that_no_object_accounts_for_stops_all_effects_until_a_person_a
     assert_eq!(world.members("c"), members);
     world.at(|s| {
         let n = s.etcd.instances.iter().position(|i| i.of == uid).unwrap();
-        s.etcd.remove(n, stranger).unwrap();
+        s.etcd.land(n, &Call::Remove(stranger), now).unwrap();
     });
     world.until_settled("c", 5, secs(180)).await;
 }

@@ -1,6 +1,8 @@
 //! An idle cluster is not polled. The standing connection and Pod events make the operator probe it. The times are those of
 //! the fake world.
 
+use etcd_operator_core::guard::Call;
+
 use crate::world::{World, secs};
 
 async fn idle(replicas: usize) -> World {
@@ -80,7 +82,7 @@ async fn a_database_that_grows_is_reported_after_one_heartbeat() {
 async fn a_member_that_is_added_by_hand_is_reported_within_a_minute() {
     let world = idle(3).await;
     let now = world.now();
-    world.at(|s| s.etcd.add_learner(0, &"http://foreign:2380".into(), now)).unwrap();
+    world.at(|s| s.etcd.land(0, &Call::Add("http://foreign:2380".into()), now)).unwrap();
     world.until("it is reported", secs(60), |w| w.degraded("c") != "Reconciled").await;
 }
 

@@ -89,7 +89,7 @@ async fn a_learner_is_promoted_behind_a_login_whichever_member_leads() {
         set_users(&world, "app");
         until_reported(&world, Reason::UsersApplied).await;
         let leader = world.list("c").unwrap().members[n].id;
-        world.at(|s| s.etcd.move_leader(0, leader)).unwrap();
+        world.at(|s| s.etcd.instances[0].leader = Some(leader));
         world.scale("c", 4);
         world.until_settled("c", 4, secs(120)).await;
     }

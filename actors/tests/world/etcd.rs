@@ -1,15 +1,20 @@
-//! The fake etcd: its clusters, members, processes and volume contents. It accepts what etcd accepts, including the
-//! promotion of a dead learner.
+//! The fake etcd: its clusters, members, processes and volume contents.
+
+#[path = "../../../src/core/tests/sim/raft.rs"]
+mod raft;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use etcd_operator_core::{
-    etcd::{ListedMember, MemberList, MemberStatus, Refusal, quorum},
+    etcd::{ListedMember, MemberList, MemberStatus, Refusal},
+    guard::Call,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     time::Time,
     version::EtcdVersion,
     view::JoinInstruction,
 };
+
+use raft::{Peer, Raft};
 
 /// The ID of the cluster that a member at this peer URL forms alone: always the same, as etcd's is.
 pub(crate) fn founded_at(url: &PeerUrl) -> ClusterId {
@@ -57,8 +62,6 @@ pub(crate) struct Etcd {
     pub(crate) corrupt: Option<MemberId>,
 }
 
-/// A voter must have been connected for this long before etcd adds a member.
-const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a learner needs to catch up.
 const CATCH_UP: Duration = Duration::from_millis(400);
 
@@ -94,17 +97,10 @@ impl Etcd {
         let n = self.instances.len();
         let base = (n as u64 + 1) << 32;
         let id = MemberId(base + 1);
-        let seed = ListedMember {
-            id,
-            name: String::new(),
-            peer_urls: vec![url.clone()],
-            client_urls: vec![],
-            is_learner: false,
-        };
         self.instances.push(Instance {
             cluster_id: founded_at(url),
             of: of.clone(),
-            members: vec![seed],
+            members: vec![unstarted(id, url, false)],
             index: 10,
             term: 2,
             leader: Some(id),
@@ -132,14 +128,8 @@ impl Etcd {
         if listed == urls { Ok((n, id)) } else { Err("member count is unequal".into()) }
     }
 
-    fn alive(&self, instance: usize, id: MemberId) -> bool {
-        self.processes.values().any(|p| p.instance == instance && p.id == id && !p.mute)
-    }
-
     pub(crate) fn has_quorum(&self, instance: usize) -> bool {
-        let voters: Vec<MemberId> =
-            self.instances[instance].members.iter().filter(|m| !m.is_learner).map(|m| m.id).collect();
-        voters.iter().filter(|id| self.alive(instance, **id)).count() >= quorum(voters.len())
+        Cluster(self, instance).has_quorum()
     }
 
     /// Whether this process serves linearizable reads.
@@ -159,14 +149,10 @@ impl Etcd {
                 self.instances[n].leader = None;
                 continue;
             }
-            let voters: Vec<MemberId> =
-                self.instances[n].members.iter().filter(|m| !m.is_learner).map(|m| m.id).collect();
-            let leads = self.instances[n].leader.is_some_and(|l| voters.contains(&l) && self.alive(n, l));
-            if !leads {
-                let next = voters.iter().copied().find(|id| self.alive(n, *id));
-                self.instances[n].leader = next;
-                self.instances[n].term += 1;
-            }
+            let next = Cluster(self, n).elect(self.instances[n].leader);
+            let instance = &mut self.instances[n];
+            instance.term += u64::from(next != instance.leader);
+            instance.leader = next;
             let running: Vec<(MemberId, String)> = self
                 .processes
                 .values()
@@ -214,90 +200,73 @@ impl Etcd {
         }
     }
 
-    pub(crate) fn add_learner(
-        &mut self,
-        instance: usize,
-        url: &PeerUrl,
-        now: Time,
-    ) -> Result<MemberId, Refusal> {
-        let connected = |id: MemberId| {
-            self.processes.values().any(|p| {
-                p.instance == instance && p.id == id && !p.mute && now.since(p.since) >= HEALTH_INTERVAL
-            })
-        };
-        let i = &self.instances[instance];
-        let voters: Vec<MemberId> = i.members.iter().filter(|m| !m.is_learner).map(|m| m.id).collect();
-        if voters.len() > 1 && !voters.iter().all(|id| connected(*id)) {
-            return Err(Refusal::UnhealthyCluster);
-        }
-        if i.members.iter().any(|m| m.is_at(url)) {
-            return Err(Refusal::PeerUrlExists);
-        }
-        if i.members.iter().any(|m| m.is_learner) {
-            return Err(Refusal::TooManyLearners);
-        }
+    /// A call reaches a cluster with a quorum. Returns the member that it concerns.
+    pub(crate) fn land(&mut self, instance: usize, call: &Call, now: Time) -> Result<MemberId, Refusal> {
+        Cluster(self, instance).check(call, now)?;
         let i = &mut self.instances[instance];
-        let id = MemberId(i.next_id);
-        i.next_id += 1;
-        i.index += 1;
-        i.members.push(ListedMember {
-            id,
-            name: String::new(),
-            peer_urls: vec![url.clone()],
-            client_urls: vec![],
-            is_learner: true,
-        });
+        let id = match call {
+            Call::Add(_) => MemberId(i.next_id),
+            Call::Promote(id)
+            | Call::Update(id, _)
+            | Call::Remove(id)
+            | Call::MoveLeader { to: id, .. }
+            | Call::Restart(id)
+            | Call::Defragment(id) => *id,
+        };
+        let member = i.members.iter_mut().filter(|m| m.id == id);
+        match call {
+            Call::Add(url) => {
+                i.next_id += 1;
+                i.members.push(unstarted(id, url, true));
+            }
+            Call::Promote(_) => member.for_each(|m| m.is_learner = false),
+            Call::Update(_, url) => {
+                member.for_each(|m| m.peer_urls = url.each().map(PeerUrl::from).collect())
+            }
+            Call::Remove(_) => i.members.retain(|m| m.id != id),
+            Call::MoveLeader { .. } => (i.leader, i.term) = (Some(id), i.term + 1),
+            Call::Defragment(_) => drop(self.sizes.entry(id).and_modify(|(size, in_use)| *size = *in_use)),
+            Call::Restart(_) => {}
+        }
+        i.index += u64::from(matches!(call, Call::Add(_) | Call::Promote(_) | Call::Remove(_)));
+        self.settle();
         Ok(id)
     }
+}
 
-    pub(crate) fn update(&mut self, instance: usize, id: MemberId, url: &PeerUrl) -> Result<(), Refusal> {
-        let member = self.instances[instance].members.iter_mut().find(|m| m.id == id);
-        member.ok_or(Refusal::MemberNotFound)?.peer_urls = url.each().map(PeerUrl::from).collect();
-        Ok(())
+fn unstarted(id: MemberId, url: &PeerUrl, is_learner: bool) -> ListedMember {
+    let peer_urls = url.each().map(PeerUrl::from).collect();
+    ListedMember { id, name: String::new(), peer_urls, client_urls: vec![], is_learner }
+}
+
+/// The instance with this index.
+struct Cluster<'a>(&'a Etcd, usize);
+
+impl Cluster<'_> {
+    fn processes_of(&self, id: MemberId) -> impl Iterator<Item = &Process> {
+        self.0.processes.values().filter(move |p| p.instance == self.1 && p.id == id)
+    }
+}
+
+impl Raft for Cluster<'_> {
+    fn peers(&self) -> impl Iterator<Item = Peer> {
+        self.0.instances[self.1].members.iter().map(|m| {
+            let since = self.processes_of(m.id).find(|p| !p.mute).map(|p| p.since);
+            Peer {
+                id: m.id,
+                is_learner: m.is_learner,
+                is_started: !m.name.is_empty(),
+                connected_since: since,
+                responds: since.is_some(),
+            }
+        })
     }
 
-    pub(crate) fn promote(&mut self, instance: usize, id: MemberId, now: Time) -> Result<(), Refusal> {
-        let behind = self
-            .processes
-            .values()
-            .any(|p| p.instance == instance && p.id == id && now.since(p.since) < CATCH_UP);
-        let i = &mut self.instances[instance];
-        let Some(m) = i.members.iter_mut().find(|m| m.id == id) else { return Err(Refusal::MemberNotFound) };
-        if !m.is_learner {
-            return Err(Refusal::NotLearner);
-        }
-        if behind {
-            return Err(Refusal::LearnerNotReady);
-        }
-        m.is_learner = false;
-        i.index += 1;
-        self.settle();
-        Ok(())
+    fn has_peer_url(&self, url: &PeerUrl) -> bool {
+        self.0.instances[self.1].members.iter().any(|m| m.is_at(url))
     }
 
-    pub(crate) fn remove(&mut self, instance: usize, id: MemberId) -> Result<(), Refusal> {
-        let i = &self.instances[instance];
-        let Some(m) = i.members.iter().find(|m| m.id == id) else { return Err(Refusal::MemberNotFound) };
-        let rest: Vec<MemberId> =
-            i.members.iter().filter(|m| !m.is_learner && m.id != id).map(|m| m.id).collect();
-        let alive = rest.iter().filter(|r| self.alive(instance, **r)).count();
-        if !m.is_learner && alive < quorum(rest.len()) {
-            return Err(Refusal::UnhealthyCluster);
-        }
-        let i = &mut self.instances[instance];
-        i.members.retain(|m| m.id != id);
-        i.index += 1;
-        self.settle();
-        Ok(())
-    }
-
-    pub(crate) fn move_leader(&mut self, instance: usize, to: MemberId) -> Result<(), Refusal> {
-        if !self.alive(instance, to) {
-            return Err(Refusal::BadLeaderTransferee);
-        }
-        let i = &mut self.instances[instance];
-        i.leader = Some(to);
-        i.term += 1;
-        Ok(())
+    fn has_caught_up(&self, learner: MemberId, now: Time) -> bool {
+        self.processes_of(learner).all(|p| now.since(p.since) >= CATCH_UP)
     }
 }

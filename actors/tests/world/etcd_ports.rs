@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use etcd_operator_actors::EtcdPorts;
 use etcd_operator_core::{
     etcd::{EtcdFailure, Heartbeat, KvHash, MemberList, MemberStatus, Probe, Refusal, quorum},
+    guard::Call,
     ids::{MemberId, PeerUrl},
     login::Login,
     observed::Endpoint,
@@ -289,43 +290,32 @@ struct Writes {
     life: u64,
 }
 
-/// A membership change, as etcd takes it.
-#[derive(Debug, Clone)]
-enum Change {
-    Add(PeerUrl),
-    Promote(MemberId),
-    Update(MemberId, PeerUrl),
-    Remove(MemberId),
-    MoveLeader { from: MemberId, to: MemberId },
-    Defragment(MemberId),
+fn verb(call: &Call) -> &'static str {
+    match call {
+        Call::Add(_) => "MemberAdd",
+        Call::Promote(_) => "MemberPromote",
+        Call::Update(..) => "MemberUpdate",
+        Call::Remove(_) => "MemberRemove",
+        Call::MoveLeader { .. } => "MoveLeader",
+        Call::Defragment(_) => "Defragment",
+        Call::Restart(_) => unreachable!("a restart is no call to etcd"),
+    }
 }
 
-impl Change {
-    fn verb(&self) -> &'static str {
-        match self {
-            Change::Add(_) => "MemberAdd",
-            Change::Promote(_) => "MemberPromote",
-            Change::Update(..) => "MemberUpdate",
-            Change::Remove(_) => "MemberRemove",
-            Change::MoveLeader { .. } => "MoveLeader",
-            Change::Defragment(_) => "Defragment",
+/// The name of the member whose place changes.
+fn member_of(call: &Call, state: &State, instance: usize) -> String {
+    let url = match call {
+        Call::Add(url) | Call::Update(_, url) => Some(url.clone()),
+        Call::Promote(id)
+        | Call::Remove(id)
+        | Call::Restart(id)
+        | Call::Defragment(id)
+        | Call::MoveLeader { from: id, .. } => {
+            let members = &state.etcd.instances[instance].members;
+            members.iter().find(|m| m.id == *id).and_then(|m| m.peer_urls.first().cloned())
         }
-    }
-
-    /// The name of the member whose place changes.
-    fn member(&self, state: &State, instance: usize) -> String {
-        let url = match self {
-            Change::Add(url) | Change::Update(_, url) => Some(url.clone()),
-            Change::Promote(id)
-            | Change::Remove(id)
-            | Change::Defragment(id)
-            | Change::MoveLeader { from: id, .. } => {
-                let members = &state.etcd.instances[instance].members;
-                members.iter().find(|m| m.id == *id).and_then(|m| m.peer_urls.first().cloned())
-            }
-        };
-        url.map(|u| u.host_label().to_owned()).unwrap_or_default()
-    }
+    };
+    url.map(|u| u.host_label().to_owned()).unwrap_or_default()
 }
 
 /// Marks a call as ended, also when its caller is dropped in the middle.
@@ -349,7 +339,7 @@ impl Drop for InFlight {
 }
 
 impl Writes {
-    async fn call(&self, voters: &[Endpoint], change: Change) -> Result<(usize, MemberId), EtcdFailure> {
+    async fn call(&self, voters: &[Endpoint], change: Call) -> Result<(usize, MemberId), EtcdFailure> {
         let shared = &self.shared;
         let process = {
             let state = shared.lock();
@@ -376,7 +366,7 @@ impl Writes {
                 status.leader != Some(status.member_id)
             };
             let dropped =
-                matches!(change, Change::Promote(_)) && state.auth.login != Login::Unknown && follows();
+                matches!(change, Call::Promote(_)) && state.auth.login != Login::Unknown && follows();
             (state.knobs.membership / 2, state.etcd.has_quorum(process.instance) && !dropped)
         };
         tokio::time::sleep(half).await;
@@ -423,13 +413,13 @@ impl Writes {
     }
 
     /// Records the start of a call, and whether it may start at all.
-    fn begin(&self, process: &Process, change: &Change) -> (InFlight, Option<Fault>) {
+    fn begin(&self, process: &Process, change: &Call) -> (InFlight, Option<Fault>) {
         let now = self.shared.now();
         let state = &mut *self.shared.lock();
         let cluster = state.etcd.instances[process.instance].of.clone();
-        let member = change.member(state, process.instance);
-        let verb = change.verb();
-        if let Change::Defragment(id) = change {
+        let member = member_of(change, state, process.instance);
+        let verb = verb(change);
+        if let Call::Defragment(id) = change {
             state.etcd.defragmenting = Some(*id);
         }
         let call = MembershipCall {
@@ -475,25 +465,15 @@ fn breaks_a_rule(calls: &[MembershipCall], new: &MembershipCall) -> Option<Strin
 }
 
 /// etcd applies a change.
-fn land(shared: &Shared, instance: usize, change: &Change) -> Result<MemberId, Refusal> {
+fn land(shared: &Shared, instance: usize, change: &Call) -> Result<MemberId, Refusal> {
     let now = shared.now();
     let state = &mut *shared.lock();
-    let member = change.member(state, instance);
-    let result = match change {
-        Change::Add(url) => state.etcd.add_learner(instance, url, now),
-        Change::Promote(id) => state.etcd.promote(instance, *id, now).map(|()| *id),
-        Change::Update(id, url) => state.etcd.update(instance, *id, url).map(|()| *id),
-        Change::Remove(id) => state.etcd.remove(instance, *id).map(|()| *id),
-        Change::MoveLeader { to, .. } => state.etcd.move_leader(instance, *to).map(|()| *to),
-        Change::Defragment(id) => {
-            state.etcd.sizes.entry(*id).and_modify(|(size, in_use)| *size = *in_use);
-            Ok(*id)
-        }
-    };
+    let member = member_of(change, state, instance);
+    let result = state.etcd.land(instance, change, now);
     if result.is_ok() {
         let of = state.etcd.instances[instance].of.clone();
         let name = state.truth.clusters.get(&of).map(|c| c.key.name.clone()).unwrap_or_default();
-        state.log(now, &name, change.verb(), &member);
+        state.log(now, &name, verb(change), &member);
         check_quorum(state, instance, change, now);
         state.settle(now);
     }
@@ -502,7 +482,7 @@ fn land(shared: &Shared, instance: usize, change: &Change) -> Result<MemberId, R
 }
 
 /// No change of ours leaves fewer voters alive than the new quorum.
-fn check_quorum(state: &mut State, instance: usize, change: &Change, now: Time) {
+fn check_quorum(state: &mut State, instance: usize, change: &Call, now: Time) {
     let list = state.etcd.list(instance);
     let alive = |id| state.etcd.processes.values().any(|p| p.instance == instance && p.id == id && !p.mute);
     let voters = list.voters().count();
@@ -521,7 +501,7 @@ impl EtcdWrites for Writes {
         peer_url: &'a PeerUrl,
     ) -> BoxFuture<'a, Result<Added, EtcdFailure>> {
         Box::pin(async move {
-            let (n, member_id) = self.call(voters, Change::Add(peer_url.clone())).await?;
+            let (n, member_id) = self.call(voters, Call::Add(peer_url.clone())).await?;
             Ok(Added { member_id, list: self.shared.lock().etcd.list(n) })
         })
     }
@@ -532,7 +512,7 @@ impl EtcdWrites for Writes {
         id: MemberId,
     ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
         Box::pin(async move {
-            let (n, _) = self.call(voters, Change::Promote(id)).await?;
+            let (n, _) = self.call(voters, Call::Promote(id)).await?;
             Ok(self.shared.lock().etcd.list(n))
         })
     }
@@ -544,7 +524,7 @@ impl EtcdWrites for Writes {
         peer_url: &'a PeerUrl,
     ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
         Box::pin(async move {
-            let (n, _) = self.call(voters, Change::Update(id, peer_url.clone())).await?;
+            let (n, _) = self.call(voters, Call::Update(id, peer_url.clone())).await?;
             Ok(self.shared.lock().etcd.list(n))
         })
     }
@@ -555,7 +535,7 @@ impl EtcdWrites for Writes {
         id: MemberId,
     ) -> BoxFuture<'a, Result<MemberList, EtcdFailure>> {
         Box::pin(async move {
-            let (n, _) = self.call(voters, Change::Remove(id)).await?;
+            let (n, _) = self.call(voters, Call::Remove(id)).await?;
             Ok(self.shared.lock().etcd.list(n))
         })
     }
@@ -567,7 +547,7 @@ impl EtcdWrites for Writes {
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
             let from = leader.expected.member_id.unwrap_or(MemberId(0));
-            let change = Change::MoveLeader { from, to };
+            let change = Call::MoveLeader { from, to };
             self.call(std::slice::from_ref(leader), change).await.map(|_| ())
         })
     }
@@ -576,7 +556,7 @@ impl EtcdWrites for Writes {
 impl EtcdMaintenance for Writes {
     fn defragment<'a>(&'a self, target: &'a Endpoint, _: Duration) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move {
-            let change = Change::Defragment(target.expected.member_id.unwrap_or(MemberId(0)));
+            let change = Call::Defragment(target.expected.member_id.unwrap_or(MemberId(0)));
             self.call(std::slice::from_ref(target), change).await.map(drop)
         })
     }

@@ -1,18 +1,19 @@
-//! The simulated etcd: one membership log for each cluster formed, strict reconfiguration check,
-//! one learner, quorum, boot by join instruction and by what the volume holds. It accepts what real
-//! etcd accepts, the promotion of a dead learner included: preventing that is the judge's part.
+//! The simulated etcd: one membership log for each cluster that was formed, its processes, and what each volume holds.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
 use etcd_operator_core::{
-    etcd::{ListedMember, MemberList, MemberStatus, Probe, Refusal, quorum},
+    etcd::{ListedMember, MemberList, MemberStatus, Probe, Refusal},
     guard::Call,
     ids::{ClusterId, MemberId, PeerUrl, Uid},
     time::Time,
     view::JoinInstruction,
 };
 
-use super::kube::{M, founded_by, member_of, name_of, url_of};
+use super::{
+    kube::{M, founded_by, member_of, name_of, url_of},
+    raft::{Peer, Raft},
+};
 
 /// The member number of another cluster's etcd that comes to run at an address of ours.
 pub(crate) const NEIGHBOUR: M = 8_000;
@@ -144,10 +145,7 @@ impl Etcd {
     }
 
     pub(crate) fn has_quorum(&self, instance: usize) -> bool {
-        self.instances.get(instance).is_some_and(|i| {
-            let voters = i.voters().count();
-            voters > 0 && self.alive_voters(instance) >= quorum(voters)
-        })
+        instance < self.instances.len() && Cluster(self, instance).has_quorum()
     }
 
     /// Whether this process serves linearizable reads.
@@ -196,14 +194,10 @@ impl Etcd {
             }
             let instance = &self.instances[index];
             self.processes.retain(|p| p.instance != index || instance.by_id(p.id).is_some());
-            let alive = |id| self.process_of(id, index).is_some_and(|p| !p.apart);
-            if instance.leader.is_some_and(|id| instance.by_id(id).is_some_and(|l| !l.learner) && alive(id)) {
-                continue;
-            }
-            let next = instance.voters().map(|l| l.id).filter(|id| alive(*id)).min();
+            let next = Cluster(self, index).elect(instance.leader);
             let instance = &mut self.instances[index];
+            instance.term += u64::from(next != instance.leader);
             instance.leader = next;
-            instance.term += 1;
         }
     }
 
@@ -419,7 +413,7 @@ impl Etcd {
         if !self.has_quorum(index) {
             return Landed::NoQuorum;
         }
-        if let Err(refusal) = self.check(index, call, now) {
+        if let Err(refusal) = Cluster(self, index).check(call, now) {
             return Landed::Refused(refusal);
         }
         let instance = &mut self.instances[index];
@@ -453,72 +447,31 @@ impl Etcd {
         self.settle();
         Landed::Done
     }
+}
 
-    /// etcd's own checks, with `--strict-reconfig-check` on and one learner allowed.
-    fn check(&self, index: usize, call: &Call, now: Time) -> Result<(), Refusal> {
-        let i = &self.instances[index];
-        let connected =
-            |l: &&Listed| self.process_of(l.id, index).is_some_and(|p| now.since(p.since).as_secs() >= 5);
-        let voters = i.voters().count();
-        match call {
-            Call::Add(url) => {
-                if voters > 1 && i.voters().filter(connected).count() < voters {
-                    return Err(Refusal::UnhealthyCluster);
-                }
-                if i.at(url).is_some() {
-                    return Err(Refusal::PeerUrlExists);
-                }
-                if i.members.iter().any(|l| l.learner) {
-                    return Err(Refusal::TooManyLearners);
-                }
-                Ok(())
+/// The instance with this index.
+struct Cluster<'a>(&'a Etcd, usize);
+
+impl Raft for Cluster<'_> {
+    fn peers(&self) -> impl Iterator<Item = Peer> {
+        self.0.instances[self.1].members.iter().map(|l| {
+            let process = self.0.process_of(l.id, self.1);
+            Peer {
+                id: l.id,
+                is_learner: l.learner,
+                is_started: l.started,
+                connected_since: process.map(|p| p.since),
+                responds: process.is_some_and(|p| !p.apart),
             }
-            Call::Promote(id) => {
-                let l = i.by_id(*id).ok_or(Refusal::MemberNotFound)?;
-                if !l.learner {
-                    return Err(Refusal::NotLearner);
-                }
-                // The leader remembers how far the learner once was; whether it still lives is not asked.
-                let applied = self
-                    .volumes
-                    .iter()
-                    .flatten()
-                    .filter(|d| d.id == *id && d.instance == index)
-                    .map(|d| d.applied)
-                    .max()
-                    .unwrap_or(0);
-                if applied * 10 < i.index * 9 {
-                    return Err(Refusal::LearnerNotReady);
-                }
-                // etcd counts the learner itself as started.
-                let started = i.voters().filter(|l| l.started).count() + 1;
-                if started < quorum(voters + 1) { Err(Refusal::NotEnoughStarted) } else { Ok(()) }
-            }
-            Call::Remove(id) => {
-                let l = i.by_id(*id).ok_or(Refusal::MemberNotFound)?;
-                if l.learner {
-                    return Ok(());
-                }
-                let started = i.voters().filter(|v| v.id != *id && v.started).count();
-                if started < quorum(voters - 1) {
-                    return Err(Refusal::NotEnoughStarted);
-                }
-                if self.process_of(*id, index).is_none() {
-                    return Ok(());
-                }
-                let active = i.voters().filter(connected).count();
-                if active.saturating_sub(1) < quorum(voters - 1) {
-                    Err(Refusal::UnhealthyCluster)
-                } else {
-                    Ok(())
-                }
-            }
-            Call::Update(id, _) => i.by_id(*id).map(|_| ()).ok_or(Refusal::MemberNotFound),
-            Call::Restart(_) | Call::Defragment(_) => Ok(()),
-            Call::MoveLeader { to, .. } => {
-                let fit = i.by_id(*to).is_some_and(|l| !l.learner) && self.process_of(*to, index).is_some();
-                if fit { Ok(()) } else { Err(Refusal::BadLeaderTransferee) }
-            }
-        }
+        })
+    }
+
+    fn has_peer_url(&self, url: &PeerUrl) -> bool {
+        self.0.instances[self.1].at(url).is_some()
+    }
+
+    fn has_caught_up(&self, learner: MemberId, _: Time) -> bool {
+        let mut volumes = self.0.volumes.iter().flatten().filter(|d| d.id == learner && d.instance == self.1);
+        volumes.any(|d| d.applied * 10 >= self.0.instances[self.1].index * 9)
     }
 }

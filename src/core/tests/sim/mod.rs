@@ -2,7 +2,7 @@
 //! and actors that run the real decisions one action at a time. Time is virtual, all randomness comes from one seed, and
 //! there is no I/O.
 //!
-//! Reading order: [`kube`], [`calls`] and [`etcd`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
+//! Reading order: [`kube`], [`calls`], [`writes`], [`etcd`] and [`raft`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
 //! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`restores`] and [`defrags`] (schedules
 //! with invariants of their own), [`mutants`] (planted faults), [`coverage`] (what was hit),
@@ -21,6 +21,7 @@ pub(crate) mod guard;
 pub(crate) mod kube;
 pub(crate) mod mutants;
 pub(crate) mod properties;
+mod raft;
 mod recovering;
 pub(crate) mod restores;
 pub(crate) mod rotations;
@@ -30,3 +31,4 @@ pub(crate) mod schedule;
 pub(crate) mod story;
 pub(crate) mod tls_transitions;
 pub(crate) mod world;
+mod writes;
