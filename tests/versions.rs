@@ -18,9 +18,12 @@ fn minor(version: &str) -> &str {
 }
 
 #[test]
-fn the_oldest_accepted_patch_of_each_etcd_minor_is_tested() {
-    let accepted = |version: &String| EtcdClusterSpec::new(version).invalid().is_empty();
-    let oldest = |minor| (0..100).map(|patch| format!("3.{minor}.{patch}")).find(accepted);
+fn the_oldest_supported_patch_of_each_etcd_minor_is_tested() {
+    let supported = |version: &String| {
+        let spec = EtcdClusterSpec::new(version);
+        spec.invalid().is_empty() && spec.version_has_known_bug().is_none()
+    };
+    let oldest = |minor| (0..100).map(|patch| format!("3.{minor}.{patch}")).find(supported);
     let oldest = Vec::from_iter((0..20).filter_map(oldest));
     assert_eq!(oldest.join(" "), version("OLDEST_ETCD"));
     assert!(version("ETCD").split(' ').map(minor).eq(oldest.iter().map(|version| minor(version))));

@@ -1,8 +1,22 @@
 //! Warnings about risky settings in a spec. They block nothing.
 
+use etcd_operator_core::version::EtcdVersion;
+
 use crate::{AutoCompactionMode, EtcdClusterSpec, StorageMedium, bytes};
 
 impl EtcdClusterSpec {
+    /// A warning for etcd 3.6.0 to 3.6.3. At a start, they panic on a log entry that promotes a member which was removed later
+    /// (etcd issues 20009 and 20340). Every member that the operator adds is promoted.
+    #[must_use]
+    pub fn version_has_known_bug(&self) -> Option<String> {
+        let version: EtcdVersion = self.version.parse().ok()?;
+        (EtcdVersion::new(3, 6, 0)..EtcdVersion::new(3, 6, 4)).contains(&version).then(|| {
+            format!(
+                "etcd {version} can crash at every start once a member has been removed, as in a scale-down or a replacement. Set version to 3.6.4 or newer, which also starts a member that crashes"
+            )
+        })
+    }
+
     /// A warning if members keep their data in memory and their memory limit is smaller than that data may
     /// become: the pages of a tmpfs count against the Pod, so a full one gets etcd killed before its size
     /// limit is reached, and the tmpfs outlives the container, so that it is killed again.
@@ -73,6 +87,14 @@ mod tests {
             let spec: EtcdClusterSpec =
                 serde_json::from_value(json!({"version": "3.6.16", "options": options})).unwrap();
             assert_eq!((spec.retention_not_revisions().is_some(), spec.invalid()), (warned, vec![]));
+        }
+    }
+
+    #[test]
+    fn a_patch_with_a_known_bug_runs_and_is_warned_of() {
+        for (version, warned) in [("3.5.35", false), ("3.6.0", true), ("v3.6.3", true), ("3.6.4", false)] {
+            let spec = EtcdClusterSpec::new(version);
+            assert_eq!((spec.version_has_known_bug().is_some(), spec.invalid()), (warned, vec![]));
         }
     }
 

@@ -38,6 +38,7 @@ mod leader_election;
 mod member_loss;
 mod migrate;
 mod network_partition;
+mod oldest;
 mod pause;
 mod placement;
 mod plugin;

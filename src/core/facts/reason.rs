@@ -195,6 +195,9 @@ reasons! {
     /// That ends when the last known certificate from that CA expires. To end it now, set the annotation that the message
     /// names.
     Warning FormerCATrusted,
+    /// Members of etcd 3.6.0 to 3.6.3 can crash at every start once another member has been removed. Set spec.version to
+    /// 3.6.4 or newer. That also starts a member that already crashes.
+    Warning VersionHasKnownBug,
     /// Data in memory counts against resources.limits.memory, and that limit does not cover storage.size. etcd may be
     /// OOM-killed repeatedly. Raise the limit above the size.
     Warning MemoryLimitTooSmall,

@@ -95,6 +95,7 @@ fn minor(text: &str) -> Option<EtcdVersion> {
 
 fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
     let found = [
+        (Reason::VersionHasKnownBug, object.spec.version_has_known_bug()),
         (Reason::MemoryLimitTooSmall, object.spec.memory_limit_too_small()),
         (Reason::QuotaExceedsStorage, object.quota_exceeds_storage()),
         (Reason::RetentionNotRevisions, object.spec.retention_not_revisions()),

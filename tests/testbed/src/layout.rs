@@ -197,9 +197,11 @@ pub fn oldest() -> bool {
     env::var_os("ETCD_OPERATOR_TESTBED_OLDEST").is_some_and(|value| !value.is_empty())
 }
 
-/// The etcd versions of which the testbed has binaries and images. The first of a minor is its oldest, and the last is the newest.
+/// The etcd versions of which the testbed has binaries and images. The first of a minor is its oldest supported one, and
+/// the last is the newest.
 pub fn etcd_versions() -> impl Iterator<Item = &'static str> {
-    oldest().then(|| version("OLDEST_ETCD")).into_iter().chain([version("ETCD")]).flat_map(|v| v.split(' '))
+    let keys: &[&str] = if oldest() { &["OLDEST_ETCD", "CRASHING_ETCD", "ETCD"] } else { &["ETCD"] };
+    keys.iter().flat_map(|key| version(key).split(' '))
 }
 
 /// Those that are built. A demo needs one only.
