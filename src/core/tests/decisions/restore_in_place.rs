@@ -101,6 +101,11 @@ fn members_that_a_restore_is_about_to_give_up_are_not_restarted_for_a_changed_sp
     };
     assert!(restarts(cluster(3, vec![voter(0), voter(1), voter(2)])));
     assert!(!restarts(at(RestoreStage::Preparing)) && !restarts(at(RestoreStage::Saving)));
+    // The source was corrected, and the next restore is not recorded yet.
+    let mut corrected = at(RestoreStage::Preparing);
+    corrected.cluster.recorded.in_place.as_mut().unwrap().stage = RestoreStage::Cancelled;
+    corrected.staged = None;
+    assert!(!restarts(corrected) && !restarts(asked()));
 }
 
 #[test]

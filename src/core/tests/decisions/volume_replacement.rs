@@ -300,4 +300,11 @@ fn data_in_memory_has_a_size_and_no_class() {
     for gib in [2, 8] {
         assert_eq!(decide(&moving(3, members.clone(), of(None, gib))), ADD);
     }
+
+    // A member with a full tmpfs never serves again, so it cannot wait for a successor.
+    (members[2].pod, members[2].probe) = (dead(2).pod, dead(2).probe);
+    assert_eq!(deleted(&moving(3, members.clone(), of(None, 8))).as_deref(), Some("m2"));
+    assert_eq!(deleted(&moving(3, members.clone(), of(None, 2))), None);
+    (members[1].pod, members[1].probe, members[0].probe) = (dead(1).pod, dead(1).probe, answers(0));
+    assert_eq!(deleted(&moving(3, members, of(None, 8))), None, "without a quorum");
 }

@@ -11,15 +11,18 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, delete},
     certificates::{MemberTls, Port, PortView},
     etcd::quorum,
-    evidence::{canary, volume_drift::is_to_be_replaced},
+    evidence::{
+        canary,
+        volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
+    },
     ids::{MemberName, Uid},
     lost::{MANY_RESTARTS, crashes, lost_volume},
     reason::Reason,
-    record::RestoreStage,
     running::{has_outdated_pod, is_proved, is_up_to_date},
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
     termination_message::{Cause, cause},
+    topics::recovery::restore_in_place,
     topics::rollout::{downgrade, rolling_restart},
     view::{PodFailure, PodView, Presence},
 };
@@ -150,13 +153,17 @@ fn is_growing(m: &MemberFacts) -> bool {
 }
 
 /// Updates a member that is down and has an outdated spec before all others, because the old spec may be what broke it. The
-/// same goes for a requested restart, unless that would lose data in memory.
+/// same goes for a tmpfs that may be full, and for a requested restart, unless that would lose data in memory.
 pub(crate) fn broken(s: &ClusterSituation) -> Option<ClusterDecision> {
     let target = s.cluster.recorded.target.as_ref()?;
     let broken = |m: &&MemberFacts| must_run(s, m) && m.is_down() && !waits_for_another(s, target, m);
     let restarts = |m: &MemberFacts| m.member.stays() && !m.member.memory;
     let why = |m: &MemberFacts| due(s, m).filter(|why| *why != Reason::RestartRequested || restarts(m));
-    s.members.iter().filter(broken).find_map(|m| renew(m, why(m)?))
+    let outgrown = |m: &MemberFacts| {
+        let grows = s.cluster.rolls && is_to_be_replaced(s, m) && needs_larger_tmpfs(m, &target.blueprint);
+        (grows && s.serving() >= quorum(s.voters().count())).then_some(Reason::StorageChanged)
+    };
+    s.members.iter().filter(broken).find_map(|m| renew(m, why(m).or_else(|| outgrown(m))?))
 }
 
 /// Gives the survivor of a recovery the target, if its Pods fail with the spec that it has.
@@ -277,8 +284,7 @@ pub(crate) fn roll(s: &ClusterSituation) -> Option<ClusterDecision> {
     let grows = |m: &MemberFacts| (follows && wants_restart(s, m)).then_some(Reason::VolumeGrows);
     let staying = s.staying();
     // A restore in place is about to replace these members, and its request alone may have changed the target's quota.
-    let stage = s.cluster.recorded.in_place.as_ref().map(|restore| restore.stage);
-    let restores = s.staged.is_some() || stage == Some(RestoreStage::Preparing);
+    let restores = restore_in_place::is_pending(s);
     let due = |m: &MemberFacts| due(s, m).filter(|why| !(restores && *why == Reason::SpecChanged));
     let all =
         staying.filter(|m| !has_outgrown_quota(s, m)).filter_map(|m| Some((m, due(m).or_else(|| grows(m))?)));
