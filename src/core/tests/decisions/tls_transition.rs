@@ -256,6 +256,24 @@ fn a_seed_forms_the_cluster_as_it_was_made() {
 }
 
 #[test]
+fn a_seed_that_does_not_start_is_replaced_when_tls_is_turned_on_or_off() {
+    let is_replaced = |stage: Stage, on: bool, confirmed: bool| {
+        let mut s = edited(Port::Peer, stage, on);
+        let mut seed = dead(0);
+        (seed.member.seed, seed.member.recorded.member_id) = (true, None);
+        seed.member.blueprint = s.members[0].member.blueprint.clone();
+        (s.members, s.cluster.recorded.cluster_id, s.list) = (vec![seed], None, unformed(vec![]).list);
+        s.cluster.tls.may_turn_off = confirmed.then_some(Port::Peer).into_iter().collect();
+        s.cluster.recorded = report(&s).record;
+        matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { .. }))
+    };
+    assert!(is_replaced(Plain, true, false) && is_replaced(Tls, false, true));
+    assert!(
+        !is_replaced(Tls, true, true) && !is_replaced(Plain, false, true) && !is_replaced(Tls, false, false)
+    );
+}
+
+#[test]
 fn a_voter_has_its_schemes_put_right_and_is_not_updated_for_other_addresses() {
     let update = MemberDecision::Ask(Change::Update { peer_url: url(1) });
     for (more, decision) in

@@ -79,6 +79,14 @@ pub(crate) fn next(s: &ClusterSituation, port: Port, usable: bool) -> Stage {
     if step != now && (former == Some(step) || begins()) { step } else { now }
 }
 
+/// Whether TLS was turned on or off since the seed of an unformed cluster was created. No pass begins before the cluster has
+/// formed, so only another seed can follow the edit.
+pub(crate) fn has_outdated_seed(s: &ClusterSituation) -> bool {
+    let differs =
+        |port: Port| present(s, port).is_some_and(|now| now != asked(s, port)) && held(s, port).is_none();
+    !s.is_formed() && Port::ALL.into_iter().any(differs)
+}
+
 /// Whether the cluster has all its members, and each serves on the current stages and is listed with their URLs.
 fn is_over(s: &ClusterSituation) -> bool {
     let there = |m: &MemberFacts| {
