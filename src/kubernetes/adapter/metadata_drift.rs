@@ -84,11 +84,11 @@ impl Repair {
         Self::new(live, labelled.as_ref(), &volume_record::wanted(live, member, cluster, false))
     }
 
-    fn of_secret(live: &ObjectMeta, cluster: &EtcdCluster) -> Self {
+    /// Of a Secret. Without `labelled`, only its owner.
+    fn of_secret(live: &ObjectMeta, labelled: Option<&ObjectMeta>, cluster: &EtcdCluster) -> Self {
         let mut owned = live.clone();
         owners::set_or_retain(&mut owned, owners::of_secret(cluster));
-        let labelled = resources::secret::metadata(cluster, live.name.clone().unwrap_or_default());
-        Self::new(live, labelled.ok().as_ref(), &owned)
+        Self::new(live, labelled, &owned)
     }
 
     /// The changes as core's values.
@@ -108,11 +108,17 @@ pub(super) fn written_secrets(cluster: &EtcdCluster, get: impl GetSecret) -> Vec
     secret_names::written(cluster).filter_map(|name| get(&name).owned_by(cluster)).collect()
 }
 
+/// The labels and annotations that each of those Secrets should have.
+fn secret_labels(cluster: &EtcdCluster) -> Option<ObjectMeta> {
+    resources::secret::metadata(cluster, String::new()).ok()
+}
+
 /// The drift of those Secrets.
 pub(super) fn secret_drift(cluster: &EtcdCluster, secrets: &[Arc<SecretData>]) -> Vec<MetadataDrift> {
+    let labelled = secrets.first().and_then(|_| secret_labels(cluster));
     let drift = |secret: &Arc<SecretData>| {
         let live = secret.metadata();
-        let mut repair = Repair::of_secret(&live, cluster);
+        let mut repair = Repair::of_secret(&live, labelled.as_ref(), cluster);
         for entry in &mut repair.entries {
             *entry = format!("{entry} on Secret {}", live.name.as_deref().unwrap_or_default());
         }
@@ -170,11 +176,14 @@ impl Kubernetes {
         if !cluster.spec.storage.retains() && !self.cluster_is_live(key).await? {
             return Ok(Outcome::Outdated);
         }
-        for secret in written_secrets(&cluster, |name| self.0.secrets.get(&key.namespace, name)) {
-            if let Some(change) = Repair::of_secret(&secret.metadata(), &cluster).change {
-                let now =
-                    self.0.writer.patch_secret(&secret.target()?, json!({ "metadata": change })).await?;
-                self.0.secrets.record_write(now);
+        // All owners first: a label that the API server refuses must not keep a Secret from being retained.
+        for labelled in [None, secret_labels(&cluster).as_ref()] {
+            for secret in written_secrets(&cluster, |name| self.0.secrets.get(&key.namespace, name)) {
+                if let Some(change) = Repair::of_secret(&secret.metadata(), labelled, &cluster).change {
+                    let now =
+                        self.0.writer.patch_secret(&secret.target()?, json!({ "metadata": change })).await?;
+                    self.0.secrets.record_write(now);
+                }
             }
         }
         Ok(Outcome::Done)
