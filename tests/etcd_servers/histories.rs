@@ -88,7 +88,6 @@ async fn is_caught_with_a_copy(flags: &[&str]) -> Option<Server> {
     assert!(before.passed(), "{before}");
 
     checker.members(&[member.client.to_string(), copy.client.to_string()]);
-    // The present piece and the next have their connections already.
     let verdict = after(&mut checker, before.pieces + 5).await;
     println!("{verdict}");
     assert_eq!(verdict.name, "violated", "{verdict}");
@@ -102,6 +101,24 @@ async fn is_caught_with_a_copy(flags: &[&str]) -> Option<Server> {
 #[tokio::test]
 async fn a_split_brain_is_caught() {
     is_caught_with_a_copy(&[]).await;
+}
+
+#[tokio::test]
+async fn a_member_that_starts_alone_in_the_middle_of_a_piece_is_caught() {
+    let (Some(program), folder) = (tool("robustness"), tempfile::tempdir().unwrap()) else { return };
+    let (first, mut late) = (Server::seed(version("3.6"), &[]).await, Server::new(version("3.6"), "b", &[]));
+    let mut checker = Checker::start(&program, folder.path(), &["--piece=1h".to_owned()]);
+    checker.members(&[first.client.to_string(), late.client.to_string()]);
+    let has_writes = async |server: &Server| {
+        let revision = server.raw().await.get("any", None).await.unwrap().header().unwrap().revision();
+        if revision > 20 { Ok(()) } else { Err(revision.to_string()) }
+    };
+    eventually("writes to the first member", PATIENCE, async || has_writes(&first).await).await.unwrap();
+    late.spawn("new", &late.itself());
+    late.until("serves", Probe::serves).await;
+    eventually("writes to the late member", PATIENCE, async || has_writes(&late).await).await.unwrap();
+    let verdict = checker.finish().await;
+    assert_eq!(verdict.name, "violated", "{verdict}");
 }
 
 #[tokio::test]

@@ -87,6 +87,7 @@ func run(sum *totals, output *json.Encoder) error {
 		time.AfterFunc(grace, giveUp)
 	}()
 
+	idle := 0
 	current, err := begin(ctx, members.endpoints)
 	for err == nil && current != nil {
 		var next *piece
@@ -97,13 +98,17 @@ func run(sum *totals, output *json.Encoder) error {
 				return err
 			}
 		}
+		before := *sum
 		if err = current.check(ctx, sum); err != nil {
 			return fmt.Errorf("piece %d: %w", sum.Pieces+1, err)
 		}
+		if sum.Writes-sum.Unknown == before.Writes-before.Unknown || sum.Events == before.Events {
+			idle++
+		}
 		current, err = next, output.Encode(sum)
 	}
-	if err == nil && (sum.Writes == sum.Unknown || sum.Events == 0) {
-		return errors.New("the history has no acknowledged write, or no watch event")
+	if err == nil && 2*idle > sum.Pieces {
+		return errors.New("most pieces have no acknowledged write, or no watch event")
 	}
 	return err
 }

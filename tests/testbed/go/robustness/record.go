@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/tests/v3/robustness/client"
 	"go.etcd.io/etcd/tests/v3/robustness/identity"
@@ -64,7 +65,7 @@ func begin(ctx context.Context, endpoints []string) (*piece, error) {
 		running.Go(func() {
 			mix.RunKeyValueLoop(ctx, c, traffic.RunTrafficLoopParam{
 				// Different rates, so that the clients' requests meet at every distance.
-				QPSLimiter:                         rate.NewLimiter(rate.Limit(5+n), 1),
+				QPSLimiter:                         rate.NewLimiter(rate.Limit(3+n), 1),
 				IDs:                                ids,
 				NonUniqueRequestConcurrencyLimiter: traffic.NewConcurrencyLimiter(1),
 				KeyStore:                           keys,
@@ -152,8 +153,8 @@ func untilAnswered(ctx context.Context, limit time.Duration, attempt func(contex
 		limited, cancel := context.WithTimeout(ctx, limit)
 		err := attempt(limited, n)
 		cancel()
-		if err == nil {
-			return nil
+		if err == nil || errors.Is(err, rpctypes.ErrCompacted) {
+			return err
 		}
 		fmt.Println(time.Now().Format(time.TimeOnly), "no answer:", err)
 		select {

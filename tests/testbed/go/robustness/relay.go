@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// One client for each member of the largest cluster.
-const clients = 5
+// One client for each member of the largest cluster, and one for a successor.
+const clients = 6
 
 // Below the 20 s after which gRPC gives up a connection attempt. Each failed attempt lengthens gRPC's backoff, and a client
 // in a long backoff would miss the moment at which a cluster returns.
@@ -67,7 +67,8 @@ func (r *relay) forward(client net.Conn, n int) {
 	for end := time.Now().Add(dialFor); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 		addresses := *r.addresses.Load()
 		for i := range addresses {
-			member, err := r.dial(addresses[(n+i)%len(addresses)])
+			address := addresses[(n+i)%len(addresses)]
+			member, err := r.dial(address)
 			if err != nil {
 				continue
 			}
@@ -75,7 +76,31 @@ func (r *relay) forward(client net.Conn, n int) {
 				io.Copy(member, client)
 				member.Close()
 			}()
+			ended := make(chan struct{})
+			go r.reclaim(member, address, n, ended)
 			io.Copy(client, member)
+			close(ended)
+			return
+		}
+	}
+}
+
+// reclaim closes a connection to another member as soon as the n-th member accepts. A member that has just started must get
+// traffic at once, because that is when it may have formed a cluster of its own.
+func (r *relay) reclaim(connection net.Conn, address string, n int, ended <-chan struct{}) {
+	for {
+		select {
+		case <-ended:
+			return
+		case <-time.After(500 * time.Millisecond):
+		}
+		addresses := *r.addresses.Load()
+		if len(addresses) == 0 || addresses[n%len(addresses)] == address {
+			continue
+		}
+		if own, err := r.dial(addresses[n%len(addresses)]); err == nil {
+			own.Close()
+			connection.Close()
 			return
 		}
 	}
