@@ -28,7 +28,7 @@ test: ## Run everything that CI runs. Without root, Go, Node.js or conda, it run
 test-fast: ## Run lints, unit tests, a short simulation and the check of generated files. Needs no Kubernetes
 	@hack/test fast
 
-test-slow: ## Run the slow end-to-end tests, the main ones again with mTLS and auth, and a million simulated schedules (root)
+test-slow: ## Run the slow end-to-end tests, the main ones again with mTLS and auth, every field, and 100,000 simulated schedules (root)
 	@hack/test slow
 
 test-release: ## Build a release, push it to a local registry, and use it. ARCHES=amd64 leaves out arm64 (root)

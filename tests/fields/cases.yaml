@@ -28,6 +28,9 @@ starts:
     EtcdSnapshotSchedule: *continuous
     EtcdDefragPolicy: *policy
 
+# The fields whose effect depends on the start.
+fromEveryStart: [EtcdCluster.storage.size, EtcdCluster.additionalMetadata.labels, EtcdCluster.replicas]
+
 # Values instead of the generated ones, by the end of a field's name. The first is used where another field needs this one.
 values:
   .version: [3.6.12, 9.9.9, 3.5.35, 3.7.3]
@@ -41,7 +44,12 @@ values:
   .heartbeatIntervalMs: [1, 200]
   .electionTimeoutMs: [500, 50000]
   .quotaBackendBytes: [100000000, 0]
-  .passwordSecretRef.name: [a, b, missing]
+  .passwordSecretRef.name: &secrets [a, b, missing]
+  .serverSecretRef.name: *secrets
+  .operatorClientSecretRef.name: *secrets
+  .peer.secretRef.name: *secrets
+  IssuerRef.kind: &issuers [Issuer, ClusterIssuer]
+  .issuerRef.kind: *issuers
   .permissions[]: [{access: read, key: a}]
   .rangeEnd: [b, c]
   .users[].roles[]: [root, missing]
@@ -77,9 +85,6 @@ values:
   .fsGroupChangePolicy: [Always, OnRootMismatch]
   Profile.type: [RuntimeDefault, Unconfined]
 
-# The fields that are not edited. A change of TLS waits for confirmations and grace periods, which this test does not model.
-skipped: [EtcdCluster.tls*]
-
 # The fields of which the CRDs refuse every edit.
 immutable:
   - EtcdCluster.bootstrap*
@@ -90,6 +95,7 @@ immutable:
 
 # The values that the operator refuses, by the reason of Ready. `start` is the step back to the first spec.
 refused:
+  CertificatesUnusable: ["EtcdCluster.tls.*.name=missing"]
   InvalidSpec: ["*.version=9.9.9", "*.autoCompactionRetention=9999999999h", "*.storage.size=1Mi"]
   StorageChangeRefused: ["*.storage.size=1Mi"]
   UserPasswordUnusable: ["*.passwordSecretRef.name=missing"]
@@ -99,22 +105,38 @@ refused:
 # The differences that an edit may leave, and where the manual says so. `+` is a line of the edited cluster, and `-` one of
 # the new cluster.
 intended:
-  - fields: [EtcdCluster.storage*, EtcdCluster.options.quotaBackendBytes, EtcdCluster.options.maxWals]
-    lines: ["*uotaB*", "*--quota-backend-bytes=*", "*cozystack.io/member-spec=*"]
+  - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
+    lines: ["*uotaB*", "*--quota-backend-bytes=*", "-PersistentVolumeClaim *cozystack.io/member=*"]
     page: docs/concepts.md
     says: the quota rises once a database exceeds 80% of the current quota
-  - fields: [EtcdCluster.storage.size, EtcdCluster.options.quotaBackendBytes, EtcdCluster.options.maxWals]
+  - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
     lines: ["+*.conditions[SpecWarnings].*"]
     page: docs/concepts.md
     says: those that began with too little room (below 640Mi), and those whose spec once named a quota
-  - fields: [EtcdCluster.options.*]
+  - edits: [EtcdCluster.options.*]
     lines: ["*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]
     page: docs/maintenance.md
     says: naming a default restarts nothing
-  - fields: [EtcdCluster.auth.users*, EtcdCluster.auth.roles*]
+  - edits: [EtcdCluster.auth.users*, EtcdCluster.auth.roles*]
     lines: ["+etcd.user *", "+etcd.role *", "+*.conditions[UsersReady].*"]
     page: docs/auth.md
     says: remove both lists, without `prune` | deletes nothing
+  - edits: [EtcdCluster.tls*]
+    lines: ["+Secret db-*"]
+    page: docs/tls.md
+    says: Keep the Secrets and their copies until the last pass is over. Then you can delete them
+  - edits: [EtcdCluster.tls*]
+    lines: ["+Certificate *"]
+    page: docs/tls.md
+    says: Delete leftover cert-manager Certificates yourself
+  - edits: [EtcdCluster.tls*]
+    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved", "+*[SpecWarnings].status=*", "+*[SpecWarnings].type=*"]
+    page: docs/tls.md
+    says: "`SpecWarnings` says `MutualTlsRemoved` until this annotation gets a new value"
+  - edits: [EtcdCluster.tls*]
+    lines: ["+*.reason=FormerCATrusted", "-*.reason=CompactionNeedsRoot"]
+    page: docs/tls.md
+    says: "With your own Secrets, `SpecWarnings` says `FormerCATrusted`"
 
 # The lines that are never compared.
 ignored:
@@ -131,10 +153,18 @@ ignored:
   - "EtcdMember * .status.p*UID=*"
   - "EtcdCluster * .status.certificates.*"
   - "EtcdCluster * .status.clientCAs*"
+  # What Kubernetes assigns.
+  - "PersistentVolumeClaim * .spec.volumeName=*"
+  - "PersistentVolumeClaim *volume.kubernetes.io/selected-node=*"
+  - "Pod * .spec.nodeName=*"
+  - "Pod * .metadata.labels.topology.kubernetes.io/*"
+  - "Service * .spec.clusterIP*=10.*"
   # No recorder runs here.
   - "EtcdSnapshotSchedule * .status.continuous.*"
   - "EtcdSnapshotSchedule *.reason=RecorderStarting"
   - "EtcdSnapshotSchedule *.reason=BackupLagging"
+  # A digest of what is compared anyway, and of which copy of a certificate is in turn.
+  - "*cozystack.io/member-spec=*"
   # The same as absent.
   - "EtcdCluster * .status.brokenMembers=0"
   # How a member has joined, and how often it has changed since.

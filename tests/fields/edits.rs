@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use etcd_operator_api::{API_VERSION, crds};
+use etcd_operator_api::{API_VERSION, crds, labels};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,11 +15,11 @@ const ITEM: &str = "[]";
 
 /// `cases.yaml`, which explains its parts.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct Cases {
     pub(crate) starts: BTreeMap<String, Value>,
+    pub(crate) from_every_start: Vec<String>,
     values: BTreeMap<String, Vec<Value>>,
-    skipped: Vec<String>,
     pub(crate) immutable: Vec<String>,
     pub(crate) refused: BTreeMap<String, Vec<String>>,
     pub(crate) intended: Vec<Intended>,
@@ -30,7 +30,7 @@ pub(crate) struct Cases {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Intended {
-    pub(crate) fields: Vec<String>,
+    pub(crate) edits: Vec<String>,
     pub(crate) lines: Vec<String>,
     pub(crate) page: String,
     pub(crate) says: String,
@@ -123,7 +123,6 @@ pub(crate) fn fields() -> Vec<Field> {
     }
     let wanted = std::env::var("FIELDS").unwrap_or_else(|_| "*".to_owned());
     found.retain(|field| wanted.split(',').any(|pattern| matches(pattern, &field.name)));
-    found.retain(|field| !any_matches(&CASES.skipped, &field.name));
     found
 }
 
@@ -195,7 +194,17 @@ fn one_of(schema: &Value) -> Vec<&str> {
     rule.unwrap_or_default().split("has(self.").skip(1).filter_map(|rest| rest.split(')').next()).collect()
 }
 
-/// The manifest of one kind in the document.
+/// The manifest of one kind in the document. An EtcdCluster confirms in advance each change of TLS that leads to it.
 pub(crate) fn manifest(specs: &Value, kind: &str) -> Value {
-    json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": NAME}, "spec": specs[kind]})
+    let spec = &specs[kind];
+    let mut object =
+        json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": NAME}, "spec": spec});
+    if kind == "EtcdCluster" {
+        let off: Vec<&str> =
+            ["client", "peer"].into_iter().filter(|port| spec["tls"][port].is_null()).collect();
+        let clients = if off.contains(&"client") { "plain" } else { "tls" };
+        object["metadata"]["annotations"] =
+            json!({labels::TURN_OFF_TLS: off.join(","), labels::CLIENTS_USE: clients});
+    }
+    object
 }

@@ -43,7 +43,7 @@ use rand::{
     rngs::StdRng,
     seq::{IndexedRandom as _, SliceRandom as _},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use api::{Bad, Failure, validate};
 use edits::{CASES, Field, any_matches, fields, manifest, seed};
@@ -83,12 +83,17 @@ impl Tour<'_> {
         );
         let mut starts: Vec<_> = CASES.starts.iter().collect();
         starts.shuffle(&mut rng);
-        let mut starts = starts.into_iter().map(|(name, start)| (name, start, edits_of(self.field, start)));
-        let Some((name, start, edits)) = starts.find(|(.., edits)| !edits.is_empty()) else {
-            return self.count("immutable fields");
-        };
-        self.start = name;
-        self.count("edited fields");
+        let starts = starts.into_iter().map(|(name, start)| (name, start, edits_of(self.field, start)));
+        let wanted = if any_matches(&CASES.from_every_start, &self.field.name) { usize::MAX } else { 1 };
+        let starts: Vec<_> = starts.filter(|(.., edits)| !edits.is_empty()).take(wanted).collect();
+        self.count(if starts.is_empty() { "immutable fields" } else { "edited fields" });
+        for (name, start, edits) in starts {
+            self.start = name;
+            self.run_from(start, &edits, &mut rng);
+        }
+    }
+
+    fn run_from(&mut self, start: &Value, edits: &[(&Value, Value)], rng: &mut StdRng) {
         let world = World::new(self.seed);
         let first = world.apply(start).unwrap();
         assert!(first.is_ready(), "the start is not Ready{}", first.conditions());
@@ -97,7 +102,7 @@ impl Tour<'_> {
             edits.iter().map(|(value, specs)| self.create(value, specs, start, &first)).collect();
         let bad = rng.random_range(0..edits.len());
         let failure = [Failure::Refused, Failure::Unschedulable, Failure::CannotStart, Failure::Crashes];
-        let failure = *failure.choose(&mut rng).unwrap();
+        let failure = *failure.choose(rng).unwrap();
         if created[bad].is_ready() {
             let (value, specs) = &edits[bad];
             let entries = new_entries(&created[bad], &first);
@@ -115,13 +120,16 @@ impl Tour<'_> {
                 self.count("edits refused by the CRD");
                 continue;
             };
-            if outcome.is_ready() {
+            // What stops a new cluster may be only a warning for one that runs.
+            let warning = outcome.reason("SpecWarnings", "True");
+            let is_warned = warning.is_some() && warning == created.reason("Ready", "False");
+            if outcome.is_ready() && !is_warned {
                 self.count("edits compared");
                 self.compare(&value, &outcome, created);
                 last = (specs, created);
             } else {
                 self.count("edits refused by the operator");
-                self.expect_refusal(&value, &outcome);
+                self.expect_refusal(&value, if is_warned { created } else { &outcome });
                 self.compare(&format!("{value}, taken back"), &world.apply(last.0).unwrap(), last.1);
             }
         }
@@ -178,7 +186,7 @@ impl Tour<'_> {
     }
 
     fn compare(&mut self, what: &str, outcome: &Outcome, created: &Outcome) {
-        let differences = outcome.differences(created, &self.field.name);
+        let differences = outcome.differences(created, &format!("{}={what}", self.field.name));
         if !outcome.is_ready() {
             self.fail(what, &format!("not Ready{}", outcome.conditions()));
         } else if !differences.is_empty() {
@@ -247,6 +255,21 @@ fn a_sample_of_fields_is_edited() {
 #[ignore = "takes minutes: make test-slow runs it"]
 fn every_field_is_edited() {
     edit(&fields().iter().collect::<Vec<_>>(), seed());
+}
+
+#[test]
+fn secrets_are_retained_although_their_new_annotation_is_refused() {
+    let (world, mut specs) = (World::new(seed()), CASES.starts["secured"].clone());
+    let has_owned_secret = |outcome: Outcome| {
+        outcome.lines.keys().any(|line| line.starts_with("Secret ") && line.contains("ownerReferences"))
+    };
+    assert!(has_owned_secret(world.apply(&specs).unwrap()));
+    let entries = BTreeSet::from(["Secret .metadata.annotations.a=a".to_owned()]);
+    world.api.state().bad = Some(Bad { failure: Failure::Refused, entries, has_struck: false });
+    specs["EtcdCluster"]["additionalMetadata"] = json!({"annotations": {"a": "a"}});
+    specs["EtcdCluster"]["storage"] = json!({"whenDeleted": "Retain"});
+    assert!(!has_owned_secret(world.apply(&specs).unwrap()));
+    assert!(world.api.state().bad.as_ref().unwrap().has_struck);
 }
 
 #[test]

@@ -74,10 +74,9 @@ impl Outcome {
             .collect()
     }
 
-    /// The unintended differences after an edit of this field. `+` marks a line that more objects have than in `created`.
-    pub(crate) fn differences(&self, created: &Outcome, field: &str) -> Vec<String> {
-        let intended: Vec<_> =
-            CASES.intended.iter().filter(|case| any_matches(&case.fields, field)).collect();
+    /// The unintended differences after this edit, given as `field=value`. `+` marks a line that more objects have than in `created`.
+    pub(crate) fn differences(&self, created: &Outcome, edit: &str) -> Vec<String> {
+        let intended: Vec<_> = CASES.intended.iter().filter(|case| any_matches(&case.edits, edit)).collect();
         let more = |sign: char, one: &Outcome, other: &Outcome| -> Vec<String> {
             let more = one.lines.iter().filter(|(line, count)| other.lines.get(*line) < Some(*count));
             more.map(|(line, _)| format!("{sign}{line}")).collect()

@@ -1,6 +1,12 @@
-//! What reacts to the operator's objects: the kubelet, and the volume, disruption and garbage collection controllers.
+//! What reacts to the operator's objects: the kubelet, cert-manager, and the volume, disruption and garbage collection
+//! controllers.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::Ipv4Addr,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use etcd_operator_api::labels;
 use etcd_operator_core::{
@@ -8,6 +14,7 @@ use etcd_operator_core::{
     observed::CLIENT_PORT,
 };
 use etcd_operator_kubernetes::resources::{read_instruction, seed_cluster_id};
+use etcd_operator_pki::{Issued, Purpose, Request, Signer, issue, issue_ca};
 use http::Method;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
@@ -20,12 +27,26 @@ use crate::{
 
 type Objects = BTreeMap<String, Arc<Value>>;
 
-/// Creates a Secret that serves as any password.
-pub(crate) async fn create_secret(api: &Api, name: &str) {
+/// From the year 2020 to the year 2100.
+const VALID: std::ops::Range<u64> = 1_577_836_800..4_102_444_800;
+
+static CA: LazyLock<Issued> = LazyLock::new(|| issue_ca("ca", VALID).unwrap());
+
+/// Creates a Secret that serves as any certificate and as any password.
+pub(crate) async fn create_secret(api: &Api, name: &str, annotations: Value) {
+    let services = [format!("*.{NAME}"), NAME.to_owned(), format!("{NAME}-client")];
+    let hosts = services.iter().flat_map(|service| {
+        ["svc", "svc.cluster.local"].map(|domain| format!("{service}.{NAMESPACE}.{domain}"))
+    });
+    let hosts: Vec<String> = hosts.chain(["localhost", "127.0.0.1"].map(str::to_owned)).collect();
+    let signer = Signer { name: "ca", certificate: CA.certificate.as_bytes(), key: CA.key.as_bytes() };
+    let purpose = Purpose { server: true, client: true };
+    let leaf = issue(signer, &Request { name, hosts: &hosts, purpose, valid: VALID }).unwrap();
     let bytes = |text: &str| ByteString(text.into());
     let secret = json!({"apiVersion": "v1", "kind": "Secret",
-        "metadata": {"name": name, "labels": {labels::PASSWORD_FOR: NAME}},
-        "data": {"username": bytes("root"), "password": bytes(name)}});
+        "metadata": {"name": name, "labels": {labels::PASSWORD_FOR: NAME}, "annotations": annotations},
+        "data": {"ca.crt": bytes(&CA.certificate), "tls.crt": bytes(&leaf.certificate), "tls.key": bytes(&leaf.key),
+            "username": bytes("root"), "password": bytes(name)}});
     api.write(Method::POST, &format!("/api/v1/namespaces/{NAMESPACE}/secrets"), &secret).await.unwrap();
 }
 
@@ -92,6 +113,10 @@ impl Platform {
                 let least = spec["minAvailable"].as_u64().unwrap();
                 json!({"observedGeneration": meta["generation"], "currentHealthy": healthy, "desiredHealthy": least,
                     "expectedPods": healthy, "disruptionsAllowed": healthy.saturating_sub(least)})
+            }
+            "Certificate" if find(objects, "Secret", &spec["secretName"]).is_none() => {
+                let issued = json!({"cert-manager.io/certificate-name": meta["name"]});
+                return create_secret(&self.api, text(&spec["secretName"]), issued).await;
             }
             _ => return,
         };

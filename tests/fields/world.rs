@@ -60,7 +60,7 @@ impl World {
             let shared = Shared::new(seed, Clock::seeded(now, seed));
             let api = Api::new(shared.clone());
             for name in ["a", "b"] {
-                create_secret(&api, name).await;
+                create_secret(&api, name, json!({})).await;
             }
             tokio::spawn(Platform { api: api.clone(), world: shared.clone() }.run());
             tokio::spawn(operator(api.client(), shared.clone()));
@@ -82,6 +82,7 @@ impl World {
                     continue;
                 };
                 let mut new = Value::clone(&old);
+                json_patch::merge(&mut new["metadata"], &wanted["metadata"]);
                 new["spec"] = wanted["spec"].take();
                 self.api.write(Method::PUT, &path, &new).await?;
             }

@@ -23,7 +23,7 @@ use outcome::Outcome;
 const SAMPLE: usize = 6;
 
 /// These need images or Secrets that the testbed lacks, and have tests of their own.
-const SKIPPED: [&str; 3] = ["*.version", "*.auth*", "*.restoreInPlace*"];
+const SKIPPED: [&str; 4] = ["*.version", "*.tls*", "*.auth*", "*.restoreInPlace*"];
 
 fn api<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(scene: &Scene) -> Api<DynamicObject> {
     Api::namespaced_with(scene.testbed.client(), scene.namespace.name(), &ApiResource::erase::<K>(&()))
@@ -73,12 +73,12 @@ async fn wait(scene: &Scene, what: &str, may_refuse: bool) -> Outcome {
 }
 
 /// Labels and the PDB may follow a moment after Ready.
-async fn assert_same(edited: &Scene, created: &Scene, field: &str) {
+async fn assert_same(edited: &Scene, created: &Scene, edit: &str) {
     let same = async || {
-        let differences = outcome(edited).await.differences(&outcome(created).await, field);
+        let differences = outcome(edited).await.differences(&outcome(created).await, edit);
         if differences.is_empty() { Ok(()) } else { Err(differences.join("\n")) }
     };
-    eventually(&format!("the same objects after an edit of {field}"), SETTLE, same).await.unwrap();
+    eventually(&format!("the same objects after {edit}"), SETTLE, same).await.unwrap();
 }
 
 #[tokio::test]
@@ -96,6 +96,7 @@ async fn an_edited_cluster_equals_a_new_one_or_gives_a_reason_and_heals() {
     let start = &CASES.starts["plain"];
     let unedited = Scene::new("fields").await;
     assert!(apply(&unedited, start).await);
+    let mut compared = 0;
     for field in all.iter().take(SAMPLE) {
         let value = field.values.choose(&mut rng).unwrap();
         let (what, specs) = (format!("{}={value}", field.name), field.set(start, value));
@@ -110,16 +111,18 @@ async fn an_edited_cluster_equals_a_new_one_or_gives_a_reason_and_heals() {
                 let created = Scene::new("fields-created").await;
                 assert!(apply(&created, &specs).await);
                 wait(&created, &format!("a cluster with {what} is Ready"), false).await;
-                assert_same(&edited, &created, &field.name).await;
+                assert_same(&edited, &created, &what).await;
+                compared += 1;
                 created.finish().await;
             }
             assert!(apply(&edited, start).await);
             wait(&edited, &format!("{what} is taken back"), false).await;
-            assert_same(&edited, &unedited, &field.name).await;
+            assert_same(&edited, &unedited, &format!("{}=start", field.name)).await;
         } else {
             println!("{what}: refused by the CRD");
         }
         edited.finish().await;
     }
+    assert!(compared > 0, "every edit of the sample was refused");
     unedited.finish().await;
 }

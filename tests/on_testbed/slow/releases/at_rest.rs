@@ -89,6 +89,9 @@ async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
             rests(&scene, name, *n).await;
             ask(&scene, name, &["put", "key", name]).await;
         }
+        // A release leaves the tmpfs as it is. That must not make today's operator replace the member.
+        scene.edit("memory", json!({"spec": {"storage": {"size": "2Gi"}}})).await;
+        rests(&scene, "memory", 1).await;
         let user = if tls::with_auth() { Some(add_user(&scene).await) } else { None };
         // A change of a user ends its clients' sessions.
         let auth_revision =
@@ -110,7 +113,7 @@ async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
         }
         for (name, _, n) in &all {
             converged(&scene, name, n + 1, LIMIT).await;
-            restarts.check(&scene, name, 0).await;
+            restarts.check(&scene, name, 0, 0).await;
             assert_eq!(ask(&scene, name, &["get", "key"]).await["count"], 1, "{name}");
         }
         assert_eq!(auth_revision(&scene).await, revision);
@@ -121,7 +124,7 @@ async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
         // Today's Pods start on the release's volumes.
         scene.edit("db", json!({"spec": {"options": {"maxWals": 4}}})).await;
         converged(&scene, "db", 4, LIMIT).await;
-        restarts.check(&scene, "db", 1).await;
+        restarts.check(&scene, "db", 1, 0).await;
         let now = identities(&scene).await;
         assert!(members.iter().all(|(name, was)| now.get(name) == Some(was)), "{members:?}, then {now:?}");
         writer.finish(&scene).await;
@@ -143,7 +146,7 @@ async fn certificates_that_a_release_signed_stay_in_use() {
         upgrade(&mut scene).await;
         scene.scale("db", 3).await;
         rests(&scene, "db", 3).await;
-        restarts.check(&scene, "db", 0).await;
+        restarts.check(&scene, "db", 0, 0).await;
         assert!(secrets.iter().any(|secret| secret.name_any() == "db-peer-ca"));
         for was in secrets {
             let now = scene.api::<Secret>().get(&was.name_any()).await.unwrap();

@@ -148,7 +148,7 @@ async fn files_are_restored_the_schedule_goes_on_and_running_helper_pods_finish(
         assert!(["one", "prefix"].iter().all(|name| snapshots::file(&store, name).exists()));
         wait_pods(&scene, 3).await;
         converged(&scene, "db", 1, LIMIT).await;
-        restarts.check(&scene, "db", 0).await;
+        restarts.check(&scene, "db", 0, 0).await;
         scene.finish().await;
     }
 }

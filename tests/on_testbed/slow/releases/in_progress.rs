@@ -99,7 +99,9 @@ async fn finish(mut scene: Scene, change: &Change, (restarts, writer): (Restarts
         // Not `converged`, which trusts the status: the release may have crashed before it reported the change.
         eventually(change.name, LIMIT, async || check(&scene, "db", voters).await).await.unwrap();
     }
-    restarts.check(&scene, "db", change.restarts).await;
+    let left = change.voters[0].saturating_sub(change.voters[1])
+        + u8::from(matches!(change.request, Request::Replace));
+    restarts.check(&scene, "db", change.restarts, left.into()).await;
     if let Some(writer) = writer {
         writer.finish(&scene).await;
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Command;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember};
+use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_testbed::object;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -85,10 +85,26 @@ impl Restarts {
         Self(History::start(scene.api()).await)
     }
 
-    /// Checks that each present member of the cluster got so many new Pods, and that no container restarted once it was ready.
-    async fn check(&self, scene: &Scene, cluster: &str, wanted: usize) {
+    /// Checks that each present member of the cluster got so many new Pods, that no container restarted once it was ready, and
+    /// that so many members have left. A replacement would otherwise pass as no restart.
+    async fn check(&self, scene: &Scene, cluster: &str, wanted: usize, left: usize) {
         let of_cluster = |member: &EtcdMember| member.spec.cluster_name == cluster;
-        for name in scene.members().await.into_iter().filter(of_cluster).map(|member| member.name_any()) {
+        let present =
+            BTreeSet::from_iter(scene.members().await.into_iter().filter(of_cluster).map(|m| m.name_any()));
+        let is_member = |pod: &Pod| {
+            pod.labels().get(labels::CLUSTER).is_some_and(|name| name == cluster)
+                && pod.owner_references().iter().any(|owner| owner.kind == "EtcdMember")
+        };
+        let ever = BTreeSet::from_iter(
+            self.0.all().iter().map(|seen| &seen.object).filter(|pod| is_member(pod)).map(Pod::name_any),
+        );
+        assert_eq!(
+            (&ever - &present).len(),
+            left,
+            "in {}, {ever:?} became {present:?}",
+            scene.namespace.name()
+        );
+        for name in present {
             let mut pods = BTreeMap::<_, BTreeSet<i32>>::new();
             for seen in self.0.of(&name) {
                 let counts = pods.entry(seen.object.uid()).or_default();
