@@ -151,6 +151,7 @@ ignored:
   - "*.message=*"
   - "EtcdMember * .status.memberID=*"
   - "EtcdMember * .status.p*UID=*"
+  - "EtcdCluster * .status.dbSize*"
   - "EtcdCluster * .status.certificates.*"
   - "EtcdCluster * .status.clientCAs*"
   # What Kubernetes assigns.
