@@ -51,6 +51,7 @@ const FORMING: &[Check] = &[
     // Only a formed cluster is ever paused, so this member was made dormant by hand.
     pause::resume,
     bootstrap::replace_seed,
+    transition::replace_seed,
     bootstrap::wait_for_seed,
 ];
 

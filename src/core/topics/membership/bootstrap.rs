@@ -7,7 +7,6 @@ use crate::{
     lost::lost_volume,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    topics::tls::transition,
 };
 
 /// Creates the seed, unless `replicas` is 0.
@@ -21,9 +20,7 @@ pub(crate) fn create_seed(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// Deletes a seed that is down and has an outdated spec or has lost its volume. The seed has no data to lose yet.
 pub(crate) fn replace_seed(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let with_other_tls =
-        || s.staying().next().filter(|m| !m.member.had_data() && transition::has_outdated_seed(s));
-    if let Some(seed) = outdated_seed(s).or_else(with_other_tls).filter(|m| m.is_down()) {
+    if let Some(seed) = outdated_seed(s).filter(|m| m.is_down()) {
         return Some(delete(seed, Reason::SpecChanged));
     }
     s.staying()

@@ -33,11 +33,6 @@ pub fn is_fencing(s: &ClusterSituation) -> bool {
     last(s).is_some_and(|r| r.stage == RestoreStage::Fencing)
 }
 
-/// Whether a restore is about to replace the members. That includes a request that waits for a cancelled restore to end.
-pub(crate) fn is_pending(s: &ClusterSituation) -> bool {
-    s.staged.is_some() || s.cluster.in_place.as_deref().is_some_and(|request| obstacle(s, request).is_none())
-}
-
 /// This member's role in a restore. None if the member is not affected.
 pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
     let r = last(s)?;

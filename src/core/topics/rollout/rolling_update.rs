@@ -22,7 +22,6 @@ use crate::{
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
     termination_message::{Cause, cause},
-    topics::recovery::restore_in_place,
     topics::rollout::{downgrade, rolling_restart},
     view::{PodFailure, PodView, Presence},
 };
@@ -284,7 +283,9 @@ pub(crate) fn roll(s: &ClusterSituation) -> Option<ClusterDecision> {
     let grows = |m: &MemberFacts| (follows && wants_restart(s, m)).then_some(Reason::VolumeGrows);
     let staying = s.staying();
     // A restore in place is about to replace these members, and its request alone may have changed the target's quota.
-    let restores = restore_in_place::is_pending(s);
+    // The request counts before it is recorded, as when it waits for a cancelled restore to end.
+    let request = s.cluster.in_place.as_deref().filter(|request| !request.from_member);
+    let restores = s.staged.is_some() || request.is_some_and(|r| r.replaces == s.cluster.recorded.cluster_id);
     let due = |m: &MemberFacts| due(s, m).filter(|why| !(restores && *why == Reason::SpecChanged));
     let all =
         staying.filter(|m| !has_outgrown_quota(s, m)).filter_map(|m| Some((m, due(m).or_else(|| grows(m))?)));

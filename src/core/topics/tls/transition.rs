@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::{
-    action::{ClusterDecision, MemberDecision},
+    action::{ClusterDecision, MemberDecision, delete},
     certificates::{MemberTls, Port},
     condition::ReasonMessage,
     etcd::quorum,
@@ -79,12 +79,12 @@ pub(crate) fn next(s: &ClusterSituation, port: Port, usable: bool) -> Stage {
     if step != now && (former == Some(step) || begins()) { step } else { now }
 }
 
-/// Whether TLS was turned on or off since the seed of an unformed cluster was created. No pass begins before the cluster has
-/// formed, so only another seed can follow the edit.
-pub(crate) fn has_outdated_seed(s: &ClusterSituation) -> bool {
-    let differs =
-        |port: Port| present(s, port).is_some_and(|now| now != asked(s, port)) && held(s, port).is_none();
-    !s.is_formed() && Port::ALL.into_iter().any(differs)
+/// Deletes the seed of an unformed cluster if it is down, and TLS was turned on or off since it was created. No pass begins
+/// before the cluster has formed, so only another seed can follow the edit.
+pub(crate) fn replace_seed(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let seed = s.staying().next().filter(|m| m.is_down() && !m.member.had_data())?;
+    let differs = |port: Port| present(s, port) != Some(asked(s, port)) && held(s, port).is_none();
+    Port::ALL.into_iter().any(differs).then(|| delete(seed, Reason::SpecChanged))
 }
 
 /// Whether the cluster has all its members, and each serves on the current stages and is listed with their URLs.
