@@ -202,6 +202,11 @@ impl ClusterSituation {
         self.voters().filter(|m| m.probe.serves()).count()
     }
 
+    /// Whether a majority of the voters serve.
+    pub fn has_quorum(&self) -> bool {
+        self.serving() >= quorum(self.voters().count())
+    }
+
     /// The leader according to the member with the highest term.
     pub fn leader(&self) -> Option<MemberId> {
         let answered = self.members.iter().filter_map(|m| m.probe.status());

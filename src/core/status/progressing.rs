@@ -142,7 +142,9 @@ fn tls_waits(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 fn settled(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let settled = is_target_current(case) && case.next == ClusterDecision::Settled;
-    (settled && case.s.cluster.storage_edit.is_none()).then(|| (Reason::Reconciled, settled_message(case)))
+    // The deadline stays while a volume grows.
+    (settled && case.record.progress_deadline.is_none() && case.s.cluster.storage_edit.is_none())
+        .then(|| (Reason::Reconciled, settled_message(case)))
 }
 
 /// Everything else is done, but authentication cannot be turned on.
@@ -155,7 +157,9 @@ fn no_password(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn settled_message(case: &StatusInput<'_>) -> String {
-    if let Some(message) = volume_replacement::message(case.s) {
+    if let Some(message) =
+        volume_replacement::message(case.s).or_else(|| rolling_update::growth_message(case.s))
+    {
         return message;
     }
     let target = case.s.cluster.recorded.target.as_ref();
@@ -272,6 +276,9 @@ fn step(case: &StatusInput<'_>) -> String {
         None if matches!(case.next, ClusterDecision::Act(ClusterAction::PadLog { .. })) => {
             "the operator pads etcd's raft log, so that members can replay it safely when they restart. If this takes minutes, see the operator's log".into()
         }
-        None => root_password::progress(case.s).unwrap_or_else(|| voter_count_message(case.s)),
+        None => rolling_update::growth_message(case.s)
+            .filter(|_| case.next == ClusterDecision::Settled)
+            .or_else(|| root_password::progress(case.s))
+            .unwrap_or_else(|| voter_count_message(case.s)),
     }
 }

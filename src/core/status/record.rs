@@ -84,7 +84,8 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     if record.progress_deadline.is_none() && (forms || rolling_update::is_under_way(s)) {
         record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
     }
-    let rests = matches!(next, ClusterDecision::Settled | ClusterDecision::Wait(Wait::RolloutQueued));
+    let rests = (*next == ClusterDecision::Settled && !rolling_update::waits_for_volume(s))
+        || *next == ClusterDecision::Wait(Wait::RolloutQueued);
     if (rests && s.cluster.recorded.target == record.target)
         || *next == ClusterDecision::Wait(Wait::CreationQueued)
     {

@@ -2,7 +2,6 @@
 
 use super::{ReasonMessage, StatusInput, stuck::volume_full};
 use crate::{
-    etcd::quorum,
     lost::{fatal_exit, lost_volume},
     lost_node::is_lost,
     reason::Reason,
@@ -80,9 +79,8 @@ fn next_step(s: &ClusterSituation, m: &MemberFacts) -> &'static str {
     if s.cluster.replicas == 0 && s.members.len() == 1 && m.probe.serves() {
         return "No member is replaced while replicas is 0. Set replicas to 1, wait for the replacement, then set replicas to 0";
     }
-    let voters = s.voters().count();
     // A member that still serves is replaced before it is removed, so it does not matter whether it is counted.
-    if m.probe.serves() || s.serving() >= quorum(voters) {
+    if m.probe.serves() || s.has_quorum() {
         if s.replacement_held {
             return "The limit --max-concurrent-replacements allows no more replacements now, so the member waits. To replace it now, delete this EtcdMember. That deletes its volume too";
         }

@@ -457,6 +457,34 @@ fn volumes_grow_one_after_the_other_whatever_their_members_health() {
 }
 
 #[test]
+fn an_edit_is_in_progress_until_the_last_volume_has_grown_or_one_is_refused() {
+    let mut s = edited(cluster(3, three()), |b| b.size = Some(2 * GIB));
+    s.cluster.recorded.progress_deadline = Some(s.now + std::time::Duration::from_secs(1));
+    s.members[0].member.blueprint.size = Some(2 * GIB);
+    let told = |s: &ClusterSituation| {
+        let r = report(s);
+        assert!(r.progressing.message.contains("PVC data-m0 has not grown"), "{}", r.progressing.message);
+        (r.progressing.status, r.progressing.reason, r.record.progress_deadline.is_some())
+    };
+    assert_eq!(told(&s), (ConditionStatus::True, Reason::SpecChanged, true));
+
+    let late = ClusterSituation { now: s.cluster.recorded.progress_deadline.unwrap(), ..s.clone() };
+    assert_eq!(told(&late), (ConditionStatus::False, Reason::DeadlineExceeded, true));
+    let mut refused = s.clone();
+    refused.members[0].cannot_grow = Some("its class cannot".into());
+    assert_eq!(told(&refused), (ConditionStatus::False, Reason::Reconciled, false));
+    let mut taken_over = s.clone();
+    taken_over.cluster.recorded.progress_deadline = None;
+    assert_eq!(told(&taken_over), (ConditionStatus::False, Reason::Reconciled, false));
+
+    for (n, m) in (0..).zip(&mut s.members) {
+        m.member.blueprint.size = Some(2 * GIB);
+        m.pvc = Presence::Present(PvcView { requested: Some(2 * GIB), capacity: Some(2 * GIB), ..pvc(n) });
+    }
+    assert_eq!(report(&s).progressing.message, "the cluster matches its spec");
+}
+
+#[test]
 fn a_volume_that_may_not_grow_is_told_until_it_is_large_enough_whoever_made_it_so() {
     let mut m = voter(1);
     m.member.blueprint.size = Some(2 * GIB);

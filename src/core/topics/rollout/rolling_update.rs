@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, delete},
     certificates::{MemberTls, Port, PortView},
-    etcd::quorum,
     evidence::{
         canary,
         volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
@@ -151,6 +150,19 @@ fn is_growing(m: &MemberFacts) -> bool {
         && !m.member.memory
 }
 
+/// Whether the target waits for an expansion that is under way. A refused one is for Degraded to report.
+pub(crate) fn waits_for_volume(s: &ClusterSituation) -> bool {
+    s.staying().any(|m| is_growing(m) && m.cannot_grow.is_none() && !m.member.dormant)
+}
+
+/// Which volume is being expanded.
+pub(crate) fn growth_message(s: &ClusterSituation) -> Option<String> {
+    let m = s.staying().find(|m| is_growing(m))?;
+    let needs_pod = !s.cluster.rolls && m.pvc.present()?.resize_pending.is_some();
+    let advice = if needs_pod { "With OnDelete, delete its Pod if that lasts" } else { "See its events" };
+    Some(format!("PVC data-{} has not grown yet, and volumes grow one at a time. {advice}", m.member.name))
+}
+
 /// Updates a member that is down and has an outdated spec before all others, because the old spec may be what broke it. The
 /// same goes for a tmpfs that may be full, and for a requested restart, unless that would lose data in memory.
 pub(crate) fn broken(s: &ClusterSituation) -> Option<ClusterDecision> {
@@ -160,7 +172,7 @@ pub(crate) fn broken(s: &ClusterSituation) -> Option<ClusterDecision> {
     let why = |m: &MemberFacts| due(s, m).filter(|why| *why != Reason::RestartRequested || restarts(m));
     let outgrown = |m: &MemberFacts| {
         let grows = s.cluster.rolls && is_to_be_replaced(s, m) && needs_larger_tmpfs(m, &target.blueprint);
-        (grows && s.serving() >= quorum(s.voters().count())).then_some(Reason::StorageChanged)
+        (grows && s.has_quorum()).then_some(Reason::StorageChanged)
     };
     s.members.iter().filter(broken).find_map(|m| renew(m, why(m).or_else(|| outgrown(m))?))
 }
@@ -227,8 +239,7 @@ fn fails_by_spec(m: &MemberFacts) -> bool {
 /// Whether a member that is down is needed for quorum, and no member has run with the spec `next`. A new Pod might not
 /// start, while the current Pod may recover by itself.
 fn is_a_risk(s: &ClusterSituation, m: &MemberFacts, next: &Blueprint) -> bool {
-    let voters = s.voters().count();
-    s.is_voter(m) && s.serving() < quorum(voters) && !is_proved(s, m, next)
+    s.is_voter(m) && !s.has_quorum() && !is_proved(s, m, next)
 }
 
 /// Whether this member's Pod may be replaced without the guard while the member is down. A member that is needed and has
