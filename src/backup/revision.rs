@@ -6,8 +6,9 @@ use etcd_operator_core::revision::above;
 
 use crate::{bolt, time};
 
-/// The compaction that etcd resumes when it starts. Its revision is then at least this one.
+/// The compaction that etcd resumes when it starts.
 pub(crate) const SCHEDULED: &[u8] = b"scheduledCompactRev";
+/// The last compaction. etcd starts with at least this revision.
 pub(crate) const FINISHED: &[u8] = b"finishedCompactRev";
 
 /// How etcd stores a revision and the position of a change within it.
@@ -46,8 +47,13 @@ impl Revisions {
 }
 
 /// Raises the revision of a stopped member's database, with all below it compacted. Returns the new one.
+///
+/// etcd 3.5.11 takes no revision from a compaction that is only scheduled. So it is marked as finished, and the next one frees
+/// the space.
 pub(crate) fn raise(database: &Path) -> io::Result<u64> {
     let next = Revisions::read(database)?.next()?;
-    bolt::put(database, b"meta", SCHEDULED, &position(next, 0))?;
+    for key in [FINISHED, SCHEDULED] {
+        bolt::put(database, b"meta", key, &position(next, 0))?;
+    }
     Ok(next)
 }
