@@ -10,6 +10,7 @@ use etcd_operator_core::{
     observed::Endpoint,
 };
 use etcd_operator_etcd::{Credentials, LoginSource, RootAccess as _, Session, Token, classify};
+use etcd_operator_testbed::layout;
 use futures::future::BoxFuture;
 
 use crate::server::{Server, etcd, patiently, version};
@@ -44,12 +45,12 @@ async fn auth_switched_on(version: &str) {
         assert!(matches!(look, Probe::Unknown { .. }) || look.serves(), "{credentials:?}: {look:?}");
         // The read index was reached before the refusal, which is all that this read asks.
         reader.linearizable_read(&target).await.unwrap();
-        let failures = [
-            reader.list(std::slice::from_ref(&target)).await.map(drop),
-            writer.remove(std::slice::from_ref(&target), MemberId(0x1234)).await.map(drop),
-        ];
-        for failure in failures {
-            assert!(matches!(failure, Err(EtcdFailure::Auth(_))), "{credentials:?}: {failure:?}");
+        // Old patches list their members for anyone.
+        let unlisted = reader.list(std::slice::from_ref(&target)).await.err();
+        assert!(unlisted.is_some() || layout::oldest(), "{credentials:?}");
+        let kept = writer.remove(std::slice::from_ref(&target), MemberId(0x1234)).await.unwrap_err();
+        for failure in unlisted.into_iter().chain([kept]) {
+            assert!(matches!(failure, EtcdFailure::Auth(_)), "{credentials:?}: {failure:?}");
         }
     }
 
@@ -107,8 +108,8 @@ async fn the_life_of_a_password(version: &str) {
     let session = Arc::new(Session::new(etcd(), known.clone()));
     session.set_password(id("former")).await.unwrap();
     assert_eq!(session.login(), Login::Accepted(id("former")));
-    let refused = etcd().into_reader().list(&via_a).await;
-    assert!(matches!(refused, Err(EtcdFailure::Auth(_))), "{refused:?}");
+    let refused = raw.get("any", None).await.unwrap_err();
+    assert!(matches!(classify(&refused), EtcdFailure::Auth(_)), "{refused:?}");
     *known.0.lock().unwrap() = vec!["former", "new"];
     session.set_password(id("new")).await.unwrap();
     *known.0.lock().unwrap() = vec!["former"];

@@ -86,6 +86,11 @@ async fn the_connection_ends_as_soon_as_etcd_begins_to_terminate() {
         let task = monitor(&server, secure.then(|| TlsConfig::new(&ca.pem(), identity.as_ref()))).await;
         server.terminate();
         let why = end(task).await;
-        assert!(why.contains("connection error received"), "{minor}, TLS {secure}: not by GOAWAY: {why}");
+        // Old patches may close their connections at once.
+        let closed = server.log().contains("grpc server due to error");
+        assert!(
+            closed || why.contains("connection error received"),
+            "{minor}, TLS {secure}: not by GOAWAY: {why}"
+        );
     }
 }
