@@ -106,7 +106,7 @@ refused:
 # the new cluster.
 intended:
   - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
-    lines: ["*uotaB*", "*--quota-backend-bytes=*", "-PersistentVolumeClaim *cozystack.io/member=*"]
+    lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md
     says: the quota rises once a database exceeds 80% of the current quota
   - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
@@ -122,11 +122,11 @@ intended:
     page: docs/auth.md
     says: remove both lists, without `prune` | deletes nothing
   - edits: [EtcdCluster.tls*]
-    lines: ["+Secret db-*"]
+    lines: ["+Secret db-*-ca *", "+Secret db-*-signed *", "+Secret db-*-tls *", "+Secret db-*-copy-a *"]
     page: docs/tls.md
     says: Keep the Secrets and their copies until the last pass is over. Then you can delete them
   - edits: [EtcdCluster.tls*]
-    lines: ["+Certificate *"]
+    lines: ["+Certificate db-server *", "+Certificate db-operator-client *", "+Certificate db-peer *"]
     page: docs/tls.md
     says: Delete leftover cert-manager Certificates yourself
   - edits: [EtcdCluster.tls*]

@@ -109,7 +109,11 @@ pub(crate) fn entries(object: &Value) -> BTreeSet<String> {
             }
             // Keys and certificates are random.
             _ if path.starts_with(".data.") => drop(found.insert(path.to_owned())),
-            Value::String(text) => drop(found.insert(format!("{path}={text}"))),
+            // Some annotations hold a document.
+            Value::String(text) => match serde_json::from_str(text) {
+                Ok(document @ Value::Object(_)) => walk(&document, path, found),
+                _ => drop(found.insert(format!("{path}={text}"))),
+            },
             other => drop(found.insert(format!("{path}={other}"))),
         }
     }
