@@ -113,6 +113,10 @@ intended:
     lines: ["+*.conditions[SpecWarnings].*"]
     page: docs/concepts.md
     says: those that began with too little room (below 640Mi), and those whose spec once named a quota
+  - edits: [EtcdCluster.storage.whenDeleted=*]
+    lines: ["+*.annotations.argocd.argoproj.io/*"]
+    page: docs/disasters.md
+    says: annotations stop Argo CD from pruning them, even after a change back
   - edits: [EtcdCluster.options.*]
     lines: ["*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]
     page: docs/maintenance.md
