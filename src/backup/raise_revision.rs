@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use etcd_operator_core::version::EtcdVersion;
 use futures::FutureExt as _;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -47,7 +48,7 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
     };
     let snapshots = PathBuf::from(data).join("member/snap");
     let raised = async {
-        let applied = run(command, port, applied_index(port), |_| {}).await?;
+        let (applied, version) = run(command, port, applied_index_and_version(port), |_| {}).await?;
         // A start adds two entries, so the snapshot comes right after the replay. One in the middle of a replay can record
         // the wrong voters.
         let count = applied.saturating_sub(last_snapshot(&snapshots)?).max(1);
@@ -62,7 +63,7 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
             }
         };
         run(&[command, &flags[..]].concat(), port, saved.notified().map(Ok), listen).await?;
-        revision::raise(&snapshots.join("db"))
+        revision::raise(&snapshots.join("db"), version)
     };
     raised.await.map_err(|error: io::Error| Failure::Transient(error.to_string()))
 }
@@ -103,13 +104,16 @@ async fn run<T>(
     worked
 }
 
-async fn applied_index(port: u16) -> io::Result<u64> {
+async fn applied_index_and_version(port: u16) -> io::Result<(u64, EtcdVersion)> {
     loop {
         let metrics = get(port, "/metrics").await?;
-        let value =
-            metrics.lines().find_map(|line| line.strip_prefix("etcd_server_proposals_applied_total "));
-        match value.and_then(|value| value.parse::<f64>().ok()) {
-            Some(index) if index > 0.0 => return Ok(index as u64),
+        let after = |prefix: &str| metrics.lines().find_map(|line| line.strip_prefix(prefix));
+        let index = after("etcd_server_proposals_applied_total ").and_then(|value| value.parse::<f64>().ok());
+        // Only its numbers count: a vendor may add a suffix.
+        let version = after("etcd_server_version{server_version=\"")
+            .and_then(|rest| rest.split(['"', '-', '+']).next()?.parse::<EtcdVersion>().ok());
+        match index.zip(version) {
+            Some((index, version)) if index > 0.0 => return Ok((index as u64, version)),
             _ => sleep(POLL_INTERVAL).await,
         }
     }

@@ -2,13 +2,12 @@
 
 use std::{fs::File, io, path::Path};
 
-use etcd_operator_core::revision::above;
+use etcd_operator_core::{revision::above, version::EtcdVersion};
 
 use crate::{bolt, time};
 
-/// The compaction that etcd resumes when it starts.
+/// The compaction that etcd resumes when it starts. From 3.5.14 on, its revision is then at least this one.
 pub(crate) const SCHEDULED: &[u8] = b"scheduledCompactRev";
-/// The last compaction. etcd starts with at least this revision.
 pub(crate) const FINISHED: &[u8] = b"finishedCompactRev";
 
 /// How etcd stores a revision and the position of a change within it.
@@ -48,12 +47,12 @@ impl Revisions {
 
 /// Raises the revision of a stopped member's database, with all below it compacted. Returns the new one.
 ///
-/// etcd 3.5.11 takes no revision from a compaction that is only scheduled. So it is marked as finished, and the next one frees
-/// the space.
-pub(crate) fn raise(database: &Path) -> io::Result<u64> {
+/// An older etcd needs the compaction marked as finished. Its history then stays in the file until the next one.
+pub(crate) fn raise(database: &Path, etcd: EtcdVersion) -> io::Result<u64> {
     let next = Revisions::read(database)?.next()?;
-    for key in [FINISHED, SCHEDULED] {
-        bolt::put(database, b"meta", key, &position(next, 0))?;
+    if etcd < EtcdVersion::new(3, 5, 14) {
+        bolt::put(database, b"meta", FINISHED, &position(next, 0))?;
     }
+    bolt::put(database, b"meta", SCHEDULED, &position(next, 0))?;
     Ok(next)
 }

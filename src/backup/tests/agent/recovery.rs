@@ -90,6 +90,11 @@ async fn recovers(minor: &str, flags: &[&str]) {
     );
     assert_eq!((lock.kvs()[0].value(), lock.kvs()[0].mod_revision()), (&b"2"[..], first + 1));
     assert_eq!(client.get("leased", None).await.unwrap().kvs()[0].lease(), lease);
+    if minor != "3.5" || !etcd_operator_testbed::layout::oldest() {
+        survivor
+            .until_logged(&format!("finished scheduled compaction\",\"compact-revision\":{raised}"))
+            .await;
+    }
     let ended = news(&mut client, seen).await;
     assert!(ended.canceled() && ended.compact_revision() == raised, "{ended:?}");
 
