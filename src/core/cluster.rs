@@ -47,6 +47,8 @@ const ALWAYS: &[Check] = &[
 
 /// The checks for a cluster that has not formed.
 const FORMING: &[Check] = &[
+    // The recorded target may lack a port whose certificates are not usable yet.
+    |s| rotation::wait(s).filter(|_| s.members.is_empty()),
     bootstrap::create_seed,
     // Only a formed cluster is ever paused, so this member was made dormant by hand.
     pause::resume,

@@ -1,7 +1,7 @@
 //! Turning TLS on and off in a running cluster: the order of the passes, what each waits for, and the rollback.
 
 use etcd_operator_core::{
-    action::{ClusterAction, ClusterDecision, MemberDecision},
+    action::{ClusterAction, ClusterDecision, MemberDecision, Wait},
     certificates::{Ca, Certificates, Port, PortView, Source},
     cluster::decide,
     etcd::ListedMember,
@@ -253,6 +253,17 @@ fn a_seed_forms_the_cluster_as_it_was_made() {
         ask(&mut s, Port::Peer, true);
         assert_eq!(record(&mut s, Port::Peer), stage);
     }
+}
+
+#[test]
+fn no_seed_is_created_from_a_target_without_the_tls_that_was_turned_on() {
+    let mut s = edited(Port::Peer, Plain, true);
+    (s.members, s.cluster.recorded.cluster_id, s.list) = (vec![], None, unformed(vec![]).list);
+    let peer = s.cluster.tls.peer.as_mut().unwrap();
+    peer.copies.values_mut().for_each(|copy| *copy = None);
+    peer.source = Source::Unusable("it is missing".into());
+    s.cluster.recorded = report(&s).record;
+    assert_eq!(decide(&s), ClusterDecision::Wait(Wait::CertificatesUnusable));
 }
 
 #[test]
