@@ -84,8 +84,13 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     if record.progress_deadline.is_none() && (forms || rolling_update::is_under_way(s)) {
         record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
     }
-    let rests = (*next == ClusterDecision::Settled && !rolling_update::waits_for_volume(s))
-        || *next == ClusterDecision::Wait(Wait::RolloutQueued);
+    // An expansion holds the edit open until the deadline, but never makes it overdue: its pace is the driver's or the user's.
+    let in_time = record.progress_deadline.is_some_and(|deadline| s.now < deadline);
+    let rests = match next {
+        ClusterDecision::Settled => !(in_time && rolling_update::waits_for_volume(s)),
+        ClusterDecision::Wait(Wait::RolloutQueued) => true,
+        _ => !in_time && rolling_update::restarts_for_volume(s),
+    };
     if (rests && s.cluster.recorded.target == record.target)
         || *next == ClusterDecision::Wait(Wait::CreationQueued)
     {

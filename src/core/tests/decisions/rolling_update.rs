@@ -469,7 +469,11 @@ fn an_edit_is_in_progress_until_the_last_volume_has_grown_or_one_is_refused() {
     assert_eq!(told(&s), (ConditionStatus::True, Reason::SpecChanged, true));
 
     let late = ClusterSituation { now: s.cluster.recorded.progress_deadline.unwrap(), ..s.clone() };
-    assert_eq!(told(&late), (ConditionStatus::False, Reason::DeadlineExceeded, true));
+    assert_eq!(told(&late), (ConditionStatus::False, Reason::Reconciled, false));
+    let mut restarted = late.clone();
+    restarted.members[0].member.permit = Some(Permit { reason: Reason::VolumeGrows, ..permit(0) });
+    let progressing = report(&restarted).progressing;
+    assert_eq!((progressing.status, progressing.reason), (ConditionStatus::True, Reason::RollingUpdate));
     let mut refused = s.clone();
     refused.members[0].cannot_grow = Some("its class cannot".into());
     assert_eq!(told(&refused), (ConditionStatus::False, Reason::Reconciled, false));

@@ -155,11 +155,20 @@ pub(crate) fn waits_for_volume(s: &ClusterSituation) -> bool {
     s.staying().any(|m| is_growing(m) && m.cannot_grow.is_none() && !m.member.dormant)
 }
 
+/// Whether a member is being restarted so that its file system grows.
+pub(crate) fn restarts_for_volume(s: &ClusterSituation) -> bool {
+    s.restarting().and_then(|m| m.member.permit.as_ref()).is_some_and(|p| p.reason == Reason::VolumeGrows)
+}
+
 /// Which volume is being expanded.
 pub(crate) fn growth_message(s: &ClusterSituation) -> Option<String> {
     let m = s.staying().find(|m| is_growing(m))?;
     let needs_pod = !s.cluster.rolls && m.pvc.present()?.resize_pending.is_some();
-    let advice = if needs_pod { "With OnDelete, delete its Pod if that lasts" } else { "See its events" };
+    let advice = if needs_pod {
+        "With OnDelete, delete its Pod if that lasts"
+    } else {
+        "See its events. If it cannot grow, delete its EtcdMember, and the volume is replaced"
+    };
     Some(format!("PVC data-{} has not grown yet, and volumes grow one at a time. {advice}", m.member.name))
 }
 
