@@ -75,17 +75,21 @@ async fn probes(connection: &EtcdConnection) -> BTreeMap<String, MemberProbe> {
         if let (Ok(_), Err(EtcdFailure::Auth(_))) = (&status, &serves) {
             serves = Ok(());
         }
-        (name.clone(), MemberProbe { status, serves })
+        (name.clone(), MemberProbe { status: with_cause(connection, status), serves })
     };
     join_all(connection.targets.iter().map(ask)).await.into_iter().collect()
 }
 
 async fn list(connection: &EtcdConnection) -> Result<MemberList, EtcdFailure> {
     let targets: Vec<_> = connection.targets.values().cloned().collect();
-    let list = connection.etcd.list(&targets).await;
-    match (list, &connection.credentials_error) {
+    with_cause(connection, connection.etcd.list(&targets).await)
+}
+
+/// Replaces etcd's refusal with the reason why there is no password. Which calls need one depends on etcd's patch.
+fn with_cause<T>(connection: &EtcdConnection, answer: Result<T, EtcdFailure>) -> Result<T, EtcdFailure> {
+    match (answer, &connection.credentials_error) {
         (Err(EtcdFailure::Auth(_)), Some(failure)) => Err(EtcdFailure::Auth(failure.to_string())),
-        (list, _) => list,
+        (answer, _) => answer,
     }
 }
 
