@@ -95,7 +95,9 @@ pub(crate) fn member(s: &MemberSituation) -> Option<MemberDecision> {
     let next_pod = || match s.facts.pod.present() {
         None if s.facts.member.restores => pod::create(&unformed()),
         // Start as `existing`, so that an emptied volume cannot form an empty cluster.
-        _ if s.recovery == Some(RecoveryRole::Starts) => pod::create(s),
+        _ if s.recovery == Some(RecoveryRole::Starts) => {
+            pod::create(s).or_else(|| pod::reconcile_metadata(s))
+        }
         running => running.map(|pod| MemberDecision::Act(delete_pod(pod, Reason::RestoringInPlace))),
     };
     let decision = match s.recovery? {
