@@ -96,6 +96,15 @@ fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
     );
 }
 
+/// Schedules that only `make test-slow` reaches. A change of the simulation may make them ordinary.
+#[test]
+fn rare_schedules_converge() {
+    // A restored member's Pod loses its annotations. A learner gets wrong SANs after the canary has passed.
+    for seed in [RESTORES.start + 1_606, ROTATIONS.start + 4_436] {
+        passes(seed, 1, &[]);
+    }
+}
+
 #[test]
 fn planted_faults_in_restores_and_defragmentation_are_caught() {
     for (mutant, seeds, words) in [

@@ -81,12 +81,28 @@ fn is_ready(m: &MemberFacts) -> bool {
 
 /// Whether the spec's peer certificate has the SAN that members lack, and all members trust its CA already.
 pub(crate) fn fixes_in_place(s: &ClusterSituation, port: Port) -> bool {
-    let (Port::Peer, Some(view), Some(source)) = (port, s.cluster.tls.port(port), source(s, port)) else {
-        return false;
+    trusted_peer_source(s, port).is_some_and(|source| lacks_sans(s, source))
+}
+
+/// Likewise for one copy, with which a new member cannot join. No rollout could correct it, because rollouts wait for the join.
+pub(crate) fn fixes_join(s: &ClusterSituation, port: Port, name: &String, copy: &Certificates) -> bool {
+    let is_found = |one: &Certificates| s.cluster.tls.peer_in_dns.contains(&one.id);
+    let cannot_join = |m: &MemberFacts| {
+        !m.member.had_data() && m.member.blueprint.tls.peer.as_ref() == Some(name) && fails_to_serve(s, m)
     };
+    !is_found(copy) && s.members.iter().any(cannot_join) && trusted_peer_source(s, port).is_some_and(is_found)
+}
+
+fn trusted_peer_source(s: &ClusterSituation, port: Port) -> Option<&Certificates> {
+    let (view, source) = (s.cluster.tls.port(port).filter(|_| port == Port::Peer)?, source(s, port)?);
     let behind = s.members.iter().any(|m| m.pod.present().is_some() && !is_up_to_date(m));
     let mut copies = in_use(s, port, view).chain(view.copies.values().flatten().filter(|_| behind));
-    copies.all(|copy| copy.accepts(source, s.now)) && lacks_sans(s, source)
+    copies.all(|copy| copy.accepts(source, s.now)).then_some(source)
+}
+
+/// Whether etcd has been started in the member's Pod, and does not become Ready.
+fn fails_to_serve(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    is_stuck(s, m) && m.pod.present().is_some_and(|pod| !pod.ready && (pod.started || pod.restarts > 0))
 }
 
 /// Whether a member is stuck, and the spec's peer certificate has a SAN that members need and lack. Members that refuse each
@@ -94,9 +110,6 @@ pub(crate) fn fixes_in_place(s: &ClusterSituation, port: Port) -> bool {
 fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let tls = &s.cluster.tls;
     let Some(view) = &tls.peer else { return false };
-    let stuck = |m: &MemberFacts| {
-        is_stuck(s, m) && m.pod.present().is_some_and(|pod| !pod.ready && (pod.started || pod.restarts > 0))
-    };
     let is_found = |one: &Certificates| tls.peer_in_dns.contains(&one.id);
     let lacks = |m: &&MemberFacts| {
         // A Pod that is older than its member's spec may mount either copy.
@@ -108,7 +121,7 @@ fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let quorum = quorum(s.voters().count());
     let fixes = || is_found(source) && s.voters().filter(lacks).count() >= quorum;
     let forced = || tls.forced.contains(&source.id) && s.voters().filter(|m| is_ready(m)).count() < quorum;
-    (forced() || fixes()) && s.members.iter().any(stuck)
+    (forced() || fixes()) && s.members.iter().any(|m| fails_to_serve(s, m))
 }
 
 /// Whether the operator has no client certificate left that members accept. That is no outage yet, so all members must be

@@ -395,15 +395,16 @@ fn renewal(s: &ClusterSituation, port: Port) -> Option<Copy> {
                 || s.members.iter().filter(|m| m.member.had_data()).count() < 2
         }
     };
-    let renewed = |copy: &Certificates| {
+    let renewed = |name: &String, copy: &Certificates| {
+        let repairs = || repair::fixes_in_place(s, port) || repair::fixes_join(s, port, name, copy);
         let same = || unexpired(&copy.signed_by, s.now).eq(unexpired(&source.signed_by, s.now));
         let safe = || same() && (forced || keeps_names(copy));
         copy.id != source.id
             && copy.accepts(source, s.now)
-            && (copy.has_expired(s.now) || safe() || repair::fixes_in_place(s, port))
+            && (copy.has_expired(s.now) || safe() || repairs())
     };
     let copies = view.copies.iter().filter_map(|(name, copy)| Some((name, copy.as_ref()?)));
-    let (name, copy) = copies.into_iter().find(|(_, copy)| renewed(copy))?;
+    let (name, copy) = copies.into_iter().find(|(name, copy)| renewed(name, copy))?;
     let (id, trusts) = (source.id.clone(), copy.trusts.clone());
     Some(Copy { port, secret: name.clone(), certificate_of: view.secret.clone(), id, trusts })
 }
