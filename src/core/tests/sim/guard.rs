@@ -219,6 +219,7 @@ impl Operator {
         let seen = self.seen();
         if guard.memory.waits_for_previous_restart(&seen, w.now) {
             guard.questions.clear();
+            guard.stray = None;
         }
         // What a returning quorum finds in its log is committed before it serves a linearizable read.
         w.land_due();
