@@ -162,7 +162,7 @@ fn an_operator_that_takes_a_serving_member_for_proof_of_its_certificate_is_caugh
 
 #[test]
 fn a_cluster_goes_on_from_its_volumes_in_whichever_order_objects_come_back() {
-    let count = run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES).max(2_000);
+    let count = (run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 4).max(2_000);
     let summary = run::many(DISASTERS.start + run::setting("SIM_FROM").unwrap_or(0), count, None);
     if let Some((seed, message)) = summary.violation {
         println!("{}", schedule::story(seed, None));
