@@ -7,6 +7,7 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_etcd::{Channels, Deadlines, Dialer, Etcd, TlsConfig};
+use etcd_operator_testbed::layout;
 use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
 
 use crate::{
@@ -87,7 +88,7 @@ async fn the_connection_ends_as_soon_as_etcd_begins_to_terminate() {
         server.terminate();
         let why = end(task).await;
         // Old patches may close their connections at once.
-        let closed = server.log().contains("grpc server due to error");
+        let closed = layout::oldest() && server.log().contains("grpc server due to error");
         assert!(
             closed || why.contains("connection error received"),
             "{minor}, TLS {secure}: not by GOAWAY: {why}"
