@@ -38,6 +38,8 @@ pub(crate) enum Answer {
     Ok,
     /// With this code and text.
     Fail(tonic::Code, &'static str),
+    /// With this code and text, and from then on as etcd would.
+    FailOnce(tonic::Code, &'static str),
     /// As etcd would, after this time.
     Slow(Duration),
     /// Never.
@@ -248,6 +250,10 @@ impl State {
             }
             Answer::Ok => Ok(()),
             Answer::Fail(code, text) => Err(Status::new(code, text)),
+            Answer::FailOnce(code, text) => {
+                self.answers.lock().unwrap().remove(method);
+                Err(Status::new(code, text))
+            }
             Answer::Slow(time) => {
                 tokio::time::sleep(time).await;
                 Ok(())

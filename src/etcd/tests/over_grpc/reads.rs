@@ -156,6 +156,14 @@ async fn a_learner_answers_and_does_not_serve() {
 }
 
 #[tokio::test]
+async fn a_member_that_is_promoted_between_the_read_and_status_serves() {
+    let fake = Fake::voter(1).await;
+    let refusal = "etcdserver: rpc not supported for learner";
+    fake.answer("Range", Answer::FailOnce(Code::FailedPrecondition, refusal));
+    assert!(etcd(None).into_reader().probe(&fake.target()).await.serves());
+}
+
+#[tokio::test]
 async fn a_member_without_quorum_answers_and_does_not_serve() {
     let fake = Fake::voter(1).await;
     fake.answer("Range", Answer::Hang);
