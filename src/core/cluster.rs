@@ -47,8 +47,7 @@ const ALWAYS: &[Check] = &[
 
 /// The checks for a cluster that has not formed.
 const FORMING: &[Check] = &[
-    // The recorded target may lack a port whose certificates are not usable yet.
-    |s| rotation::wait(s).filter(|_| s.members.is_empty()),
+    no_certificates_for_seed,
     bootstrap::create_seed,
     // Only a formed cluster is ever paused, so this member was made dormant by hand.
     pause::resume,
@@ -129,6 +128,11 @@ fn stopped(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 fn target_not_recorded(s: &ClusterSituation) -> Option<ClusterDecision> {
     s.wanted().is_none().then(|| rotation::wait(s).unwrap_or(ClusterDecision::Wait(Wait::InProgress)))
+}
+
+/// The recorded target may lack a port whose certificates are not usable yet.
+fn no_certificates_for_seed(s: &ClusterSituation) -> Option<ClusterDecision> {
+    rotation::wait(s).filter(|_| s.members.is_empty())
 }
 
 /// The volumes went with the members. Bootstrapping a new cluster under this name would hide the data loss.

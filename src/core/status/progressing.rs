@@ -17,7 +17,7 @@ use crate::{
     topics::{
         auth::root_password,
         recovery::{from_snapshot, restore_in_place},
-        rollout::{downgrade, rolling_update, upgrade, volume_replacement},
+        rollout::{downgrade, rolling_update, upgrade, volume_expansion, volume_replacement},
         rollout_limit,
         tls::{rotation, transition},
     },
@@ -157,9 +157,7 @@ fn no_password(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn settled_message(case: &StatusInput<'_>) -> String {
-    if let Some(message) =
-        volume_replacement::message(case.s).or_else(|| rolling_update::growth_message(case.s))
-    {
+    if let Some(message) = volume_replacement::message(case.s).or_else(|| volume_expansion::message(case.s)) {
         return message;
     }
     let target = case.s.cluster.recorded.target.as_ref();
@@ -276,7 +274,7 @@ fn step(case: &StatusInput<'_>) -> String {
         None if matches!(case.next, ClusterDecision::Act(ClusterAction::PadLog { .. })) => {
             "the operator pads etcd's raft log, so that members can replay it safely when they restart. If this takes minutes, see the operator's log".into()
         }
-        None => rolling_update::growth_message(case.s)
+        None => volume_expansion::message(case.s)
             .filter(|_| case.next == ClusterDecision::Settled)
             .or_else(|| root_password::progress(case.s))
             .unwrap_or_else(|| voter_count_message(case.s)),

@@ -13,7 +13,7 @@ use crate::{
     topics::{
         membership::{adoption, bootstrap::outdated_seed},
         recovery::{quorum_loss, restore_in_place},
-        rollout::{rolling_update, upgrade, volume_replacement},
+        rollout::{rolling_update, upgrade, volume_expansion, volume_replacement},
         tls::{client_ca_grace, mtls_removal, repair, rotation, transition},
     },
 };
@@ -87,9 +87,9 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     // An expansion holds the edit open until the deadline, but never makes it overdue: its pace is the driver's or the user's.
     let in_time = record.progress_deadline.is_some_and(|deadline| s.now < deadline);
     let rests = match next {
-        ClusterDecision::Settled => !(in_time && rolling_update::waits_for_volume(s)),
+        ClusterDecision::Settled => !(in_time && volume_expansion::is_under_way(s)),
         ClusterDecision::Wait(Wait::RolloutQueued) => true,
-        _ => !in_time && rolling_update::restarts_for_volume(s),
+        _ => !in_time && volume_expansion::restarts_member(s),
     };
     if (rests && s.cluster.recorded.target == record.target)
         || *next == ClusterDecision::Wait(Wait::CreationQueued)

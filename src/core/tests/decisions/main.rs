@@ -54,4 +54,5 @@ mod upgrade;
 mod user_store;
 mod users;
 mod verification;
+mod volume_expansion;
 mod volume_replacement;

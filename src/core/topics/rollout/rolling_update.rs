@@ -21,7 +21,10 @@ use crate::{
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
     termination_message::{Cause, cause},
-    topics::rollout::{downgrade, rolling_restart},
+    topics::rollout::{
+        downgrade, rolling_restart,
+        volume_expansion::{is_growing, is_smaller, wants_restart},
+    },
     view::{PodFailure, PodView, Presence},
 };
 
@@ -136,40 +139,6 @@ pub(crate) fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     // needs all members to serve.
     let replaced = |m: &MemberFacts| s.cluster.rolls && is_to_be_replaced(s, m) && !m.is_down();
     s.staying().find(|m| is_smaller(target, m) && !replaced(m)).map(|m| update(m, Part::Size, None))
-}
-
-/// Whether the member's volume is to grow.
-fn is_smaller(target: &Target, m: &MemberFacts) -> bool {
-    !m.member.memory && m.member.blueprint.size < target.blueprint.size
-}
-
-/// Whether the member's volume is being expanded.
-fn is_growing(m: &MemberFacts) -> bool {
-    let wants = m.member.blueprint.size;
-    m.pvc.present().is_some_and(|pvc| pvc.ours && pvc.capacity.is_some() && pvc.capacity < wants)
-        && !m.member.memory
-}
-
-/// Whether the target waits for an expansion that is under way. A refused one is for Degraded to report.
-pub(crate) fn waits_for_volume(s: &ClusterSituation) -> bool {
-    s.staying().any(|m| is_growing(m) && m.cannot_grow.is_none() && !m.member.dormant)
-}
-
-/// Whether a member is being restarted so that its file system grows.
-pub(crate) fn restarts_for_volume(s: &ClusterSituation) -> bool {
-    s.restarting().and_then(|m| m.member.permit.as_ref()).is_some_and(|p| p.reason == Reason::VolumeGrows)
-}
-
-/// Which volume is being expanded.
-pub(crate) fn growth_message(s: &ClusterSituation) -> Option<String> {
-    let m = s.staying().find(|m| is_growing(m))?;
-    let needs_pod = !s.cluster.rolls && m.pvc.present()?.resize_pending.is_some();
-    let advice = if needs_pod {
-        "With OnDelete, delete its Pod if that lasts"
-    } else {
-        "See its events. If it cannot grow, delete its EtcdMember, and the volume is replaced"
-    };
-    Some(format!("PVC data-{} has not grown yet, and volumes grow one at a time. {advice}", m.member.name))
 }
 
 /// Updates a member that is down and has an outdated spec before all others, because the old spec may be what broke it. The
@@ -325,18 +294,6 @@ fn has_outgrown_quota(s: &ClusterSituation, m: &MemberFacts) -> bool {
         quota < m.member.blueprint.quota && m.probe.status().is_some_and(|status| status.db_size > quota)
     };
     is_to_be_replaced(s, m) && followed(s).is_some_and(|target| outgrown(target.blueprint.quota))
-}
-
-/// Drivers that resize online briefly report the resize as pending. After this long the resize needs a new Pod. The kubelet
-/// checks its volumes every few seconds.
-const ONLINE_RESIZE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Whether the volume was expanded and its file system needs a new Pod to follow.
-fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let since = m.pvc.present().filter(|pvc| pvc.ours).and_then(|pvc| pvc.resize_pending);
-    since.is_some_and(|since| {
-        s.now.since(since) >= ONLINE_RESIZE_TIMEOUT && m.pod.present().is_some_and(|pod| pod.created < since)
-    })
 }
 
 /// The members for which [`differs`] holds.

@@ -86,11 +86,16 @@ pub(crate) fn fixes_in_place(s: &ClusterSituation, port: Port) -> bool {
 
 /// Likewise for one copy, with which a new member cannot join. No rollout could correct it, because rollouts wait for the join.
 pub(crate) fn fixes_join(s: &ClusterSituation, port: Port, name: &String, copy: &Certificates) -> bool {
-    let is_found = |one: &Certificates| s.cluster.tls.peer_in_dns.contains(&one.id);
     let cannot_join = |m: &MemberFacts| {
         !m.member.had_data() && m.member.blueprint.tls.peer.as_ref() == Some(name) && fails_to_serve(s, m)
     };
-    !is_found(copy) && s.members.iter().any(cannot_join) && trusted_peer_source(s, port).is_some_and(is_found)
+    !is_in_dns(s, copy)
+        && s.members.iter().any(cannot_join)
+        && trusted_peer_source(s, port).is_some_and(|source| is_in_dns(s, source))
+}
+
+fn is_in_dns(s: &ClusterSituation, peer: &Certificates) -> bool {
+    s.cluster.tls.peer_in_dns.contains(&peer.id)
 }
 
 fn trusted_peer_source(s: &ClusterSituation, port: Port) -> Option<&Certificates> {
@@ -110,16 +115,15 @@ fn fails_to_serve(s: &ClusterSituation, m: &MemberFacts) -> bool {
 fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let tls = &s.cluster.tls;
     let Some(view) = &tls.peer else { return false };
-    let is_found = |one: &Certificates| tls.peer_in_dns.contains(&one.id);
     let lacks = |m: &&MemberFacts| {
         // A Pod that is older than its member's spec may mount either copy.
         let either = m.pod.present().is_some() && !is_up_to_date(m);
         let peer = m.member.blueprint.tls.peer.as_ref();
         let mounted = view.copies.iter().filter(|(name, _)| either || peer == Some(*name));
-        mounted.filter_map(|(_, copy)| copy.as_ref()).any(|copy| !is_found(copy))
+        mounted.filter_map(|(_, copy)| copy.as_ref()).any(|copy| !is_in_dns(s, copy))
     };
     let quorum = quorum(s.voters().count());
-    let fixes = || is_found(source) && s.voters().filter(lacks).count() >= quorum;
+    let fixes = || is_in_dns(s, source) && s.voters().filter(lacks).count() >= quorum;
     let forced = || tls.forced.contains(&source.id) && s.voters().filter(|m| is_ready(m)).count() < quorum;
     (forced() || fixes()) && s.members.iter().any(|m| fails_to_serve(s, m))
 }
