@@ -89,7 +89,7 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     let rests = match next {
         ClusterDecision::Settled => !(in_time && volume_expansion::is_under_way(s)),
         ClusterDecision::Wait(Wait::RolloutQueued) => true,
-        _ => !in_time && volume_expansion::restarts_member(s),
+        _ => !in_time && volume_expansion::is_step(s, next) && is_reached_but_for_sizes(s),
     };
     if (rests && s.cluster.recorded.target == record.target)
         || *next == ClusterDecision::Wait(Wait::CreationQueued)
@@ -147,4 +147,8 @@ fn formed_by_seed(s: &ClusterSituation) -> Option<ClusterId> {
     let status = seed.probe.status()?;
     let formed = !status.is_learner && status.leader == Some(status.member_id);
     (formed && status.cluster_id == seed.member.founds).then_some(status.cluster_id)
+}
+
+fn is_reached_but_for_sizes(s: &ClusterSituation) -> bool {
+    s.wanted() == Some(s.voters().count()) && s.members.iter().all(|m| rolling_update::due(s, m).is_none())
 }

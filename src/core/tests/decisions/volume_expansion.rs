@@ -67,6 +67,22 @@ fn an_edit_is_in_progress_until_the_last_volume_has_grown_or_one_is_refused() {
 }
 
 #[test]
+fn an_expansion_is_not_overdue_between_two_volumes_but_another_part_of_the_edit_is() {
+    let is_overdue = |mut s: ClusterSituation| {
+        s.cluster.recorded.progress_deadline = Some(s.now);
+        report(&s).progressing.reason == Reason::DeadlineExceeded
+    };
+    let larger = |b: &mut Blueprint| b.size = Some(2 * GIB);
+    assert!(!is_overdue(edited(cluster(3, three()), larger)));
+    let mut members = three();
+    members[0].member.blueprint.size = Some(2 * GIB);
+    members[0].member.permit = Some(Permit { reason: Reason::VolumeGrows, ..permit(0) });
+    assert!(!is_overdue(edited(cluster(3, members.clone()), larger)));
+    assert!(is_overdue(edited(cluster(5, members.clone()), larger)));
+    assert!(is_overdue(edited(cluster(3, members), |b| (b.size, b.pod) = (Some(2 * GIB), "other".into()))));
+}
+
+#[test]
 fn a_volume_that_may_not_grow_is_told_until_it_is_large_enough_whoever_made_it_so() {
     let mut m = voter(1);
     m.member.blueprint.size = Some(2 * GIB);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    action::{ClusterAction, ClusterDecision, Part},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     spec::Target,
@@ -25,9 +26,14 @@ pub(crate) fn is_under_way(s: &ClusterSituation) -> bool {
     s.staying().any(|m| is_growing(m) && m.cannot_grow.is_none() && !m.member.dormant)
 }
 
-/// Whether a member is being restarted so that its file system grows.
-pub(crate) fn restarts_member(s: &ClusterSituation) -> bool {
-    s.restarting().and_then(|m| m.member.permit.as_ref()).is_some_and(|p| p.reason == Reason::VolumeGrows)
+/// Whether the cluster's present step belongs to an expansion: a larger size, or a restart so that a file system grows.
+pub(crate) fn is_step(s: &ClusterSituation, next: &ClusterDecision) -> bool {
+    let permit = match next {
+        ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Size, .. }) => return true,
+        ClusterDecision::Act(ClusterAction::UpdateMember { permit, .. }) => permit.as_ref(),
+        _ => s.restarting().and_then(|m| m.member.permit.as_ref()),
+    };
+    permit.is_some_and(|permit| permit.reason == Reason::VolumeGrows)
 }
 
 /// Which volume is being expanded.
