@@ -186,6 +186,27 @@ fn a_stuck_member_lets_a_certificate_skip_the_check_only_if_the_present_one_is_f
 }
 
 #[test]
+fn a_stuck_member_does_not_bring_back_a_certificate_that_peers_have_rejected() {
+    let (mut s, mut source) = (secured(by("o", "o")), renewed(by("o", "o")));
+    source.names.insert("*.c.ns.svc.wrong".into());
+    s.cluster.tls.peer_in_dns = vec![source.id.clone()];
+    let (port, id, retry) = (Port::Peer, source.id.clone(), Time(2 * DAY));
+    s.cluster.recorded.rejected = vec![Rejection { port, id, member: "m1".into(), by_peers: true, retry }];
+    let peer = s.cluster.tls.peer.as_mut().unwrap();
+    peer.copies.get_mut("a").unwrap().as_mut().unwrap().names.insert("*.c.ns.svc.right".into());
+    peer.source = Source::Usable(source);
+    let pod = Presence::Present(PodView { started: true, ..idle_pod(2) });
+    (s.members[2].pod, s.members[2].no_progress_since, s.now) = (pod, Some(NOW), Time(DAY));
+    let in_use = |mut s: ClusterSituation| {
+        settle(&mut s);
+        s.cluster.tls.peer.unwrap().copy("a").unwrap().id.clone()
+    };
+    assert_eq!(in_use(s.clone()), "by o");
+    s.cluster.recorded.rejected.clear();
+    assert_eq!(in_use(s), "by o, renewed");
+}
+
+#[test]
 fn the_expiry_of_a_separate_client_ca_is_announced_and_reported() {
     let cert_manager = Issuer::CertManager { certificate: "c-server".into(), trouble: None };
     for (issuer, step) in [(cert_manager, "cmctl renew"), (Issuer::User, "into ca.crt of Secret s")] {

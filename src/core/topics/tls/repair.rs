@@ -91,11 +91,16 @@ pub(crate) fn fixes_join(s: &ClusterSituation, port: Port, name: &String, copy: 
     };
     !is_in_dns(s, copy)
         && s.members.iter().any(cannot_join)
-        && trusted_peer_source(s, port).is_some_and(|source| is_in_dns(s, source))
+        && trusted_peer_source(s, port).is_some_and(|source| has_right_sans(s, source))
 }
 
 fn is_in_dns(s: &ClusterSituation, peer: &Certificates) -> bool {
     s.cluster.tls.peer_in_dns.contains(&peer.id)
+}
+
+/// DNS names are only as right as `--cluster-domain`, so a rejection by peers counts for more.
+fn has_right_sans(s: &ClusterSituation, source: &Certificates) -> bool {
+    is_in_dns(s, source) && !s.cluster.recorded.rejected.iter().any(|one| one.by_peers && one.id == source.id)
 }
 
 fn trusted_peer_source(s: &ClusterSituation, port: Port) -> Option<&Certificates> {
@@ -123,7 +128,7 @@ fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
         mounted.filter_map(|(_, copy)| copy.as_ref()).any(|copy| !is_in_dns(s, copy))
     };
     let quorum = quorum(s.voters().count());
-    let fixes = || is_in_dns(s, source) && s.voters().filter(lacks).count() >= quorum;
+    let fixes = || has_right_sans(s, source) && s.voters().filter(lacks).count() >= quorum;
     let forced = || tls.forced.contains(&source.id) && s.voters().filter(|m| is_ready(m)).count() < quorum;
     (forced() || fixes()) && s.members.iter().any(|m| fails_to_serve(s, m))
 }
