@@ -71,6 +71,10 @@ async fn probes(connection: &EtcdConnection) -> BTreeMap<String, MemberProbe> {
     let ask = async |(name, target): (&String, _)| {
         let (status, mut serves) =
             futures::join!(connection.etcd.status(target), connection.etcd.linearizable_read(target));
+        let was_learner = serves == Err(EtcdFailure::Refused(Refusal::LearnerAsked));
+        if was_learner && status.as_ref().is_ok_and(|status| !status.is_learner) {
+            serves = connection.etcd.linearizable_read(target).await;
+        }
         // etcd checks credentials only after it has reached the quorum.
         if let (Ok(_), Err(EtcdFailure::Auth(_))) = (&status, &serves) {
             serves = Ok(());
