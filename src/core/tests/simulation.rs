@@ -99,8 +99,9 @@ fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
 /// Schedules that only `make test-slow` reaches. A change of the simulation may make them ordinary.
 #[test]
 fn rare_schedules_converge() {
-    // A restored member's Pod loses its annotations. A learner gets wrong SANs after the canary has passed.
-    for seed in [RESTORES.start + 1_606, ROTATIONS.start + 4_436] {
+    // A restored member's Pod loses its annotations. A learner gets wrong SANs after the canary has passed. Both copies have wrong
+    // SANs, and members mount both.
+    for seed in [RESTORES.start + 1_606, ROTATIONS.start + 4_436, ROTATIONS.start + 5_501] {
         passes(seed, 1, &[]);
     }
 }

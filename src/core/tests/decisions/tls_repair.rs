@@ -186,6 +186,25 @@ fn a_stuck_member_lets_a_certificate_skip_the_check_only_if_the_present_one_is_f
 }
 
 #[test]
+fn a_repair_in_place_leaves_no_broken_copy_to_roll_back_to() {
+    let (mut s, source) = (secured(by("o", "o")), renewed(by("o", "o")));
+    s.cluster.tls.peer_in_dns = vec![source.id.clone()];
+    let peer = s.cluster.tls.peer.as_mut().unwrap();
+    let mut wrong = by("o", "o");
+    wrong.names.insert("*.c.ns.svc.wrong".into());
+    peer.copies = ["a", "b"].map(|name| (name.to_owned(), Some(wrong.clone()))).into();
+    peer.source = Source::Usable(source);
+    s.members[1].member.blueprint.tls.peer = Some("b".into());
+    let pod = Presence::Present(PodView { started: true, ..idle_pod(2) });
+    (s.members[2].pod, s.members[2].no_progress_since, s.now) = (pod, Some(NOW), Time(DAY));
+    let ClusterDecision::Act(ClusterAction::PutCertificates(first)) = decide(&s) else { panic!() };
+    assert_eq!(first.secret, "b");
+    settle(&mut s);
+    let ids: Vec<_> = s.cluster.tls.peer.unwrap().copies.into_values().map(|copy| copy.unwrap().id).collect();
+    assert_eq!(ids, ["by o, renewed"; 2]);
+}
+
+#[test]
 fn a_stuck_member_does_not_bring_back_a_certificate_that_peers_have_rejected() {
     let (mut s, mut source) = (secured(by("o", "o")), renewed(by("o", "o")));
     source.names.insert("*.c.ns.svc.wrong".into());

@@ -404,7 +404,10 @@ fn renewal(s: &ClusterSituation, port: Port) -> Option<Copy> {
             && (copy.has_expired(s.now) || safe() || repairs())
     };
     let copies = view.copies.iter().filter_map(|(name, copy)| Some((name, copy.as_ref()?)));
-    let (name, copy) = copies.into_iter().find(|(name, copy)| renewed(name, copy))?;
+    // A repair ends as soon as a quorum is fixed. The current copy comes last, so that no rollback leads to a broken one.
+    let is_last = |name: &String| current(s, port, view) == Some(name) && repair::fixes_in_place(s, port);
+    let due = copies.filter(|(name, copy)| renewed(name, copy));
+    let (name, copy) = due.min_by_key(|(name, _)| is_last(name))?;
     let (id, trusts) = (source.id.clone(), copy.trusts.clone());
     Some(Copy { port, secret: name.clone(), certificate_of: view.secret.clone(), id, trusts })
 }
