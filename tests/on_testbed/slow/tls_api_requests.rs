@@ -20,42 +20,28 @@ async fn bring_up(secure: bool) -> Counts {
     if secure {
         tls::issue(&scene, "db", &Ca::new("ca")).await;
         cluster.spec.tls = serde_json::from_value(tls::own_secrets("db")).unwrap();
-        // Otherwise a joiner on a busy machine may exit before DNS knows its IP, and the status tells of it.
+        // Otherwise a joiner on a busy machine may exit before DNS knows its IP.
         cluster.spec.options.get_or_insert_default().verify_peers_by_name = Some(true);
     }
     scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
     eventually("three voters", LIMIT, async || settled(&scene.get("db").await, 3).map(drop)).await.unwrap();
     tokio::time::sleep(AFTER).await;
-    // The Lease and the search for cert-manager go by the clock. A conflict is a race with a kubelet.
+    // A conflict is a race with a kubelet. The list of Secrets begins a watch, once for all clusters of the process.
     let counted = scene.requests().filter(|r| {
-        !["leases", "events", "certificates"].contains(&r.resource.as_str())
-            && r.verb != "watch"
-            && r.code != 409
+        let secret = r.resource == "secrets" && !["list", "watch"].contains(&r.verb.as_str());
+        let created = r.verb == "create" && !["leases", "events"].contains(&r.resource.as_str());
+        (secret || created) && r.code != 409
     });
     scene.finish().await;
-    let mut counts = counted.counts();
-    // It begins a watch, once for all clusters of the process.
-    counts.remove("list secrets");
-    counts
+    counted.counts()
 }
 
-/// The fewest requests of each kind in three bring-ups. A busy machine adds writes of the status, with or without TLS.
-async fn needed(secure: bool) -> Counts {
-    let mut fewest = bring_up(secure).await;
-    for _ in 0..2 {
-        let again = bring_up(secure).await;
-        for (kind, n) in &mut fewest {
-            *n = again.get(kind).copied().unwrap_or_default().min(*n);
-        }
-    }
-    fewest
-}
-
+/// Status writes are not compared: their number depends on how many steps a busy machine shows, with or without TLS.
 #[tokio::test]
-async fn mutual_tls_with_peers_verified_by_name_adds_at_most_eight_requests_to_a_bring_up() {
-    let (plain, secure) = tokio::join!(needed(false), needed(true));
-    let [without, with] = [&plain, &secure].map(|counts| counts.values().sum::<usize>());
-    println!("{without} requests without TLS: {plain:?}\n{with} with it: {secure:?}");
-    assert_eq!(secure.get("create secrets"), Some(&2), "one copy for each port");
-    assert!(with <= without + 8, "{with} requests with TLS, {without} without");
+async fn mutual_tls_adds_two_secrets_and_at_most_four_reads_of_them_to_a_bring_up() {
+    let (plain, mut secure) = tokio::join!(bring_up(false), bring_up(true));
+    assert_eq!(secure.remove("create secrets"), Some(2), "one copy for each port");
+    let reads = secure.remove("get secrets").unwrap_or_default();
+    assert!(reads <= 4, "{reads} reads of Secrets");
+    assert_eq!(secure, plain);
 }
