@@ -82,8 +82,15 @@ pub trait KubeWrites: Send + Sync {
         accepted: Option<Password>,
     ) -> ActionFuture;
 
-    /// Writes the cluster's status. None if nothing would change.
-    fn write_status(&self, key: &ClusterKey, report: &Report, now: Time) -> Option<ActionFuture>;
+    /// Writes the cluster's status. None if nothing would change. `version` is the resourceVersion that the report was
+    /// computed from: any other one is a conflict.
+    fn write_status(
+        &self,
+        key: &ClusterKey,
+        version: &str,
+        report: &Report,
+        now: Time,
+    ) -> Option<ActionFuture>;
 
     /// Carries out a member action.
     fn act_member(&self, key: &MemberKey, action: MemberAction) -> ActionFuture;

@@ -212,6 +212,7 @@ impl World {
             let view = ClusterView {
                 name: name.to_owned(),
                 uid: uid.clone(),
+                resource_version: String::new(),
                 deleting: false,
                 paused: false,
                 refused: vec![],

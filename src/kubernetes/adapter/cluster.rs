@@ -27,7 +27,7 @@ use super::{Kubernetes, build_failure, has_uid};
 use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
-    client::patch,
+    client::{error::ApiFailure, patch},
     convert::{adoption, defrag, status, time::to_api},
     ports::{ActionFuture, ActionResult, ClusterKey, KubeWrites, MemberKey, Outcome},
     resources::{self, NewMember, owners, spec_diff::mounts},
@@ -87,8 +87,19 @@ impl KubeWrites for Kubernetes {
         async move { this.put_passwords(&key, keep, accepted).await }.boxed()
     }
 
-    fn write_status(&self, key: &ClusterKey, report: &Report, now: Time) -> Option<ActionFuture> {
+    fn write_status(
+        &self,
+        key: &ClusterKey,
+        version: &str,
+        report: &Report,
+        now: Time,
+    ) -> Option<ActionFuture> {
         let object = self.stored_cluster(key)?;
+        // The watch may have delivered an edit since, and the status would claim its generation.
+        if object.metadata.resource_version.as_deref().unwrap_or_default() != version {
+            let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
+            return Some(std::future::ready(Err(conflict)).boxed());
+        }
         let mut wanted = status::cluster(&object, report, now);
         let had_id = object.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
         if !had_id && wanted.cluster_id.is_some() && wanted.observed.is_none() {

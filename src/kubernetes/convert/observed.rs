@@ -56,6 +56,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
     ClusterView {
         name: object.name_any(),
         uid: uid(object),
+        resource_version: object.resource_version().unwrap_or_default(),
         deleting: object.metadata.deletion_timestamp.is_some(),
         paused,
         refused: invalid.chain(damaged).chain(too_large).chain(unchecked_peers(object)).collect(),

@@ -233,6 +233,7 @@ impl Server {
         let view = ClusterView {
             name: "c".into(),
             uid: "cluster".into(),
+            resource_version: String::new(),
             deleting: false,
             paused: false,
             refused: vec![],

@@ -6,6 +6,7 @@ mod eviction;
 mod go_takeover;
 mod looks_settled;
 mod restore_in_place;
+mod status;
 mod subscribe;
 mod uncached;
 
