@@ -199,6 +199,9 @@ fn a_repair_in_place_leaves_no_broken_copy_to_roll_back_to() {
     (s.members[2].pod, s.members[2].no_progress_since, s.now) = (pod, Some(NOW), Time(DAY));
     let ClusterDecision::Act(ClusterAction::PutCertificates(first)) = decide(&s) else { panic!() };
     assert_eq!(first.secret, "b");
+    let refused = ClusterSituation { held: ["Secret b".to_owned()].into(), ..s.clone() };
+    let ClusterDecision::Act(ClusterAction::PutCertificates(other)) = decide(&refused) else { panic!() };
+    assert_eq!(other.secret, "a");
     settle(&mut s);
     let ids: Vec<_> = s.cluster.tls.peer.unwrap().copies.into_values().map(|copy| copy.unwrap().id).collect();
     assert_eq!(ids, ["by o, renewed"; 2]);

@@ -406,10 +406,12 @@ fn renewal(s: &ClusterSituation, port: Port) -> Option<Copy> {
     let copies = view.copies.iter().filter_map(|(name, copy)| Some((name, copy.as_ref()?)));
     // A repair ends as soon as a quorum is fixed. The current copy comes last, so that no rollback leads to a broken one.
     let is_last = |name: &String| current(s, port, view) == Some(name) && repair::fixes_in_place(s, port);
-    let due = copies.filter(|(name, copy)| renewed(name, copy));
-    let (name, copy) = due.min_by_key(|(name, _)| is_last(name))?;
-    let (id, trusts) = (source.id.clone(), copy.trusts.clone());
-    Some(Copy { port, secret: name.clone(), certificate_of: view.secret.clone(), id, trusts })
+    let is_held = |copy: &Copy| unless_held(s, ClusterAction::PutCertificates(copy.clone())).is_none();
+    let due = copies.filter(|(name, copy)| renewed(name, copy)).map(|(name, copy)| {
+        let (id, trusts) = (source.id.clone(), copy.trusts.clone());
+        Copy { port, secret: name.clone(), certificate_of: view.secret.clone(), id, trusts }
+    });
+    due.min_by_key(|copy| (is_held(copy), is_last(&copy.secret)))
 }
 
 /// What the user can do about a Secret that is missing, wrong or about to expire.
