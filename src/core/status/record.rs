@@ -13,7 +13,7 @@ use crate::{
     topics::{
         membership::{adoption, bootstrap::outdated_seed},
         recovery::{quorum_loss, restore_in_place},
-        rollout::{rolling_update, upgrade, volume_expansion, volume_replacement},
+        rollout::{downgrade, rolling_update, upgrade, volume_expansion, volume_replacement},
         tls::{client_ca_grace, mtls_removal, repair, rotation, transition},
     },
 };
@@ -150,5 +150,6 @@ fn formed_by_seed(s: &ClusterSituation) -> Option<ClusterId> {
 }
 
 fn is_reached_but_for_sizes(s: &ClusterSituation) -> bool {
-    s.wanted() == Some(s.voters().count()) && s.members.iter().all(|m| rolling_update::due(s, m).is_none())
+    let is_done = |m| rolling_update::due(s, m).is_none() && !downgrade::holds(s, m);
+    s.wanted() == Some(s.voters().count()) && s.members.iter().all(is_done)
 }

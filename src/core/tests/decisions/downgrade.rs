@@ -252,3 +252,13 @@ fn a_paused_member_wakes_with_the_version_of_its_data() {
     assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::WakeMember { .. })), "{:?}", decide(&s));
     assert_eq!(decide(&taken_up(&[untouched(0)])), ENABLE);
 }
+
+#[test]
+fn a_late_downgrade_stays_overdue_when_a_volume_grows() {
+    let mut s = taken_up(&[untouched(0), untouched(1), untouched(2)]);
+    s.cluster.blueprint.size = Some(2 * GIB);
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.size = Some(2 * GIB);
+    s.cluster.recorded.progress_deadline = Some(s.now);
+    assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Size, .. })));
+    assert_eq!(report(&s).progressing.reason, Reason::DeadlineExceeded);
+}
