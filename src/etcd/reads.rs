@@ -100,6 +100,13 @@ impl EtcdReads for Etcd {
                     .unwrap_or_else(|_| Err(EtcdFailure::Ambiguous("no leader".into()))),
                 None => read.await,
             };
+            let served = match served {
+                // The member was promoted between the two calls.
+                Err(EtcdFailure::Refused(Refusal::LearnerAsked)) if !status.is_learner => {
+                    Box::pin(self.served(target, deadline)).await
+                }
+                served => served,
+            };
             let (status, served) = match served {
                 // An election has just ended. The guard must know the winner, or it would skip a leader transfer.
                 Ok(by) if status.leader.is_none() => {
@@ -107,10 +114,6 @@ impl EtcdReads for Etcd {
                         Ok(again) => (again, Ok(by)),
                         Err(failed) => (status, Err(failed.into_failure())),
                     }
-                }
-                // The member was promoted between the two calls.
-                Err(EtcdFailure::Refused(Refusal::LearnerAsked)) if !status.is_learner => {
-                    (status, Box::pin(self.served(target, deadline)).await)
                 }
                 served => (status, served),
             };
