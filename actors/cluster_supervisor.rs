@@ -536,7 +536,7 @@ impl SupervisorState {
             ClusterAction::KeepPasswords(keep) => {
                 self.context.writes.keep_passwords(&self.key, keep, self.root.accepted())
             }
-            _ => self.context.writes.act(&self.key, action.clone(), name),
+            _ => self.context.writes.act(&self.key, action.clone(), name, s.cluster.recorded.target.clone()),
         };
         self.in_flight = Some(InFlight::Writing(action));
         self.spawn(myself, effect, SupervisorMsg::Written);

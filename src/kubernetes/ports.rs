@@ -11,6 +11,7 @@ use etcd_operator_core::{
     observed::ObservedCluster,
     reason::Reason,
     situation::MemberFacts,
+    spec::Target,
     status::Report,
     time::Time,
 };
@@ -70,8 +71,15 @@ pub type ActionFuture = BoxFuture<'static, ActionResult>;
 
 /// Writes to Kubernetes. All of them go through [`crate::access::writer::Writer`].
 pub trait KubeWrites: Send + Sync {
-    /// Carries out a cluster action. `member_name` is the name for a member to be created.
-    fn act(&self, key: &ClusterKey, action: ClusterAction, member_name: MemberName) -> ActionFuture;
+    /// Carries out a cluster action. `member_name` is the name for a member to be created. `target` is the recorded target
+    /// that the action was decided on: no member gets another one.
+    fn act(
+        &self,
+        key: &ClusterKey,
+        action: ClusterAction,
+        member_name: MemberName,
+        target: Option<Target>,
+    ) -> ActionFuture;
 
     /// Writes root's passwords to the operator's own Secret. `accepted` is the password that etcd has accepted, which may no
     /// longer be in any Secret.

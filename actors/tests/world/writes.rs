@@ -11,6 +11,7 @@ use etcd_operator_core::{
     reason::Reason,
     record::MemberRecord,
     situation::MemberFacts,
+    spec::Target,
     status::Report,
     time::{Time, timeouts},
     view::{JoinInstruction, MemberView, ObjectState, PdbState, PodView, PvcView, Restore},
@@ -166,7 +167,13 @@ fn guarded(uid: Uid, rv: Option<u64>, change: impl FnOnce(&mut MemberObj, Time) 
 }
 
 impl KubeWrites for FakeApi {
-    fn act(&self, key: &ClusterKey, action: ClusterAction, member_name: MemberName) -> ActionFuture {
+    fn act(
+        &self,
+        key: &ClusterKey,
+        action: ClusterAction,
+        member_name: MemberName,
+        _: Option<Target>,
+    ) -> ActionFuture {
         let cluster = key.clone();
         let park = matches!(action, ClusterAction::ParkMember { .. });
         match action {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use etcd_operator_api::{EtcdDefrag, EtcdMember, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdDefrag, EtcdMember, labels, names};
 use etcd_operator_core::{
     action::{ClusterAction, MemberAction, Part},
     ids::{MemberName, Uid},
@@ -12,7 +12,7 @@ use etcd_operator_core::{
     reason::Reason,
     record::MemberRecord,
     situation::MemberFacts,
-    spec::Permit,
+    spec::{self, Permit},
     status::Report,
     time::Time,
     view::Owned,
@@ -28,13 +28,19 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, patch},
-    convert::{adoption, defrag, status, time::to_api},
+    convert::{adoption, defrag, observed, status, time::to_api},
     ports::{ActionFuture, ActionResult, ClusterKey, KubeWrites, MemberKey, Outcome},
     resources::{self, NewMember, owners, spec_diff::mounts},
 };
 
 impl KubeWrites for Kubernetes {
-    fn act(&self, key: &ClusterKey, action: ClusterAction, member_name: MemberName) -> ActionFuture {
+    fn act(
+        &self,
+        key: &ClusterKey,
+        action: ClusterAction,
+        member_name: MemberName,
+        target: Option<spec::Target>,
+    ) -> ActionFuture {
         let (this, key) = (self.clone(), key.clone());
         async move {
             match action {
@@ -47,7 +53,12 @@ impl KubeWrites for Kubernetes {
                     this.put_pdb(&key, min_available, blocks).await
                 }
                 ClusterAction::DeletePdb => this.delete_pdb(&key).await,
-                ClusterAction::CreateMember { seed } => this.create_member(&key, seed, &member_name).await,
+                ClusterAction::CreateMember { seed } => {
+                    let Some(cluster) = this.with_target(&key, target.as_ref()) else {
+                        return Ok(Outcome::Outdated);
+                    };
+                    this.create_member(&key, &cluster, seed, &member_name).await
+                }
                 ClusterAction::Adopt { name, like } => this.adopt(&key, &name, like.as_ref()).await,
                 ClusterAction::RemoveVoterLabel { name } => this.remove_voter_label(&key, &name).await,
                 ClusterAction::StageMember => this.stage_member(&key).await,
@@ -61,7 +72,10 @@ impl KubeWrites for Kubernetes {
                     this.set_dormant(&member(key, name, uid), false).await
                 }
                 ClusterAction::UpdateMember { name, uid, part, permit } => {
-                    this.update_member(&member(key, name, uid), part, permit).await
+                    let Some(cluster) = this.with_target(&key, target.as_ref()) else {
+                        return Ok(Outcome::Outdated);
+                    };
+                    this.update_member(&member(key, name, uid), &cluster, part, permit).await
                 }
                 ClusterAction::PutCertificates(copy) => this.put_certificates(&key, &copy).await,
                 ClusterAction::Sign(port, signature) => this.sign(&key, port, signature).await,
@@ -183,8 +197,20 @@ fn member(cluster: ClusterKey, name: MemberName, uid: Uid) -> MemberKey {
 }
 
 impl Kubernetes {
-    async fn create_member(&self, key: &ClusterKey, seed: bool, name: &MemberName) -> ActionResult {
-        let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
+    /// The cached EtcdCluster, unless another target has been recorded since the decision. That one may need a step first,
+    /// as a downgrade does.
+    fn with_target(&self, key: &ClusterKey, target: Option<&spec::Target>) -> Option<Arc<EtcdCluster>> {
+        self.stored_cluster(key)
+            .filter(|cluster| observed::cluster(cluster).recorded.target.as_ref() == target)
+    }
+
+    async fn create_member(
+        &self,
+        key: &ClusterKey,
+        cluster: &EtcdCluster,
+        seed: bool,
+        name: &MemberName,
+    ) -> ActionResult {
         let Some(target) = cluster.status.as_ref().and_then(|s| s.observed.as_ref()) else {
             return Ok(Outcome::Outdated);
         };
@@ -198,7 +224,7 @@ impl Kubernetes {
             return Ok(Outcome::Outdated);
         }
         let new = NewMember { name: name.as_str(), seed };
-        let member = resources::member(&cluster, target, new).map_err(build_failure)?;
+        let member = resources::member(cluster, target, new).map_err(build_failure)?;
         match self.0.writer.create(Failpoint::CreateMember, &member).await? {
             Created::New(_) => {
                 let (reason, message) = if seed {
@@ -247,11 +273,14 @@ impl Kubernetes {
 
     /// Updates a part of an EtcdMember's spec to the target. The permit goes into the same patch, so neither is written
     /// alone.
-    async fn update_member(&self, key: &MemberKey, part: Part, permit: Option<Permit>) -> ActionResult {
-        let (Some(cluster), Some(member)) = (self.stored_cluster(&key.cluster), self.stored_member(key))
-        else {
-            return Ok(Outcome::Outdated);
-        };
+    async fn update_member(
+        &self,
+        key: &MemberKey,
+        cluster: &EtcdCluster,
+        part: Part,
+        permit: Option<Permit>,
+    ) -> ActionResult {
+        let Some(member) = self.stored_member(key) else { return Ok(Outcome::Outdated) };
         let Some(target) = cluster.status.as_ref().and_then(|status| status.observed.clone()) else {
             return Ok(Outcome::Outdated);
         };

@@ -31,7 +31,7 @@ fn with_peers(api: &FakeApi, peer: &Value) {
 }
 
 async fn act(kubernetes: &Kubernetes, key: &ClusterKey, action: ClusterAction) -> Outcome {
-    kubernetes.act(key, action, "m".into()).await.unwrap()
+    kubernetes.act(key, action, "m".into(), None).await.unwrap()
 }
 
 /// Subscribes, and returns when the cluster has a view: its Secrets are read, or have failed for too long.
@@ -178,7 +178,7 @@ async fn the_operator_signs_by_the_clock_of_the_api_server_and_overwrites_nothin
     let (kubernetes, key) = over(&api).await;
     observe(&kubernetes, &key);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let sign = |signature| kubernetes.act(&key, ClusterAction::Sign(Port::Peer, signature), "m".into());
+    let sign = |signature| kubernetes.act(&key, ClusterAction::Sign(Port::Peer, signature), "m".into(), None);
 
     for ahead in [-400, 400] {
         api.set_clock(ahead);

@@ -30,7 +30,7 @@ async fn world() -> (FakeApi, Kubernetes, ClusterKey) {
 }
 
 async fn after(kubernetes: &Kubernetes, key: &ClusterKey, action: ClusterAction) -> (Outcome, ObjectState) {
-    let outcome = kubernetes.act(key, action, "m".into()).await.unwrap();
+    let outcome = kubernetes.act(key, action, "m".into(), None).await.unwrap();
     (outcome, observe(kubernetes, key).objects[&Owned::Service(ServiceKind::Client)])
 }
 

@@ -78,7 +78,7 @@ async fn a_new_cluster_reads_no_copy_until_a_create_is_refused_and_overwrites_no
     let Source::Usable(source) = peer.source else { panic!("Secret s is not usable") };
     let (id, trusts) = (source.id, source.trusts);
     let copy = Copy { port: Port::Peer, secret: COPY.into(), certificate_of: "s".into(), id, trusts };
-    let write = || kubernetes.act(&key, ClusterAction::PutCertificates(copy.clone()), "m".into());
+    let write = || kubernetes.act(&key, ClusterAction::PutCertificates(copy.clone()), "m".into(), None);
     assert_eq!(write().await, Ok(Outcome::Outdated));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let refused = write().await.unwrap_err().to_string();

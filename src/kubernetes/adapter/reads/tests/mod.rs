@@ -5,8 +5,8 @@ mod defrag;
 mod eviction;
 mod go_takeover;
 mod looks_settled;
+mod outdated;
 mod restore_in_place;
-mod status;
 mod subscribe;
 mod uncached;
 
