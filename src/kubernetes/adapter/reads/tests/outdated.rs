@@ -46,10 +46,10 @@ async fn a_report_is_not_written_to_a_later_edit() {
 async fn no_member_gets_a_later_target() {
     let update =
         ClusterAction::UpdateMember { name: "m".into(), uid: "m-uid".into(), part: Part::Pod, permit: None };
-    for (action, name) in [(update, "m"), (ClusterAction::CreateMember { seed: false }, "n")] {
+    for (action, name) in [(update, "m"), (ClusterAction::CreateMember { seed: false }, "c-x7k2p")] {
         let api = FakeApi::default();
-        let spec =
-            json!({"clusterName": "c", "version": "3.6.16", "initialCluster": "m=x", "clusterToken": "t"});
+        let spec = json!({"clusterName": "c", "version": "3.6.16", "storage": {"size": "1Gi"},
+            "initialCluster": "m=x", "clusterToken": "t"});
         api.put(&format!("{GROUP}/etcdmembers/m"), object("EtcdMember", "m", ["EtcdCluster", "c"], &spec));
         let ((.., before), (kubernetes, key, after)) =
             (read(&api, "3.6.16").await, read(&api, "3.5.35").await);
