@@ -179,7 +179,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
         cluster: ClusterView {
             name: "bench".into(),
             uid: Uid("cluster".into()),
-            resource_version: String::new(),
+            generation: 1,
             deleting: false,
             paused: false,
             refused: vec![],

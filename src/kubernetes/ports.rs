@@ -72,7 +72,7 @@ pub type ActionFuture = BoxFuture<'static, ActionResult>;
 /// Writes to Kubernetes. All of them go through [`crate::access::writer::Writer`].
 pub trait KubeWrites: Send + Sync {
     /// Carries out a cluster action. `member_name` is the name for a member to be created. `target` is the recorded target
-    /// that the action was decided on: no member gets another one.
+    /// that the action was decided on: `CreateMember` and `UpdateMember` apply no other one.
     fn act(
         &self,
         key: &ClusterKey,
@@ -90,12 +90,12 @@ pub trait KubeWrites: Send + Sync {
         accepted: Option<Password>,
     ) -> ActionFuture;
 
-    /// Writes the cluster's status. None if nothing would change. `version` is the resourceVersion that the report was
-    /// computed from: any other one is a conflict.
+    /// Writes the cluster's status. None if nothing would change. `generation` is the one that the report was computed
+    /// from: any other one is a conflict.
     fn write_status(
         &self,
         key: &ClusterKey,
-        version: &str,
+        generation: u64,
         report: &Report,
         now: Time,
     ) -> Option<ActionFuture>;

@@ -212,7 +212,7 @@ impl World {
             let view = ClusterView {
                 name: name.to_owned(),
                 uid: uid.clone(),
-                resource_version: String::new(),
+                generation: 1,
                 deleting: false,
                 paused: false,
                 refused: vec![],

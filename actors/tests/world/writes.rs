@@ -294,7 +294,7 @@ impl KubeWrites for FakeApi {
         self.call("KeepPasswords", key, "", Box::new(|_, _| Ok(Outcome::Outdated)))
     }
 
-    fn write_status(&self, key: &ClusterKey, _: &str, report: &Report, _: Time) -> Option<ActionFuture> {
+    fn write_status(&self, key: &ClusterKey, _: u64, report: &Report, _: Time) -> Option<ActionFuture> {
         self.0.panic_if_injected("SupervisorTurn", &key.name, None);
         let (rv, new) = {
             let state = self.0.lock();

@@ -45,8 +45,8 @@ pub struct ClusterView {
     pub name: String,
     /// The UID, which all owned objects have in their owner reference.
     pub uid: Uid,
-    /// `metadata.resourceVersion`. A status is written only to the version that it was computed from.
-    pub resource_version: String,
+    /// `metadata.generation`.
+    pub generation: u64,
     /// Whether it has a deletionTimestamp.
     pub deleting: bool,
     /// Whether the annotation `reconcile-paused` is set.

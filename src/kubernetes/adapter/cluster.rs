@@ -104,13 +104,13 @@ impl KubeWrites for Kubernetes {
     fn write_status(
         &self,
         key: &ClusterKey,
-        version: &str,
+        generation: u64,
         report: &Report,
         now: Time,
     ) -> Option<ActionFuture> {
         let object = self.stored_cluster(key)?;
         // The watch may have delivered an edit since, and the status would claim its generation.
-        if object.metadata.resource_version.as_deref().unwrap_or_default() != version {
+        if observed::generation(&*object) != generation {
             let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
             return Some(std::future::ready(Err(conflict)).boxed());
         }
@@ -295,8 +295,7 @@ impl Kubernetes {
         }
         // This patch increments the generation if it changes the spec.
         let changes = change.get("spec").is_some();
-        let now = member.metadata.generation.and_then(|n| u64::try_from(n).ok()).unwrap_or_default();
-        let generation = now + u64::from(changes);
+        let generation = observed::generation(&*member) + u64::from(changes);
         if part == Part::Pod && changes {
             change["metadata"]["annotations"][labels::POD_GENERATION] = json!(generation.to_string());
         }

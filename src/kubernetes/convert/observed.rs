@@ -56,7 +56,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
     ClusterView {
         name: object.name_any(),
         uid: uid(object),
-        resource_version: object.resource_version().unwrap_or_default(),
+        generation: generation(object),
         deleting: object.metadata.deletion_timestamp.is_some(),
         paused,
         refused: invalid.chain(damaged).chain(too_large).chain(unchecked_peers(object)).collect(),
@@ -217,8 +217,8 @@ pub fn member(object: &EtcdMember) -> MemberView {
     }
 }
 
-fn generation(member: &EtcdMember) -> u64 {
-    member.metadata.generation.and_then(|n| u64::try_from(n).ok()).unwrap_or_default()
+pub(crate) fn generation(object: &impl kube::Resource) -> u64 {
+    object.meta().generation.and_then(|n| u64::try_from(n).ok()).unwrap_or_default()
 }
 
 /// The Pod of the EtcdMember `owner`.

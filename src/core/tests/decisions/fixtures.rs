@@ -272,7 +272,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         cluster: ClusterView {
             name: "c".into(),
             uid: "u".into(),
-            resource_version: String::new(),
+            generation: 1,
             deleting: false,
             paused: false,
             refused: vec![],

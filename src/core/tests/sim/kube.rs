@@ -233,7 +233,7 @@ impl Server {
         let view = ClusterView {
             name: "c".into(),
             uid: "cluster".into(),
-            resource_version: String::new(),
+            generation: 1,
             deleting: false,
             paused: false,
             refused: vec![],

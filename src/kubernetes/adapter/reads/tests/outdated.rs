@@ -20,10 +20,11 @@ use crate::{
 
 const GROUP: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns";
 
-/// A cache in which this version of etcd is the recorded target, and what a reconcile reads from it.
+/// A cache in which this version of etcd is the recorded target, and what a reconcile reads from it. 3.6.16 comes first.
 async fn read(api: &FakeApi, version: &str) -> (Kubernetes, ClusterKey, Arc<ClusterSituation>) {
     let spec = json!({"version": version, "replicas": 1, "storage": {"size": "1Gi"}});
     let mut cluster = object("EtcdCluster", "c", ["", ""], &spec);
+    cluster["metadata"]["generation"] = json!(if version == "3.6.16" { 1 } else { 2 });
     cluster["status"] = json!({"observed": spec, "clusterToken": "t"});
     api.put(&format!("{GROUP}/etcdclusters/c"), cluster);
     let (kubernetes, key) = over(api).await;
@@ -36,7 +37,7 @@ async fn a_report_is_not_written_to_a_later_edit() {
     let api = FakeApi::default();
     let ((.., before), (kubernetes, key, after)) = (read(&api, "3.6.16").await, read(&api, "3.7.3").await);
     let write = |s: &ClusterSituation| {
-        kubernetes.write_status(&key, &s.cluster.resource_version, &report(s), Time(0)).unwrap()
+        kubernetes.write_status(&key, s.cluster.generation, &report(s), Time(0)).unwrap()
     };
     assert!(matches!(write(&before).await, Err(ApiFailure::Conflict(_))));
     assert_eq!(write(&after).await, Ok(Outcome::Done));
