@@ -28,7 +28,7 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, patch},
-    convert::{adoption, defrag, observed, status, time::to_api},
+    convert::{self, adoption, defrag, observed, status, time::to_api},
     ports::{ActionFuture, ActionResult, ClusterKey, KubeWrites, MemberKey, Outcome},
     resources::{self, NewMember, owners, spec_diff::mounts},
 };
@@ -110,7 +110,7 @@ impl KubeWrites for Kubernetes {
     ) -> Option<ActionFuture> {
         let object = self.stored_cluster(key)?;
         // The watch may have delivered an edit since, and the status would claim its generation.
-        if observed::generation(&*object) != generation {
+        if convert::generation(&*object) != generation {
             let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
             return Some(std::future::ready(Err(conflict)).boxed());
         }
@@ -200,8 +200,7 @@ impl Kubernetes {
     /// The cached EtcdCluster, unless another target has been recorded since the decision. That one may need a step first,
     /// as a downgrade does.
     fn with_target(&self, key: &ClusterKey, target: Option<&spec::Target>) -> Option<Arc<EtcdCluster>> {
-        self.stored_cluster(key)
-            .filter(|cluster| observed::cluster(cluster).recorded.target.as_ref() == target)
+        self.stored_cluster(key).filter(|cluster| observed::cluster_record(cluster).target.as_ref() == target)
     }
 
     async fn create_member(
@@ -295,7 +294,7 @@ impl Kubernetes {
         }
         // This patch increments the generation if it changes the spec.
         let changes = change.get("spec").is_some();
-        let generation = observed::generation(&*member) + u64::from(changes);
+        let generation = convert::generation(&*member) + u64::from(changes);
         if part == Part::Pod && changes {
             change["metadata"]["annotations"][labels::POD_GENERATION] = json!(generation.to_string());
         }

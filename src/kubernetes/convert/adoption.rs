@@ -21,7 +21,7 @@ use serde_json::json;
 use crate::{
     cache::CacheEntry,
     client::owner_refs::is_controlled_by,
-    convert::volume_record,
+    convert::{generation, volume_record},
     resources::{self, BuildError, owners, spec_diff},
 };
 
@@ -141,7 +141,7 @@ pub(crate) fn owned(left: &Leftovers, member: &EtcdMember, cluster: &EtcdCluster
     let bound = resources::data_uid(member).filter(|_| same).unwrap_or_default();
     annotations.insert(labels::ADOPTED.to_owned(), bound.to_owned());
     // A restored object counts its generations from 1 again. No Pod could ever be new enough for these.
-    let now = member.metadata.generation.and_then(|n| u64::try_from(n).ok()).unwrap_or_default();
+    let now = generation(member);
     annotations.retain(|key, value| match key.as_str() {
         labels::POD_GENERATION => value.parse::<u64>().is_ok_and(|generation| generation <= now),
         labels::PERMIT => Permit::from_text(value).is_some_and(|permit| permit.generation <= now),

@@ -38,3 +38,8 @@ pub(crate) fn set_ready(status: Readiness<'_>, ready: bool, failed: bool, reason
     conditions::upsert(status.conditions, conditions::READY, ready.into(), reason, message, generation, now);
     status.follow_ready(failed);
 }
+
+/// `metadata.generation`, as core counts it.
+pub(crate) fn generation(object: &impl kube::Resource) -> u64 {
+    object.meta().generation.and_then(|n| u64::try_from(n).ok()).unwrap_or_default()
+}

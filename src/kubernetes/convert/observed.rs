@@ -25,7 +25,7 @@ use kube::ResourceExt;
 use crate::{
     client::decode::{LARGEST_SPEC, weight},
     convert::{
-        adoption, helper_pod,
+        adoption, generation, helper_pod,
         pod_status::{is_ready, is_running, termination_message, trouble},
         recovery, restore_in_place,
         time::from_api,
@@ -141,7 +141,7 @@ fn damaged_cluster_id(object: &EtcdCluster) -> Option<&str> {
     id.parse::<etcd_operator_core::ids::ClusterId>().is_err().then_some(id)
 }
 
-fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
+pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
     let Some(status) = &object.status else { return ClusterRecord::default() };
     ClusterRecord {
         // An invalid ID is refused in `cluster`, so its absence here triggers nothing.
@@ -215,10 +215,6 @@ pub fn member(object: &EtcdMember) -> MemberView {
             pod_uid,
         },
     }
-}
-
-pub(crate) fn generation(object: &impl kube::Resource) -> u64 {
-    object.meta().generation.and_then(|n| u64::try_from(n).ok()).unwrap_or_default()
 }
 
 /// The Pod of the EtcdMember `owner`.
