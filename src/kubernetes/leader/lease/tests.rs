@@ -113,18 +113,16 @@ async fn two_candidates_are_never_both_valid_whatever_the_api_server_does() {
         }
     });
     let seats = [start(&api, "a"), start(&api, "b"), start(&api, "c")];
-    let mut owned = [0_u32; 3];
-    for _ in 0..60_000 {
+    let (began, mut owned) = (Instant::now(), [0_u32; 3]);
+    // Who takes over is chance, so no fixed length gives each a turn.
+    while began.elapsed() < Duration::from_mins(50) || owned.iter().any(|o| *o <= 100) {
+        assert!(began.elapsed() < Duration::from_hours(24), "not each has had its turn: {owned:?}");
         sleep(Duration::from_millis(50)).await;
         let valid: Vec<usize> =
             (0..3).filter(|i| seats[*i].ownership().is_some_and(|o| o.valid_for(Duration::ZERO))).collect();
         assert!(valid.len() < 2, "{valid:?} own the shard at once");
         valid.iter().for_each(|i| owned[*i] += 1);
     }
-    assert!(
-        owned.iter().all(|o| *o > 100),
-        "each must have had its turn, else this proves little: {owned:?}"
-    );
 }
 
 #[tokio::test(start_paused = true)]
