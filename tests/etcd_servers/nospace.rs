@@ -10,10 +10,7 @@ use etcd_operator_testbed::eventually;
 use crate::server::{Server, etcd, version};
 
 async fn recounted(server: &mut Server) -> u64 {
-    // 3.5 lets go of the pages one commit later, and the compaction's own may still be due.
-    for _ in 0..3 {
-        etcd().recount_free_pages(&[server.target()]).await;
-    }
+    etcd().recount_free_pages(&[server.target()]).await;
     let look = server.until("answers", |look: &Probe| look.status().is_some()).await;
     look.status().unwrap().db_size_in_use
 }
@@ -35,7 +32,14 @@ async fn a_recount_shows_what_a_compaction_has_freed_and_drops_no_history_itself
 
         client.compact(deleted.header().unwrap().revision(), None).await.unwrap();
         server.until_logged("finished scheduled compaction").await;
-        assert!(recounted(&mut server).await < 1 << 18, "{minor}");
+        // 3.5 closes its read transactions in the background, and frees their pages some commits after that. The operator
+        // repeats the recount too. Nothing else commits during the alarm.
+        eventually(&format!("free pages in {minor}"), Duration::from_secs(10), async || {
+            let in_use = recounted(&mut server).await;
+            (in_use < 1 << 18).then_some(()).ok_or(format!("{in_use} bytes in use"))
+        })
+        .await
+        .unwrap();
     }
 }
 
