@@ -1,10 +1,10 @@
 //! API requests that TLS adds to a new cluster, counted in the audit log. `make bench-bringup` measures the time.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_operator_api::EtcdCluster;
-use etcd_operator_testbed::eventually;
+use etcd_operator_testbed::{Requests, eventually};
 use kube::api::PostParams;
 
 use crate::support::{LIMIT, Scene, certificates::Ca, converged::settled, spec, tls};
@@ -12,9 +12,7 @@ use crate::support::{LIMIT, Scene, certificates::Ca, converged::settled, spec, t
 /// Whatever still follows from a bring-up by itself has happened by then.
 const AFTER: Duration = Duration::from_secs(5);
 
-type Counts = BTreeMap<String, usize>;
-
-async fn bring_up(secure: bool) -> Counts {
+async fn bring_up(secure: bool) -> Requests {
     let scene = Scene::new("tls-cost").await;
     let mut cluster = spec::cluster("db", 3);
     if secure {
@@ -33,15 +31,17 @@ async fn bring_up(secure: bool) -> Counts {
         (secret || created) && r.code != 409
     });
     scene.finish().await;
-    counted.counts()
+    counted
 }
 
 /// Status writes are not compared: their number depends on how many steps a busy machine shows, with or without TLS.
 #[tokio::test]
-async fn mutual_tls_adds_two_secrets_and_at_most_four_reads_of_them_to_a_bring_up() {
-    let (plain, mut secure) = tokio::join!(bring_up(false), bring_up(true));
-    assert_eq!(secure.remove("create secrets"), Some(2), "one copy for each port");
-    let reads = secure.remove("get secrets").unwrap_or_default();
-    assert!(reads <= 4, "{reads} reads of Secrets");
-    assert_eq!(secure, plain);
+async fn mutual_tls_adds_two_secrets_to_a_bring_up_and_no_secret_is_read_twice() {
+    let (plain, secure) = tokio::join!(bring_up(false), bring_up(true));
+    let mut others = secure.filter(|r| r.verb != "get").counts();
+    assert_eq!(others.remove("create secrets"), Some(2), "one copy for each port");
+    assert_eq!(others, plain.counts());
+    // The user's three are read. So is a copy if the watch shows it before the response to its creation has arrived.
+    let reads: Vec<_> = secure.iter().filter(|r| r.verb == "get").map(|r| &r.name).collect();
+    assert!((3..=5).contains(&reads.len()) && BTreeSet::from_iter(&reads).len() == reads.len(), "{reads:?}");
 }
