@@ -271,7 +271,17 @@ mod slow {
             if ready == 6 { Ok(()) } else { Err(format!("{ready} Pods are Ready")) }
         };
         eventually("both clusters serve", LIMIT, serve).await.unwrap();
-        assert_eq!(behind(scene, "db-client").await.unwrap(), new);
+        // The Pods come back with their labels, and nothing makes them wait for the operator.
+        let only_new = async || {
+            let pods = scene.pods().await;
+            let labelled = pods.iter().filter(|pod| pod.labels().contains_key(labels::ROLE));
+            let seen = [labelled.map(|pod| pod.name_any()).collect(), behind(scene, "db-client").await?];
+            seen.iter()
+                .all(|names| *names == new)
+                .then_some(())
+                .ok_or(format!("labelled, selected: {seen:?}"))
+        };
+        eventually("the client Service selects only the new cluster", LIMIT, only_new).await.unwrap();
 
         site.delete(&DeleteParams::default()).await;
         site.has([0, 3, 6]).await;

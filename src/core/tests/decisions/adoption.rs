@@ -203,6 +203,16 @@ fn a_member_of_which_only_etcd_knows_gets_an_etcdmember_if_its_address_is_like_t
 }
 
 #[test]
+fn a_pod_whose_patch_fails_keeps_no_other_in_the_client_service() {
+    let mut s = cluster(3, vec![voter(0), voter(1), voter(2)]);
+    let foreign = |n| FormerMember { cluster_id: Some(ClusterId(8)), ..former(n, [Absent, Orphan, Orphan]) };
+    let hide = |name: &str| ClusterAction::RemoveVoterLabel { name: name.into() };
+    s.former = vec![foreign(7), foreign(8)];
+    s.held = hide("m7").non_blocking_key().into_iter().collect();
+    assert_eq!(decide(&s), ClusterDecision::Act(hide("m8")));
+}
+
+#[test]
 fn a_formed_cluster_adopts_its_own_and_hides_the_pods_of_another() {
     let mut s = cluster(3, vec![voter(0), voter(1), voter(2)]);
     s.former = vec![FormerMember { cluster_id: Some(ClusterId(8)), ..former(7, [Absent, Orphan, Orphan]) }];

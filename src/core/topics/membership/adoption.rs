@@ -147,9 +147,9 @@ fn foreign_members(s: &ClusterSituation) -> impl Iterator<Item = &FormerMember> 
 
 /// Takes the Pod of another cluster out of the client Service. Such a Pod appeared after this cluster had formed.
 pub(crate) fn hide_foreign_pods(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let foreign =
-        foreign_members(s).find(|f| f.voter_label && f.pod == Ownership::Orphan && !s.cluster.paused)?;
-    unless_held(s, ClusterAction::RemoveVoterLabel { name: foreign.name.clone() })
+    foreign_members(s)
+        .filter(|f| f.voter_label && f.pod == Ownership::Orphan && !s.cluster.paused)
+        .find_map(|f| unless_held(s, ClusterAction::RemoveVoterLabel { name: f.name.clone() }))
 }
 
 /// The message about what is left of a formed cluster without members. None if no volume is left.
@@ -167,7 +167,7 @@ pub(crate) fn foreign_members_message(s: &ClusterSituation) -> Option<ReasonMess
     let message = || match obstacle(s).filter(|_| s.members.is_empty()) {
         Some(message) => message,
         None => format!(
-            "these objects have this cluster's name, but are not members of the running cluster: {}. The client Service does not select them. To continue with their data instead, take a snapshot, delete this EtcdCluster and the PVCs of its members, which destroys its data, and create it again. Otherwise delete these objects, which destroys their data",
+            "these objects have this cluster's name, but are not members of the running cluster: {}. The operator takes their Pods out of the client Service. To continue with their data instead, take a snapshot, delete this EtcdCluster and the PVCs of its members, which destroys its data, and create it again. Otherwise delete these objects, which destroys their data",
             objects(all.iter().copied())
         ),
     };
