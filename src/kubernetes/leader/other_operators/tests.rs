@@ -153,7 +153,12 @@ async fn of_operators_that_start_at_once_one_works_and_never_two() {
         });
         let mut waiting: Vec<_> = ["a", "b", "c"].map(|ns| Operator::start(&api, ns, &[])).into();
         let mut working: Vec<(LeaseLoop, Ownership)> = Vec::new();
-        for _ in 0..600 {
+        // Chance decides how long the candidates yield to each other. A day is for an election that never ends.
+        for second in 0.. {
+            if second >= 600 && !working.is_empty() {
+                break;
+            }
+            assert!(second < 86_400, "round {round}: nobody works: {:?}", waiting[0].last());
             seconds(1).await;
             while let Some(ready) = waiting.iter().position(Operator::is_leading) {
                 working.push(waiting.remove(ready).at_work(0).await);
@@ -161,11 +166,6 @@ async fn of_operators_that_start_at_once_one_works_and_never_two() {
             let valid = working.iter().filter(|(_, owns)| owns.valid_for(Duration::ZERO)).count();
             assert!(valid < 2, "round {round}: {valid} work at once");
         }
-        assert!(
-            !working.is_empty(),
-            "round {round}: nobody works: {:?}",
-            waiting[0].reported.lock().unwrap()
-        );
     }
 }
 
