@@ -73,7 +73,7 @@ impl SupervisorState {
         if let Some(delay) = self.last_status.delay(&report, now) {
             return delay;
         }
-        let effect = self.context.writes.write_status(&self.key, s.cluster.generation, &report, now);
+        let effect = self.context.writes.write_status(&self.key, &s.cluster, &report, now);
         self.publish_warnings(&report, effect.is_some());
         let Some(effect) = effect else {
             self.status_requeue.idle();

@@ -14,6 +14,7 @@ use etcd_operator_core::{
     spec::Target,
     status::Report,
     time::Time,
+    view::ClusterView,
 };
 use futures::future::BoxFuture;
 
@@ -90,12 +91,12 @@ pub trait KubeWrites: Send + Sync {
         accepted: Option<Password>,
     ) -> ActionFuture;
 
-    /// Writes the cluster's status. None if nothing would change. `generation` is the one that the report was computed
-    /// from: any other one is a conflict.
+    /// Writes the cluster's status. None if nothing would change. `seen` is what the report was computed from: another
+    /// generation or another recorded state is a conflict.
     fn write_status(
         &self,
         key: &ClusterKey,
-        generation: u64,
+        seen: &ClusterView,
         report: &Report,
         now: Time,
     ) -> Option<ActionFuture>;

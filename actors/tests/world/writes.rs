@@ -14,7 +14,7 @@ use etcd_operator_core::{
     spec::Target,
     status::Report,
     time::{Time, timeouts},
-    view::{JoinInstruction, MemberView, ObjectState, PdbState, PodView, PvcView, Restore},
+    view::{ClusterView, JoinInstruction, MemberView, ObjectState, PdbState, PodView, PvcView, Restore},
 };
 use etcd_operator_kubernetes::{
     client::error::ApiFailure,
@@ -294,11 +294,20 @@ impl KubeWrites for FakeApi {
         self.call("KeepPasswords", key, "", Box::new(|_, _| Ok(Outcome::Outdated)))
     }
 
-    fn write_status(&self, key: &ClusterKey, _: u64, report: &Report, _: Time) -> Option<ActionFuture> {
+    fn write_status(
+        &self,
+        key: &ClusterKey,
+        seen: &ClusterView,
+        report: &Report,
+        _: Time,
+    ) -> Option<ActionFuture> {
         self.0.panic_if_injected("SupervisorTurn", &key.name, None);
         let (rv, new) = {
             let state = self.0.lock();
             let shown = state.stores.objects.clusters.get(&key.uid)?;
+            if (shown.view.generation, &shown.view.recorded) != (seen.generation, &seen.recorded) {
+                return Some(Box::pin(std::future::ready(Err(conflict()))));
+            }
             let new = merged(shown.status.as_ref(), report);
             if shown.status.as_ref() == Some(&new) && shown.view.recorded == new.record {
                 return None;

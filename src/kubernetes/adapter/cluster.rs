@@ -15,7 +15,7 @@ use etcd_operator_core::{
     spec::{self, Permit},
     status::Report,
     time::Time,
-    view::Owned,
+    view::{ClusterView, Owned},
 };
 use etcd_operator_failpoints::Failpoint;
 use futures::FutureExt as _;
@@ -104,13 +104,16 @@ impl KubeWrites for Kubernetes {
     fn write_status(
         &self,
         key: &ClusterKey,
-        generation: u64,
+        seen: &ClusterView,
         report: &Report,
         now: Time,
     ) -> Option<ActionFuture> {
         let object = self.stored_cluster(key)?;
-        // The watch may have delivered an edit since, and the status would claim its generation.
-        if convert::generation(&*object) != generation {
+        // The watch may have delivered an edit since, whose generation the status would claim. Or a status write that timed
+        // out, which this one would undo.
+        if convert::generation(&*object) != seen.generation
+            || observed::cluster_record(&object) != seen.recorded
+        {
             let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
             return Some(std::future::ready(Err(conflict)).boxed());
         }

@@ -33,13 +33,17 @@ async fn read(api: &FakeApi, version: &str) -> (Kubernetes, ClusterKey, Arc<Clus
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_report_is_not_written_to_a_later_edit() {
+async fn a_report_is_not_written_to_a_later_edit_or_record() {
     let api = FakeApi::default();
     let ((.., before), (kubernetes, key, after)) = (read(&api, "3.6.16").await, read(&api, "3.7.3").await);
-    let write = |s: &ClusterSituation| {
-        kubernetes.write_status(&key, s.cluster.generation, &report(s), Time(0)).unwrap()
-    };
-    assert!(matches!(write(&before).await, Err(ApiFailure::Conflict(_))));
+    let write =
+        |s: &ClusterSituation| kubernetes.write_status(&key, &s.cluster, &report(s), Time(0)).unwrap();
+    let (mut unedited, mut unrecorded) = ((*after).clone(), (*after).clone());
+    unedited.cluster.generation = before.cluster.generation;
+    unrecorded.cluster.recorded = before.cluster.recorded.clone();
+    for outdated in [unedited, unrecorded] {
+        assert!(matches!(write(&outdated).await, Err(ApiFailure::Conflict(_))));
+    }
     assert_eq!(write(&after).await, Ok(Outcome::Done));
 }
 
