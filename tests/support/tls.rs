@@ -136,9 +136,9 @@ pub fn etcdctl() -> Vec<String> {
 }
 
 /// The Secrets that a cluster names once it has TLS.
-const SERVER: &str = "server";
-const OPERATOR: &str = "operator";
-const PEER: &str = "peer";
+pub const SERVER: &str = "server";
+pub const OPERATOR: &str = "operator";
+pub const PEER: &str = "peer";
 /// The Secret with the password of root, for all clusters of a test.
 const ROOT: &str = "root-password";
 

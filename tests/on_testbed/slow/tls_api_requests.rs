@@ -42,6 +42,10 @@ async fn mutual_tls_adds_two_secrets_to_a_bring_up_and_no_secret_is_read_twice()
     assert_eq!(others.remove("create secrets"), Some(2), "one copy for each port");
     assert_eq!(others, plain.counts());
     // The user's three are read. So is a copy if the watch shows it before the response to its creation has arrived.
-    let reads: Vec<_> = secure.iter().filter(|r| r.verb == "get").map(|r| &r.name).collect();
-    assert!((3..=5).contains(&reads.len()) && BTreeSet::from_iter(&reads).len() == reads.len(), "{reads:?}");
+    let reads: Vec<_> = secure.iter().filter(|r| r.verb == "get").map(|r| r.name.as_str()).collect();
+    assert_eq!(BTreeSet::from_iter(&reads).len(), reads.len(), "{reads:?}");
+    let of_user = reads.iter().filter(|name| !name.contains("-copy-")).map(|name| (*name).to_owned());
+    let issued = [tls::SERVER, tls::OPERATOR, tls::PEER].map(|name| format!("db-{name}"));
+    assert_eq!(BTreeSet::from_iter(of_user), BTreeSet::from(issued));
+    assert!(reads.len() <= 5, "{reads:?}");
 }
