@@ -26,7 +26,10 @@ async fn a_recount_shows_what_a_compaction_has_freed_and_drops_no_history_itself
         }
         let deleted = client.delete("key", Some(DeleteOptions::new().with_prefix())).await.unwrap();
 
-        assert!(recounted(&mut server).await > 1 << 20, "{minor}");
+        // 3.5 would show freed pages only some commits later.
+        for _ in 0..3 {
+            assert!(recounted(&mut server).await > 1 << 20, "{minor}");
+        }
         let first = client.get("key-0", Some(GetOptions::new().with_revision(2))).await.unwrap();
         assert_eq!(first.count(), 1, "{minor}");
 
