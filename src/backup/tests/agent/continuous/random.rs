@@ -93,7 +93,8 @@ async fn restores_equal_reads(minor: &str) {
 
     let wanted = number("RESTORES").unwrap_or(3) as usize;
     let sampled = rand::seq::index::sample(&mut work.rng, STEPS, wanted).into_vec();
-    let mut reads = Vec::new();
+    // Revision 1 is the empty store. Chance would seldom choose it.
+    let mut reads = vec![(1, Vec::new())];
     for step in 0..STEPS {
         let _ = work.step(&mut client).await;
         if sampled.contains(&step) {
