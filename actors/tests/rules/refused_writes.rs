@@ -101,3 +101,13 @@ async fn a_learner_without_progress_is_named_after_a_minute() {
     world.release(&learner);
     world.until_settled("c", 2, secs(180)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn conflicts_keep_no_foreign_pod_in_the_client_service_until_the_resync() {
+    let world = World::with_formed(3).await;
+    world.run_for(secs(60)).await;
+    world.fault(&["RemoveVoterLabel"], 4, Fault::Api(ApiFailure::Conflict("the kubelet wrote".into())));
+    world.at(|s| s.foreign_pods.extend(["c-old-a", "c-old-b", "c-old-c"].map(Into::into)));
+    world.touch("c");
+    world.until("none is selected", secs(1), |w| w.at(|s| s.foreign_pods.is_empty())).await;
+}

@@ -74,6 +74,10 @@ fn seen(
             let all = if is_nobody(&of.uid) && m.stays() { Ownership::Orphan } else { Ownership::Taken };
             former_member(&m.name, all)
         });
+    let foreign = state
+        .foreign_pods
+        .iter()
+        .map(|name| FormerMember { member: Ownership::Absent, ..former_member(name, Ownership::Orphan) });
     ObservedCluster {
         cluster: shown(filled, cluster),
         objects: Owned::OF_CLUSTER.iter().map(|o| (*o, object(o))).collect::<BTreeMap<_, _>>(),
@@ -81,7 +85,7 @@ fn seen(
         pdb_refuses: stores.objects.budgets.get(&key.uid).is_some_and(|budget| budget.refuses),
         metadata_drift: metadata_drift(state, &key.name),
         members: if filled { seen_members.collect() } else { vec![] },
-        former: former.collect(),
+        former: former.chain(foreign).collect(),
     }
 }
 

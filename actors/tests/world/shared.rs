@@ -8,7 +8,11 @@ use std::{
 
 use etcd_operator_actors::{Clock, OperatorMsg, Waker, WorkQueue};
 use etcd_operator_core::{
-    ids::Uid, kinds::defrag::DefragView, observed::ObservedCluster, time::Time, view::Owned,
+    ids::{MemberName, Uid},
+    kinds::defrag::DefragView,
+    observed::ObservedCluster,
+    time::Time,
+    view::Owned,
 };
 use etcd_operator_kubernetes::ports::ClusterKey;
 use rand::{SeedableRng, rngs::StdRng};
@@ -74,6 +78,8 @@ pub(crate) struct State {
     pub(crate) leased_until: Option<Time>,
     /// Objects whose metadata somebody else rewrites at once, by the name of their cluster or member.
     pub(crate) rewritten: BTreeSet<(String, Owned)>,
+    /// Pods of another etcd cluster that the client Service of the one cluster selects.
+    pub(crate) foreign_pods: BTreeSet<MemberName>,
     /// EtcdDefrags of the one cluster that has some.
     pub(crate) defrags: Vec<DefragView>,
     /// The EtcdSnapshot that is being read from a member.
@@ -110,6 +116,7 @@ impl Shared {
             guards: 0,
             leased_until: None,
             rewritten: BTreeSet::new(),
+            foreign_pods: BTreeSet::new(),
             defrags: vec![],
             snapshot: None,
             seen: BTreeMap::new(),

@@ -272,9 +272,16 @@ impl KubeWrites for FakeApi {
                 };
                 self.call("AdoptMember", key, member.as_str(), Box::new(change))
             }
+            ClusterAction::RemoveVoterLabel { name } => {
+                let pod = name.clone();
+                let change = move |state: &mut State, _| {
+                    state.foreign_pods.remove(&pod);
+                    Ok(Outcome::Done)
+                };
+                self.call("RemoveVoterLabel", key, name.as_str(), Box::new(change))
+            }
             // No cluster of these tests has any.
             ClusterAction::PutCertificates(_)
-            | ClusterAction::RemoveVoterLabel { .. }
             | ClusterAction::Sign(..)
             | ClusterAction::CloseService { .. }
             | ClusterAction::OpenService
