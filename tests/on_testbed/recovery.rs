@@ -14,7 +14,9 @@ use kube::api::{DeleteParams, ListParams};
 use crate::support::converged::{converged, wait_condition, wait_condition_within};
 use crate::support::history::History;
 use crate::support::identity::{identities, pod};
-use crate::support::{LIMIT, Scene, data_dir, etcd, failpoint_chain, membership_log, snapshots, spec, tls};
+use crate::support::{
+    LIMIT, SETTLE, Scene, data_dir, etcd, failpoint_chain, membership_log, snapshots, spec, tls,
+};
 
 /// Longer than the pause between two looks at a cluster for which there is nothing to do.
 const QUIET: Duration = Duration::from_secs(35);
@@ -129,7 +131,9 @@ async fn comes_back(version: &str) {
     assert_eq!(recovery.revision_not_raised, None);
     let new = etcd::ask(&scene, name, &["put", "new", "1"]).await.unwrap();
     assert!(new["header"]["revision"].as_i64() > Some(1_000_000_000), "{new}");
-    etcd::same_data_everywhere(&scene, name).await.unwrap();
+    // The put needed only two members.
+    let same = async || etcd::same_data_everywhere(&scene, name).await;
+    eventually("the same data on every member", SETTLE, same).await.unwrap();
 
     let now = identities(&scene).await;
     assert_eq!(now[survivor], before[survivor], "the survivor is the same member on the same volume");

@@ -1,7 +1,7 @@
 //! Volumes that grow, volumes that cannot, and volumes that are replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use etcd_operator_api::conditions;
 use etcd_operator_testbed::eventually;
@@ -17,8 +17,8 @@ use crate::support::rollout::Rollout;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, etcd, membership_log, spec};
 
-/// Longer than the pause before a volume that was refused is asked for again.
-const QUIET: Duration = Duration::from_secs(70);
+/// The shortest time before a refused expansion is retried. The retry comes with the first reconcile after it.
+const GROW_AGAIN: Duration = Duration::from_secs(60);
 
 fn size(size: &str) -> Value {
     json!({"spec": {"storage": {"size": size}}})
@@ -166,13 +166,12 @@ mod slow {
         let asked = || {
             scene.requests().filter(|r| r.verb == "patch" && r.resource == "persistentvolumeclaims").total()
         };
-        let (before, clusters) = (asked(), scene.history().await);
-        tokio::time::sleep(QUIET).await;
-        assert!(
-            (before + 1..=before + 2).contains(&asked()),
-            "it is asked for now and then: {before}, {}",
-            asked()
-        );
+        let (since, before, clusters) = (Instant::now(), asked(), scene.history().await);
+        tokio::time::sleep(GROW_AGAIN).await;
+        let retried = async || (asked() > before).then_some(()).ok_or("no new request".to_owned());
+        eventually("a retry of the expansion", LIMIT, retried).await.unwrap();
+        let (retries, time) = (asked() - before, since.elapsed());
+        assert!(retries as u64 <= 1 + time.as_secs() / GROW_AGAIN.as_secs(), "{retries} retries in {time:?}");
         let other = clusters.first(|cluster| {
             let status = cluster.status_or_default();
             conditions::find(&status.conditions, conditions::DEGRADED)

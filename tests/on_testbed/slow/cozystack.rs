@@ -182,6 +182,11 @@ impl Tenant {
     async fn take_over(&mut self) {
         let before = pods(&self.scene).await;
         self.scene.start(&[snapshots::IMAGE]).await;
+        // The Go operator's status looks settled too, but has no such field.
+        let is_ours = async || {
+            self.scene.get("etcd").await.status_or_default().drift.ok_or("no status.drift".to_owned())
+        };
+        eventually("a status of this operator", LIMIT, is_ours).await.unwrap();
         settled(&self.scene, "etcd", 3).await;
         self.kubectl("get etcdcluster,etcdmember,pod").await;
         assert_eq!(pods(&self.scene).await, before, "a Pod was restarted, ended or made");
