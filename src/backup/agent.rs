@@ -72,7 +72,8 @@ pub fn main() -> ExitCode {
             runtime.block_on(restore).map_or_else(failed_as_text, restored)
         }
         other => fail(&format!(
-            "{other:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, verify-snapshot, raise-revision, install-tools and restore-agent"
+            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, verify-snapshot, raise-revision, install-tools and restore-agent",
+            other.unwrap_or_default()
         )),
     }
 }
