@@ -171,34 +171,12 @@ fn go_seconds(text: &str) -> Option<f64> {
     }
 }
 
-/// The cluster's DNS domain, from the search path in a Pod's resolv.conf.
-pub(crate) fn domain_of(resolv_conf: &str) -> String {
-    let searched = resolv_conf.lines().filter_map(|line| line.trim().strip_prefix("search")).next_back();
-    let domain =
-        searched.into_iter().flat_map(str::split_whitespace).find_map(|name| name.strip_prefix("svc."));
-    domain
-        .map(|domain| domain.trim_end_matches('.'))
-        .filter(|domain| !domain.is_empty())
-        .unwrap_or("cluster.local")
-        .to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn parse(args: &[&str]) -> Args {
         Args::try_parse_from(std::iter::once("etcd-operator").chain(args.iter().copied())).unwrap()
-    }
-
-    #[test]
-    fn the_cluster_domain_is_that_of_the_resolver() {
-        let pod =
-            "nameserver 10.96.0.10\nsearch ns.svc.example.org svc.example.org example.org\noptions ndots:5\n";
-        assert_eq!(domain_of(pod), "example.org");
-        for elsewhere in ["", "search", "nameserver 1.1.1.1\nsearch lan\n"] {
-            assert_eq!(domain_of(elsewhere), "cluster.local", "{elsewhere:?}");
-        }
     }
 
     #[test]

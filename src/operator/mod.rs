@@ -1,6 +1,7 @@
 //! The operator process: flags, logging, HTTP routes, and the wiring of the other crates.
 
 pub(crate) mod args;
+pub(crate) mod cluster_domain;
 pub(crate) mod command_line;
 pub(crate) mod etcd;
 pub(crate) mod http;

@@ -34,7 +34,8 @@ use tokio::{
 };
 
 use super::{
-    args::{Args, domain_of},
+    args::Args,
+    cluster_domain::domains,
     http::{self, Ready},
     listen::listen,
     manager::{Manager, ManagerError},
@@ -169,14 +170,12 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         Some(image) => Some(image),
         None => own_image(&Reader::new(api.clone(), calls.clone())).await,
     };
-    let cluster_domain = cluster_domain.unwrap_or_else(|| {
-        // Outside a Pod the file names no cluster domain, or does not exist.
-        domain_of(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
-    });
+    let (cluster_domain, resolver_domain) = domains(cluster_domain);
     let settings = PodSettings {
         image_repository: etcd_image_repository,
         operator_image: image,
         cluster_domain,
+        resolver_domain,
         certificate_lifetime: self_signed_lifetime,
     };
     ready.unless({

@@ -300,8 +300,8 @@ pub struct TlsView {
     pub may_turn_off: Vec<Port>,
     /// The SANs of which the peer certificate needs one, if peer TLS is being turned on and it has none of them.
     pub peer_lacks: Option<String>,
-    /// Fingerprints of the peer certificates with a SAN that may resolve to members, if the operator's cluster domain is
-    /// right.
+    /// Fingerprints of the peer certificates with a SAN that may resolve to members, if `--cluster-domain` or the operator's
+    /// resolv.conf is right.
     pub peer_in_dns: Vec<String>,
     /// Fingerprints of former client CAs whose trust ends now (annotation `distrust-ca`).
     pub distrusted: Vec<String>,

@@ -217,7 +217,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             let users = users::view(cluster, get);
             let mut tls = tls::view(cluster, get);
             tls.peer_lacks = tls::peer_lacks(cluster, &settings.cluster_domain, get);
-            tls::in_domain(&mut tls, cluster, &settings.cluster_domain);
+            tls::in_domain(&mut tls, cluster, settings);
             for (port, view) in [(Port::Client, &mut tls.client), (Port::Peer, &mut tls.peer)] {
                 if let Some(view) = view {
                     view.issuer = issuer(cached, cluster, port, settings);

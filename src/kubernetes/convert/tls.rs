@@ -24,7 +24,7 @@ use crate::{
         x509::{self, fingerprints},
     },
     resources::{
-        BuildError,
+        BuildError, PodSettings,
         certificate::dns_names,
         owners::{is_of, is_of_cluster},
         secret,
@@ -135,11 +135,15 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> TlsView {
 }
 
 /// Adds what depends on the cluster domain.
-pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, domain: &str) {
+pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, settings: &PodSettings) {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let domain = domain.trim_end_matches('.').to_ascii_lowercase();
+    // The flag or resolv.conf may be wrong. A SAN in either domain counts as working, so the operator does not overwrite it.
+    let domains = [&settings.cluster_domain].into_iter().chain(&settings.resolver_domain);
+    let domains: BTreeSet<String> =
+        domains.map(|one| one.trim_end_matches('.').to_ascii_lowercase()).collect();
     if let Some(client) = &mut view.client {
-        client.hosts = dns_names(CertificateKind::Server, &name, &namespace, &domain);
+        let hosts = |domain: &String| dns_names(CertificateKind::Server, &name, &namespace, domain);
+        client.hosts = domains.iter().flat_map(hosts).collect();
         client.hosts.retain(|host| host != "localhost");
     }
     let Some(peer) = &view.peer else { return };
@@ -147,7 +151,8 @@ pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, domain: &str)
     let may_work = |san: &String| {
         let found = |domain| peer_sans::check(std::slice::from_ref(san), &name, &namespace, domain);
         // A SAN that matches only if any domain counts is for another cluster domain.
-        found(Some(&domain)) == SanMatch::Yes || found(None) == SanMatch::Maybe
+        domains.iter().any(|domain| found(Some(domain.as_str())) == SanMatch::Yes)
+            || found(None) == SanMatch::Maybe
     };
     let is_found =
         |one: &&Certificates| by_name(cluster.spec.options.as_ref()) || one.names.iter().any(may_work);

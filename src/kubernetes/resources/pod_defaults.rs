@@ -39,6 +39,8 @@ pub struct PodSettings {
     pub operator_image: Option<String>,
     /// The DNS domain of the Kubernetes cluster, for SANs.
     pub cluster_domain: String,
+    /// The cluster domain in the operator's resolv.conf, which `--cluster-domain` may contradict.
+    pub resolver_domain: Option<String>,
     /// The lifetime of self-signed certificates.
     pub certificate_lifetime: Duration,
 }
@@ -49,6 +51,7 @@ impl Default for PodSettings {
             image_repository: "quay.io/coreos/etcd".to_owned(),
             operator_image: None,
             cluster_domain: "cluster.local".to_owned(),
+            resolver_domain: None,
             certificate_lifetime: Duration::from_secs(90 * 24 * 3600),
         }
     }

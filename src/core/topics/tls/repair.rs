@@ -98,7 +98,7 @@ fn is_in_dns(s: &ClusterSituation, peer: &Certificates) -> bool {
     s.cluster.tls.peer_in_dns.contains(&peer.id)
 }
 
-/// DNS names are only as right as `--cluster-domain`, so a rejection by peers counts for more.
+/// DNS names are only as right as `--cluster-domain` or resolv.conf, so a rejection by peers counts for more.
 fn has_right_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     is_in_dns(s, source) && !s.cluster.recorded.rejected.iter().any(|one| one.by_peers && one.id == source.id)
 }
@@ -116,7 +116,7 @@ fn fails_to_serve(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 /// Whether a member is stuck, and the spec's peer certificate has a SAN that members need and lack. Members that refuse each
-/// other cannot test a new certificate. So the operator goes by its cluster domain, or by the annotation force-certificate.
+/// other cannot test a new certificate. So the operator goes by the cluster domain, or by the annotation force-certificate.
 fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let tls = &s.cluster.tls;
     let Some(view) = &tls.peer else { return false };

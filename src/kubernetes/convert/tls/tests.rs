@@ -144,11 +144,24 @@ fn the_cluster_domain_says_which_certificates_peers_find_and_which_names_clients
     };
     let both =
         cluster(json!({"peer": {"secretRef": {"name": "s"}}, "client": {"serverSecretRef": {"name": "s"}}}));
-    let mut tls = view(&both, get);
-    in_domain(&mut tls, &both, "cozy.local.");
-    let Source::Usable(source) = tls.peer.unwrap().source else { panic!("a canary decides") };
-    assert_eq!(tls.peer_in_dns, [source.id]);
-    assert!(tls.client.unwrap().hosts.contains(&"db-client.ns.svc.cozy.local".to_owned()));
+    for (resolver, copy_works) in [(None, false), (Some("cozy.local"), false), (Some("Cluster.local"), true)]
+    {
+        let settings = PodSettings {
+            cluster_domain: "cozy.local.".into(),
+            resolver_domain: resolver.map(Into::into),
+            ..PodSettings::default()
+        };
+        let mut tls = view(&both, get);
+        in_domain(&mut tls, &both, &settings);
+        let peer = tls.peer.unwrap();
+        let Source::Usable(source) = peer.source else { panic!("a canary decides") };
+        let copy = peer.copies["db-peer-copy-a"].as_ref().unwrap();
+        assert!(tls.peer_in_dns.contains(&source.id));
+        assert_eq!(tls.peer_in_dns.contains(&copy.id), copy_works, "{resolver:?}");
+        let hosts = tls.client.unwrap().hosts;
+        assert!(hosts.contains(&"db-client.ns.svc.cozy.local".to_owned()));
+        assert_eq!(hosts.contains(&"db-client.ns.svc.cluster.local".to_owned()), copy_works, "{resolver:?}");
+    }
 }
 
 #[test]
