@@ -123,6 +123,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     // new Pod is ready.
     let ready = Ready::default();
     let mut servers = serve(&health_probe_bind_address, &metrics_bind_address, &ready, registry)?;
+    let (cluster_domain, resolver_domain) = domains(cluster_domain);
     let shutdown = shutdown_signal().map_err(RunError::Signal)?.shared();
 
     let namespaces: Vec<String> =
@@ -170,7 +171,6 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         Some(image) => Some(image),
         None => own_image(&Reader::new(api.clone(), calls.clone())).await,
     };
-    let (cluster_domain, resolver_domain) = domains(cluster_domain);
     let settings = PodSettings {
         image_repository: etcd_image_repository,
         operator_image: image,
