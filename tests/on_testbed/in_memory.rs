@@ -25,7 +25,7 @@ fn in_memory(replicas: i32) -> EtcdCluster {
 }
 
 /// Waits until the member of this name is gone.
-async fn gone(scene: &Scene, name: &str) {
+pub(crate) async fn gone(scene: &Scene, name: &str) {
     eventually(&format!("{name} gone"), LIMIT, async || {
         let now = identities(scene).await;
         if now.contains_key(name) { Err(format!("{now:?}")) } else { Ok(()) }

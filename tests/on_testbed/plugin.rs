@@ -11,6 +11,7 @@ use etcd_operator_testbed::eventually;
 use kube::ResourceExt as _;
 
 use crate::auth;
+use crate::in_memory::gone;
 use crate::support::converged::converged;
 use crate::support::rollout::Rollout;
 use crate::support::shell::sh;
@@ -105,8 +106,9 @@ async fn every_command(scene: Scene) -> String {
         let allowed = if command.starts_with("doctor") { 2 } else { 0 };
         assert!(result.unwrap() <= allowed, "{command}: {text}");
         if command.starts_with("replace-member") {
+            // The cluster's generation does not change, so its former status would pass for settled.
+            gone(&scene, &member).await;
             converged(&scene, "db", 3, LIMIT).await;
-            assert!(scene.members().await.iter().all(|m| m.name_any() != member), "{member} is still there");
         }
         if let Some(roll) = roll {
             eventually("all on the way out", LIMIT, async || match roll.restarted() {
