@@ -138,11 +138,10 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> TlsView {
 pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, settings: &PodSettings) {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
     // The flag or resolv.conf may be wrong. A SAN in either domain counts as working, so the operator does not overwrite it.
-    let domains = [&settings.cluster_domain].into_iter().chain(&settings.resolver_domain);
-    let domains: BTreeSet<String> =
-        domains.map(|one| one.trim_end_matches('.').to_ascii_lowercase()).collect();
+    let mut domains = BTreeSet::from([settings.cluster_domain.as_str()]);
+    domains.extend(settings.resolver_domain.as_deref());
     if let Some(client) = &mut view.client {
-        let hosts = |domain: &String| dns_names(CertificateKind::Server, &name, &namespace, domain);
+        let hosts = |domain: &&str| dns_names(CertificateKind::Server, &name, &namespace, domain);
         client.hosts = domains.iter().flat_map(hosts).collect();
         client.hosts.retain(|host| host != "localhost");
     }
@@ -151,8 +150,7 @@ pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, settings: &Po
     let may_work = |san: &String| {
         let found = |domain| peer_sans::check(std::slice::from_ref(san), &name, &namespace, domain);
         // A SAN that matches only if any domain counts is for another cluster domain.
-        domains.iter().any(|domain| found(Some(domain.as_str())) == SanMatch::Yes)
-            || found(None) == SanMatch::Maybe
+        domains.iter().any(|domain| found(Some(*domain)) == SanMatch::Yes) || found(None) == SanMatch::Maybe
     };
     let is_found =
         |one: &&Certificates| by_name(cluster.spec.options.as_ref()) || one.names.iter().any(may_work);
@@ -171,10 +169,9 @@ pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl GetSecre
     let secret = cluster.spec.tls.as_ref()?.peer_secret(&name)?;
     let SecretState::Present(content) = get(&secret) else { return None };
     let found = read(&content, Purpose { server: false, client: false }, &[]).ok()?;
-    let domain = domain.trim_end_matches('.').to_ascii_lowercase();
     let service = format!("{}.{namespace}.svc", names::headless_service(&name));
     let checked = !by_name(cluster.spec.options.as_ref()) && !is_alone(cluster);
-    (checked && check_peer_sans(cluster, &found, Some(&domain)) != SanMatch::Yes)
+    (checked && check_peer_sans(cluster, &found, Some(domain)) != SanMatch::Yes)
         .then(|| format!("{service} or *.{service}.{domain}"))
 }
 

@@ -37,7 +37,7 @@ pub struct PodSettings {
     pub image_repository: String,
     /// The operator's own image, which restores snapshots.
     pub operator_image: Option<String>,
-    /// The DNS domain of the Kubernetes cluster, for SANs.
+    /// The DNS domain of the Kubernetes cluster, for SANs: in lower case, without a final dot.
     pub cluster_domain: String,
     /// The cluster domain in the operator's resolv.conf, which `--cluster-domain` may contradict.
     pub resolver_domain: Option<String>,

@@ -97,7 +97,7 @@ fn only_ports_that_the_annotation_names_may_lose_tls() {
 fn a_peer_certificate_is_checked_against_the_cluster_domain() {
     let secret = present(data(&ca(), &[MEMBERS, LONG], &[]), None);
     let lacks = |domain: &str| peer_lacks(&peers(), domain, |_| secret.clone());
-    assert_eq!(lacks("Cluster.Local."), None);
+    assert_eq!(lacks("cluster.local"), None);
     assert_eq!(lacks("example.org").as_deref(), Some("db.ns.svc or *.db.ns.svc.example.org"));
 }
 
@@ -144,10 +144,10 @@ fn the_cluster_domain_says_which_certificates_peers_find_and_which_names_clients
     };
     let both =
         cluster(json!({"peer": {"secretRef": {"name": "s"}}, "client": {"serverSecretRef": {"name": "s"}}}));
-    for (resolver, copy_works) in [(None, false), (Some("cozy.local"), false), (Some("Cluster.local"), true)]
+    for (resolver, copy_works) in [(None, false), (Some("cozy.local"), false), (Some("cluster.local"), true)]
     {
         let settings = PodSettings {
-            cluster_domain: "cozy.local.".into(),
+            cluster_domain: "cozy.local".into(),
             resolver_domain: resolver.map(Into::into),
             ..PodSettings::default()
         };
@@ -156,8 +156,8 @@ fn the_cluster_domain_says_which_certificates_peers_find_and_which_names_clients
         let peer = tls.peer.unwrap();
         let Source::Usable(source) = peer.source else { panic!("a canary decides") };
         let copy = peer.copies["db-peer-copy-a"].as_ref().unwrap();
-        assert!(tls.peer_in_dns.contains(&source.id));
-        assert_eq!(tls.peer_in_dns.contains(&copy.id), copy_works, "{resolver:?}");
+        let working = if copy_works { vec![copy.id.clone(), source.id] } else { vec![source.id] };
+        assert_eq!(tls.peer_in_dns, working, "{resolver:?}");
         let hosts = tls.client.unwrap().hosts;
         assert!(hosts.contains(&"db-client.ns.svc.cozy.local".to_owned()));
         assert_eq!(hosts.contains(&"db-client.ns.svc.cluster.local".to_owned()), copy_works, "{resolver:?}");
