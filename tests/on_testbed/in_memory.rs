@@ -10,7 +10,7 @@ use kube::api::DeleteParams;
 
 use crate::support::converged::{REPLACED, converged, wait_condition};
 use crate::support::history::History;
-use crate::support::identity::{identities, pod};
+use crate::support::identity::{gone, identities, pod};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, etcd, frozen, membership_log, spec};
 
@@ -22,16 +22,6 @@ fn in_memory(replicas: i32) -> EtcdCluster {
             ..StorageSpec::default()
         };
     })
-}
-
-/// Waits until the member of this name is gone.
-pub(crate) async fn gone(scene: &Scene, name: &str) {
-    eventually(&format!("{name} gone"), LIMIT, async || {
-        let now = identities(scene).await;
-        if now.contains_key(name) { Err(format!("{now:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
 }
 
 #[tokio::test]

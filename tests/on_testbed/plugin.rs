@@ -11,8 +11,8 @@ use etcd_operator_testbed::eventually;
 use kube::ResourceExt as _;
 
 use crate::auth;
-use crate::in_memory::gone;
 use crate::support::converged::converged;
+use crate::support::identity::gone;
 use crate::support::rollout::Rollout;
 use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, VERSION, spec, tls};

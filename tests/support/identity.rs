@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::Scene;
+use super::{LIMIT, Scene};
 
 /// One member: its EtcdMember's UID, its ID in etcd, and the UID of the PVC with its data.
 pub type Identity = [Option<String>; 3];
@@ -19,6 +20,16 @@ pub async fn identities(scene: &Scene) -> BTreeMap<String, Identity> {
             (m.name_any(), [m.uid(), status.member_id, status.pvc_uid])
         })
         .collect()
+}
+
+/// Waits until the member of this name is gone.
+pub async fn gone(scene: &Scene, name: &str) {
+    eventually(&format!("{name} gone"), LIMIT, async || {
+        let now = identities(scene).await;
+        if now.contains_key(name) { Err(format!("{now:?}")) } else { Ok(()) }
+    })
+    .await
+    .unwrap();
 }
 
 /// The UID of the Pod of this name; none if there is none, or one that is on its way out.
