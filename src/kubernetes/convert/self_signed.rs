@@ -72,7 +72,7 @@ pub(crate) fn view(
         _ => Vec::new(),
     };
     let certificates = certificates.iter().map(|of| {
-        let hosts = hosts(cluster, *of, settings);
+        let hosts = hosts(cluster, *of, &settings.cluster_domain);
         let read = |content: &SecretData| {
             // IP SANs are not checked, because they never change.
             let hosts: Vec<String> =
@@ -137,9 +137,9 @@ fn purpose(of: CertificateKind) -> Purpose {
     Purpose { server: of != CertificateKind::OperatorClient, client: true }
 }
 
-fn hosts(cluster: &EtcdCluster, of: CertificateKind, settings: &PodSettings) -> Vec<String> {
+fn hosts(cluster: &EtcdCluster, of: CertificateKind, domain: &str) -> Vec<String> {
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let names = certificate::dns_names(of, &name, &namespace, &settings.cluster_domain);
+    let names = certificate::dns_names(of, &name, &namespace, domain);
     names.into_iter().chain((of == CertificateKind::Server).then(|| "127.0.0.1".to_owned())).collect()
 }
 
@@ -200,11 +200,12 @@ pub(crate) fn sign(
         IssuanceStep::Certificate(of) => {
             let Some((signer, _)) = there.as_ref().and_then(|there| signer(there)) else { return Ok(None) };
             let (certificate, key) = (value(TLS_CRT), value(TLS_KEY));
-            // The operator may be wrong about the cluster domain by now, so no SAN is dropped.
-            let mut hosts = hosts(cluster, of, settings);
+            // The operator may be wrong about the cluster domain, so it adds the resolver's and drops no SAN.
+            let of_resolver = settings.resolver_domain.iter().flat_map(|domain| hosts(cluster, of, domain));
+            let mut hosts = hosts(cluster, of, &settings.cluster_domain);
             let former = own(&secret(owner.name, of))
                 .and_then(|former| x509::leaf(&former, Purpose::default(), &[]).ok());
-            for name in former.into_iter().flat_map(|former| former.names) {
+            for name in of_resolver.chain(former.into_iter().flat_map(|former| former.names)) {
                 if !hosts.contains(&name) {
                     hosts.push(name);
                 }

@@ -125,6 +125,19 @@ fn another_cluster_domain_has_certificates_signed_again_by_the_same_ca() {
 }
 
 #[test]
+fn a_new_certificate_also_works_in_the_domain_of_the_resolver() {
+    let mut world = World::new();
+    world.settings.resolver_domain = Some("cozy.local".into());
+    world.settle(9_000 * HOUR);
+    for (domain, works) in [("cluster.local", true), ("cozy.local", true), ("x.test", false)] {
+        let lacks = tls::peer_lacks(&world.cluster, domain, |name| world.get(name));
+        assert_eq!(lacks.is_none(), works, "{domain}");
+    }
+    world.settings.resolver_domain = Some("x.test".into());
+    assert_eq!(world.settle(9_001 * HOUR), 0, "new SANs would restart a member");
+}
+
+#[test]
 fn an_operator_that_is_wrong_about_the_cluster_domain_drops_no_san() {
     let mut world = World::new();
     let names = |world: &World, port| {
