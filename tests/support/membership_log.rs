@@ -3,11 +3,12 @@
 //! The member that was asked for a configuration change logs "applied a configuration change through raft" once the
 //! change is applied, so that line is there once for each change, on one member. It logs the same line for an addition
 //! that turned out to be one learner too many, and changes nothing: no member then says "added member". And a member
-//! that ends, by a removal or by force, may take its log with it, and one whose client has gone writes no such line:
+//! that ends, by a removal or by force, may take its log with it, and one whose client has gone may write no such line:
 //! every other one then says "added member", "promote member" or "removed member", when it gets to it.
 
 use std::collections::BTreeMap;
 
+use etcd_operator_core::etcd::EtcdFailure;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -28,6 +29,16 @@ struct Sent {
     at: Timestamp,
     subject: Subject,
     outcome: Option<(Timestamp, String)>,
+}
+
+impl Sent {
+    /// When the operator learned the result. After an ambiguous outcome, etcd may still apply the change.
+    fn answered(&self) -> Option<Timestamp> {
+        let (at, outcome) = self.outcome.as_ref()?;
+        let ambiguous = outcome.starts_with(&EtcdFailure::Ambiguous(String::new()).to_string());
+        // The removal of a leader goes on at once if a probe shows that the leadership has moved.
+        (!ambiguous || self.subject.0 == "move-leader").then_some(*at)
+    }
 }
 
 /// A change that etcd applied.
@@ -65,7 +76,9 @@ pub fn check(scene: &Scene, strangers: &[&str]) -> Counts {
 /// What does not match.
 pub fn check_cluster(scene: &Scene, cluster: &str, strangers: &[&str]) -> Result<Counts, String> {
     let prefix = format!("{cluster}-");
-    verify(&scene.operator_log(), &scene.logs.of(&prefix), strangers, &prefix)
+    // First, so that the operator's log has every change that these have.
+    let pods = scene.logs.of(&prefix);
+    verify(&scene.operator_log(), &pods, strangers, &prefix)
 }
 
 /// `asked` is what the name of each member begins with that the changes were sent to.
@@ -85,7 +98,7 @@ fn verify(operators: &str, pods: &[String], strangers: &[&str], asked: &str) -> 
     by_certainty.sort_by_key(answered_first);
     for s in by_certainty {
         // A change is applied after it is sent and before its answer; without an answer it may be at any time.
-        let end = s.outcome.as_ref().map(|(at, _)| *at + SLACK);
+        let end = s.answered().map(|at| at + SLACK);
         let found = free.iter().position(|a| {
             a.subject == s.subject
                 && a.at + SLACK >= s.at
@@ -113,7 +126,7 @@ fn verify(operators: &str, pods: &[String], strangers: &[&str], asked: &str) -> 
     }
     for (i, later) in sent.iter().enumerate() {
         for earlier in sent.iter().take(i).filter(|e| e.subject != later.subject) {
-            let answered = earlier.outcome.as_ref().is_some_and(|(at, _)| *at <= later.at);
+            let answered = earlier.answered().is_some_and(|at| at <= later.at);
             let took_effect = applied
                 .iter()
                 .any(|a| a.subject == earlier.subject && a.at >= earlier.at - SLACK && a.at <= later.at);
@@ -208,4 +221,24 @@ fn applied(pods: &[String]) -> Result<Vec<Applied>, String> {
             Some(Ok(Applied { at, subject, first_hand }))
         })
         .collect()
+}
+
+#[test]
+fn an_ambiguous_change_may_be_applied_late_and_holds_back_the_next() {
+    let at = |second: i64| Timestamp::from_second(second).unwrap().to_string();
+    let call = |second: i64, id: u64, outcome: &str| {
+        let line = serde_json::json!({"target": "etcd_operator::membership", "timestamp": at(second), "member": "db-0",
+            "change": "member-remove", "subject": format!("{id:016x}"), "outcome": outcome});
+        format!("{line}\n")
+    };
+    let late = serde_json::json!({"ts": at(3), "msg": "applied a configuration change through raft",
+        "raft-conf-change": "ConfChangeRemoveNode", "raft-conf-change-node-id": "1"});
+    let check = |outcome: &str, next: i64| {
+        let log = [call(0, 1, "sent"), call(1, 1, outcome), call(next, 2, "sent")].concat();
+        verify(&log, &[late.to_string()], &[], "")
+    };
+    let ambiguous = EtcdFailure::Ambiguous("timeout".into()).to_string();
+    assert_eq!(check(&ambiguous, 4).unwrap()["member-remove"], 1);
+    assert!(check(&ambiguous, 2).unwrap_err().contains("could still be applied"));
+    assert!(check("etcd refused", 4).unwrap_err().contains("which no operator sent"));
 }
