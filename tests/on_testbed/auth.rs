@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::support::converged::{behind, converged, wait_condition, wait_condition_within};
 use crate::support::failpoint_chain::{IDENTITY, run};
 use crate::support::history::History;
+use crate::support::identity::{gone, identities, pod};
 use crate::support::{LIMIT, SETTLE, Scene, data_dir, etcd, spec, tls};
 
 const FIRST: &str = "f1rst-passw0rd";
@@ -106,14 +107,17 @@ async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_
 
     let members = History::<EtcdMember>::start(scene.api()).await;
     let lost = scene.members().await[0].name_any();
+    let mut others = Vec::new();
+    for name in identities(&scene).await.into_keys().filter(|name| *name != lost) {
+        others.push((name.clone(), pod(&scene, &name).await));
+    }
     data_dir::wipe(&lost);
-    eventually("the lost member gone", LIMIT, async || {
-        let there = scene.members().await.iter().any(|member| member.name_any() == lost);
-        if there { Err(lost.clone()) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone(&scene, &lost).await;
     converged(&scene, "db", 3, LIMIT).await;
+    // Only the replacement shows that the restarted operator has reconciled.
+    for (name, uid) in others {
+        assert_eq!(pod(&scene, &name).await, uid, "the restarted operator keeps the Pod of {name}");
+    }
 
     scene.api::<Secret>().delete("db-root", &DeleteParams::default()).await.unwrap();
     let missing = "Secret db-root does not exist";
