@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use super::Scene;
 
-/// After this long without an answer a change can no longer be applied: etcd gives up after 5 s and twice the
-/// election timeout of 1 s.
+/// The deadline that the operator gives etcd. After it a change can no longer be proposed. Raft may commit an earlier
+/// proposal later still, and an overlap with that is not detected.
 const IN_DOUBT: SignedDuration = SignedDuration::from_secs(7);
 /// The clocks are one, but a line is written a moment after the fact.
 const SLACK: SignedDuration = SignedDuration::from_millis(50);

@@ -29,8 +29,8 @@ pub mod timeouts {
 
     /// One read of etcd (Status, MemberList, Range).
     pub const ETCD_READ: Duration = Duration::from_secs(3);
-    /// One membership call. etcd itself times out after 5 s + 2 × election timeout (1 s by default), so the call is then
-    /// over on the server too. One more second is for the network.
+    /// One membership call. etcd has no timeout for it, so the call carries that of etcd's other requests: 5 s + 2 ×
+    /// election timeout (1 s by default). One more second is for the network.
     pub const MEMBERSHIP_CALL: Duration = Duration::from_secs(8);
     /// One reconcile of the guard: the member list, the probes, a leader transfer and the call.
     pub const GUARD_RECONCILE: Duration = Duration::from_secs(20);
@@ -45,7 +45,7 @@ pub mod timeouts {
     /// One defragmentation. No shorter timeout may cut it off, because etcd continues even if the client has given up. 8 GB,
     /// etcd's recommended maximum, takes less than half an hour at 5 MB/s. A broken connection ends the call much sooner.
     pub const DEFRAGMENT: Duration = Duration::from_secs(30 * 60);
-    /// How long a call with an ambiguous result may still be applied.
+    /// How long an ambiguous call may still be proposed. Without a quorum, Raft may commit the proposal much later.
     pub const AMBIGUOUS_CALL: Duration = MEMBERSHIP_CALL;
 }
 

@@ -88,7 +88,7 @@ impl Change {
     }
 }
 
-/// A call whose result is not known. etcd may still apply it until [`timeouts::AMBIGUOUS_CALL`] has passed.
+/// A call whose result is not known. etcd may still propose it until [`timeouts::AMBIGUOUS_CALL`] has passed.
 ///
 /// Only that timeout ends the ambiguity. A successful retry does not: the first request may arrive later still, and bring
 /// back a member that was added and removed in the meantime.
@@ -96,7 +96,7 @@ impl Change {
 pub struct AmbiguousCall {
     /// The change, if this process sent it. None for whatever a previous operator process may have sent.
     pub change: Option<Change>,
-    /// When it can no longer be applied.
+    /// When it can no longer be proposed.
     pub until: Time,
 }
 
