@@ -192,7 +192,9 @@ pub(crate) async fn settled(scene: &Scene, name: &str, n: i32) {
         let done = progressing.is_some_and(|c| {
             c.reason == "Reconciled" && c.observed_generation == cluster.metadata.generation
         });
-        if done && status.ready_members == n { Ok(()) } else { Err(message(cluster)) }
+        // The Go operator's status says Reconciled too, but has no observedGeneration of its own.
+        let ours = status.observed_generation.is_some();
+        if ours && done && status.ready_members == n { Ok(()) } else { Err(message(cluster)) }
     })
     .await
     .unwrap();
