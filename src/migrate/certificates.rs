@@ -38,7 +38,8 @@ impl CertificateInfo {
     /// Whether the certificate is valid for this host. A wildcard counts only before two labels or more.
     pub(crate) fn is_for(&self, host: &str) -> bool {
         let domain = host.split_once('.').map(|(_, domain)| domain).filter(|domain| domain.contains('.'));
-        self.names.iter().any(|name| name == host || (domain.is_some() && name.strip_prefix("*.") == domain))
+        let has = |name: &str| self.names.iter().any(|san| san.eq_ignore_ascii_case(name));
+        has(host) || domain.is_some_and(|domain| has(&format!("*.{domain}")))
     }
 }
 
@@ -74,6 +75,7 @@ mod tests {
         assert!(good.verifies_leaf && good.wrong.is_empty(), "{good:?}");
         assert!(good.is_for("db-0.db.ns.svc") && !good.is_for("db-0.db.ns.svc.cluster.local"));
         assert!(!credentials(&one, &[&one], "*.db").is_for("db-0.db"));
+        assert!(credentials(&one, &[&one], "*.DB.ns.svc").is_for("db-0.db.ns.svc"));
         assert_eq!(good.trusts.unwrap().len(), 2);
         assert!(!credentials(&one, &[&other], "*.db.ns.svc").verifies_leaf);
         let old = credentials(&one, &[&one], "*.db-headless.ns.svc");

@@ -7,7 +7,6 @@ use x509_parser::extensions::{GeneralName, GeneralSubtree};
 /// A SAN or a name constraint, of a type that Go knows.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Name {
-    /// In lower case.
     Dns(String),
     /// An address. In a constraint its mask follows.
     Ip(Vec<u8>),
@@ -29,7 +28,7 @@ impl Name {
             text.is_ascii().then(|| text.to_owned()).ok_or("a name is not ASCII. Use Punycode".to_owned())
         };
         Ok(Some(match name {
-            GeneralName::DNSName(name) => Self::Dns(ascii(name)?.to_ascii_lowercase()),
+            GeneralName::DNSName(name) => Self::Dns(ascii(name)?),
             GeneralName::RFC822Name(name) => Self::Email(ascii(name)?),
             GeneralName::URI(name) => Self::Uri(ascii(name)?),
             GeneralName::IPAddress(ip) if [4 * addresses, 16 * addresses].contains(&ip.len()) => {
@@ -57,10 +56,10 @@ impl Name {
                 own.is_ok_and(|own| own.to_canonical() == ip.to_canonical())
             }
             (Self::Dns(own), Err(_)) => {
-                let host = host.to_ascii_lowercase();
+                let (own, host) = (own.to_ascii_lowercase(), host.to_ascii_lowercase());
                 let relative = host.strip_suffix('.').unwrap_or(&host);
                 let by_wildcard = own.strip_prefix("*.").is_some_and(|own| parent(relative) == Some(own));
-                *own == host || own == relative || by_wildcard
+                own == host || own == relative || by_wildcard
             }
             _ => false,
         }

@@ -29,7 +29,7 @@ pub struct Leaf {
     pub id: String,
     /// The period in which the certificate and its intermediate CAs are all valid.
     pub valid: Validity,
-    /// The DNS SANs, in lower case.
+    /// The DNS SANs, as the certificate spells them.
     pub names: Vec<String>,
     purpose: Purpose,
     certificate: Arc<Certificate>,

@@ -62,7 +62,7 @@ pub struct Ca {
 pub struct Certificates {
     /// Fingerprint of the certificate and its intermediate CAs.
     pub id: String,
-    /// Its DNS SANs, in lower case.
+    /// Its DNS SANs, as the certificate spells them.
     pub names: BTreeSet<String>,
     /// Whether the certificate may be used for client authentication.
     pub client_auth: bool,
@@ -96,8 +96,16 @@ impl Certificates {
 
     /// Whether a SAN matches this host. A wildcard stands for one label.
     pub fn covers(&self, host: &str) -> bool {
-        let by_wildcard = |(_, parent): (&str, &str)| self.names.contains(&format!("*.{parent}"));
-        self.names.contains(host) || host.split_once('.').is_some_and(by_wildcard)
+        let has = |name: &str| self.names.iter().any(|san| san.eq_ignore_ascii_case(name));
+        has(host) || host.split_once('.').is_some_and(|(_, parent)| has(&format!("*.{parent}")))
+    }
+
+    /// The SANs that `next` drops. Case matters only if a wildcard gains capitals: etcd then no longer matches it with a peer.
+    pub fn dropped_by<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = &'a str> {
+        self.names.difference(&next.names).map(String::as_str).filter(|san| {
+            let exact = san.starts_with('*') && !san.contains(char::is_uppercase);
+            exact || !next.names.iter().any(|name| name.eq_ignore_ascii_case(san))
+        })
     }
 
     /// Whether a member with this Secret accepts the certificate in `other`.

@@ -229,7 +229,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             let in_place =
                 restore_in_place::request(cluster, snapshot.filter(|_| restores), cached.from_member);
             let mut view = observed::cluster(cluster);
-            view.refused.extend(tls::needs_by_name(cluster, get));
+            view.refused.extend(tls::needs_by_name(cluster, settings, get));
             view.refused.extend(restore_in_place::refused_source(cluster, cached.from_member));
             let reason = Reason::DeletionNotProtected;
             view.warnings

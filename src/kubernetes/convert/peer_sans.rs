@@ -17,7 +17,7 @@ pub(crate) enum SanMatch {
     Yes,
 }
 
-/// The check for the members of this cluster. SANs and domain are in lower case. Without a domain, any domain counts.
+/// The check for the members of this cluster. The domain is in lower case. Without a domain, any domain counts.
 pub(crate) fn check(sans: &[String], cluster: &str, namespace: &str, domain: Option<&str>) -> SanMatch {
     let (service, client) = (names::headless_service(cluster), names::client_service(cluster));
     // The names that a Pod's DNS search path completes.
@@ -26,8 +26,11 @@ pub(crate) fn check(sans: &[String], cluster: &str, namespace: &str, domain: Opt
         let rest = name.strip_prefix(front).and_then(|rest| rest.strip_prefix('.'));
         rest.is_some_and(|rest| domain.is_none_or(|domain| rest == domain))
     };
-    let one = |san: &String| {
+    let one = |spelled: &String| {
+        let san = &spelled.to_ascii_lowercase();
         let (yes, no) = match san.strip_prefix("*.") {
+            // etcd compares a wildcard byte by byte, and cluster DNS answers in lower case.
+            Some(_) if san != spelled => (false, true),
             Some(suffix) => (
                 [&short[2], &format!("{namespace}.svc"), "svc"].iter().any(|front| in_domain(suffix, front))
                     || domain.is_some_and(|domain| format!(".{domain}").ends_with(&san[1..])),
@@ -69,6 +72,8 @@ mod tests {
             ("*.db.ns", No, No),
             ("db-client.ns.svc", No, No),
             ("localhost", No, No),
+            ("DB.ns.svc.Cozy.Local", Yes, Yes),
+            ("*.db.ns.svc.Cozy.Local", No, No),
         ] {
             let sans = ["*.db.ns.svc".to_owned(), san.to_owned()];
             let both = [None, Some("cozy.local")].map(|domain| check(&sans, "db", "ns", domain));

@@ -74,10 +74,10 @@ pub(crate) fn view(
     let certificates = certificates.iter().map(|of| {
         let hosts = hosts(cluster, *of, &settings.cluster_domain);
         let read = |content: &SecretData| {
-            // IP SANs are not checked, because they never change.
-            let hosts: Vec<String> =
-                hosts.iter().filter(|host| host.parse::<std::net::IpAddr>().is_err()).cloned().collect();
-            let leaf = x509::leaf(content, purpose(*of), &hosts).ok()?;
+            // IP SANs never change. The others must match in case too, as in etcd's check of a peer.
+            let mut names = hosts.iter().filter(|host| host.parse::<std::net::IpAddr>().is_err());
+            let leaf = x509::leaf(content, purpose(*of), &[]).ok();
+            let leaf = leaf.filter(|leaf| names.all(|name| leaf.names.contains(name)))?;
             Some(x509::certificates(&leaf, &trusted, &x509::trusted(content).ok()?))
         };
         (*of, read_own(cluster, secret(&name, *of), &get, read))

@@ -177,22 +177,36 @@ pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl GetSecre
 
 /// Refuses the removal of `verifyPeersByName` while members have a certificate that needs the option. Each restarted member would
 /// still serve, until the last one has restarted.
-pub(crate) fn needs_by_name(cluster: &EtcdCluster, get: impl GetSecret) -> Option<RefusedField> {
+pub(crate) fn needs_by_name(
+    cluster: &EtcdCluster,
+    settings: &PodSettings,
+    get: impl GetSecret,
+) -> Option<RefusedField> {
     let observed = cluster.status.as_ref()?.observed.as_ref()?;
     if !by_name(observed.options.as_ref()) || by_name(cluster.spec.options.as_ref()) || is_alone(cluster) {
         return None;
     }
+    let (name, namespace) = (cluster.name_any(), cluster.namespace()?);
+    // Without resolv.conf, the cluster domain may be a guess.
+    let is_ours = |domain: &str| {
+        domain == settings.cluster_domain || settings.resolver_domain.as_ref().is_none_or(|own| own == domain)
+    };
+    let may_work = |san: &String| {
+        let lower = san.trim_end_matches('.').to_ascii_lowercase();
+        lower.split_once(&format!(".{namespace}.svc.")).is_none_or(|(_, domain)| is_ours(domain))
+            && peer_sans::check(std::slice::from_ref(san), &name, &namespace, None) != SanMatch::No
+    };
     let needed = match get(&observed.tls.as_ref()?.peer_secret_ref.as_ref()?.name) {
         SecretState::Unknown => true,
         SecretState::Present(content) => read(&content, Purpose { server: false, client: false }, &[])
-            .is_ok_and(|copy| check_peer_sans(cluster, &copy, None) == SanMatch::No),
+            .is_ok_and(|copy| !copy.leaf.names.iter().any(may_work)),
         SecretState::Absent | SecretState::Refused(_) => false,
     };
     needed.then(|| RefusedField {
         field: "spec.options.verifyPeersByName".to_owned(),
         why: format!(
-            "without it the peer certificate needs {}. Set the option again, and add the SAN first",
-            peer_san(cluster)
+            "without it etcd looks up each calling peer in DNS, and no SAN of the peer certificate matches. Set the option again, and add the SAN {}.{namespace}.svc first",
+            names::headless_service(&name)
         ),
     })
 }
@@ -208,15 +222,6 @@ fn is_alone(cluster: &EtcdCluster) -> bool {
 
 fn check_peer_sans(cluster: &EtcdCluster, read: &ParsedSecret, domain: Option<&str>) -> SanMatch {
     peer_sans::check(&read.leaf.names, &cluster.name_any(), &cluster.namespace().unwrap_or_default(), domain)
-}
-
-/// The part of a message that says which SAN etcd's check of a peer's address needs.
-fn peer_san(cluster: &EtcdCluster) -> String {
-    let (service, namespace) =
-        (names::headless_service(&cluster.name_any()), cluster.namespace().unwrap_or_default());
-    format!(
-        "the SAN {service}.{namespace}.svc or *.{service}.{namespace}.svc.<cluster domain>, because etcd looks up the address of each calling peer in DNS"
-    )
 }
 
 /// The operator's client certificate. None until the CAs that members trust are known.
@@ -317,14 +322,16 @@ fn wanted(
         return Err(format!("Secret {secret} does not belong to this cluster"));
     }
     let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let members = format!("*.{}.{namespace}.svc", names::headless_service(&name));
+    let service = format!("{}.{namespace}.svc", names::headless_service(&name));
     // Every member is a client of the others.
     let purpose = Purpose { server: true, client: sources.port == Port::Peer };
-    let found = read(&content, purpose, &[members])
+    let found = read(&content, purpose, &[format!("*.{service}")])
         .map_err(|problems| format!("Secret {secret}: {}", problems.join("; ")))?;
     let checked = sources.port == Port::Peer && !by_name(cluster.spec.options.as_ref()) && !is_alone(cluster);
     if checked && check_peer_sans(cluster, &found, None) == SanMatch::No {
-        return Err(format!("Secret {secret}: {TLS_CRT} needs {}", peer_san(cluster)));
+        return Err(format!(
+            "Secret {secret}: {TLS_CRT} needs the SAN {service} or the lower-case SAN *.{service}.<cluster domain>, because etcd looks up the address of each calling peer in DNS"
+        ));
     }
     Ok(Some(found))
 }

@@ -132,10 +132,29 @@ fn a_renewal_with_more_sans_or_for_a_member_without_peers_restarts_nothing() {
 }
 
 #[test]
+fn a_san_in_another_case_needs_a_canary_only_if_a_wildcard_gains_capitals() {
+    for (before, after, written) in [
+        ("C.ns", "c.ns", "a"),
+        ("c.ns", "C.ns", "a"),
+        ("*.X.org", "*.x.org", "a"),
+        ("*.x.org", "*.X.org", "b"),
+    ] {
+        let (mut old, mut new) = (by("o", "o"), renewed(by("o", "o")));
+        old.names.insert(before.into());
+        new.names.insert(after.into());
+        let mut world = World::running(Port::Peer, old);
+        world.take(new);
+        let ClusterDecision::Act(ClusterAction::PutCertificates(copy)) = decide(&world.s) else { panic!() };
+        assert_eq!(copy.secret, written, "{before} to {after}");
+    }
+}
+
+#[test]
 fn a_certificate_without_the_name_of_a_migrated_member_or_of_a_service_reaches_no_member() {
     for (port, host, san) in [
         (Port::Peer, "c-0.c-headless.ns.svc", "*.c-headless.ns.svc"),
         (Port::Client, "c-0.c-headless.ns.svc", "*.c-headless.ns.svc"),
+        (Port::Client, "c-0.c-headless.ns.svc", "*.C-Headless.ns.svc"),
         (Port::Client, "c-client.ns.svc", "c-client.ns.svc"),
     ] {
         for ca in ["o", "n"] {

@@ -344,11 +344,15 @@ fn held_back(
         )
     } else {
         let Rejection { member, by_peers, .. } = rejection(s, source)?;
-        let lacks: Vec<&str> = copy.names.difference(&source.names).take(5).map(String::as_str).collect();
+        let lacks: Vec<&str> = copy.dropped_by(source).take(5).collect();
         format!(
             "member {member} {} with the new certificate in Secret {secret}, so the operator rolled the certificate back{}. Correct the Secret. The operator tries again within a day. To skip the check, {}",
             if *by_peers { "could not connect to its peers" } else { "did not serve" },
-            if lacks.is_empty() { String::new() } else { format!(". It lacks the SANs {}", lacks.join(" ")) },
+            if lacks.is_empty() {
+                String::new()
+            } else {
+                format!(". It lacks the exact SANs {}", lacks.join(" "))
+            },
             force()
         )
     };
@@ -391,7 +395,7 @@ fn renewal(s: &ClusterSituation, port: Port) -> Option<Copy> {
         Port::Client => lost_host(s, view, copy, source).is_none(),
         // etcd checks a peer by DNS lookup, which may depend on any of the SANs.
         Port::Peer => {
-            copy.names.is_subset(&source.names)
+            copy.dropped_by(source).next().is_none()
                 || s.members.iter().filter(|m| m.member.had_data()).count() < 2
         }
     };

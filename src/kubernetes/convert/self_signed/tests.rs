@@ -122,6 +122,9 @@ fn another_cluster_domain_has_certificates_signed_again_by_the_same_ca() {
     world.settle(9_000 * HOUR);
     world.settings.cluster_domain = "K8s.Example.org".into();
     assert_eq!(world.settle(9_000 * HOUR), 2, "the operator's own names no host");
+    world.settings.cluster_domain = "k8s.example.org".into();
+    assert_eq!(world.settle(9_000 * HOUR), 2, "etcd compares wildcards by case");
+    assert_eq!(tls::peer_lacks(&world.cluster, "k8s.example.org", |name| world.get(name)), None);
 }
 
 #[test]

@@ -102,6 +102,16 @@ fn a_peer_certificate_is_checked_against_the_cluster_domain() {
 }
 
 #[test]
+fn capitals_matter_only_in_the_wildcard_that_etcd_compares_with_a_peers_reverse_name() {
+    let with = |sans: &[&str]| source(&peers(), present(data(&ca(), sans, &[]), None));
+    let refused = with(&[MEMBERS, "*.db.ns.svc.Cluster.Local"]);
+    assert!(matches!(&refused, Source::Unusable(why) if why.contains("lower-case")), "{refused:?}");
+    for sans in [["*.DB.ns.svc", LONG], [MEMBERS, "DB.ns.svc"]] {
+        assert!(matches!(with(&sans), Source::Usable(_)), "{sans:?}");
+    }
+}
+
+#[test]
 fn cozystacks_certificates_need_no_cluster_domain() {
     let sans = ["db", "db.ns.svc", MEMBERS, "*.db-headless.ns.svc", "localhost", "127.0.0.1"];
     let secret = present(data(&ca(), &sans, &[Usage::ServerAuth, Usage::ClientAuth]), None);
@@ -128,10 +138,26 @@ fn verify_peers_by_name_cannot_be_removed_while_the_certificate_needs_it() {
     let observed = json!({"replicas": 3, "version": "3.6.16", "storage": {}, "options": option,
         "tls": {"peerSecretRef": {"name": "db-peer-copy-a"}}});
     cluster.status = serde_json::from_value(json!({"observed": observed})).unwrap();
-    assert_eq!(needs_by_name(&cluster, |_| secret(&[MEMBERS])), None);
+    let settings = PodSettings { resolver_domain: Some("cozy.local".into()), ..PodSettings::default() };
+    assert_eq!(needs_by_name(&cluster, &settings, |_| secret(&[MEMBERS])), None);
     cluster.spec.options = None;
-    assert!(needs_by_name(&cluster, |_| secret(&[MEMBERS])).unwrap().why.contains("the SAN db.ns.svc"));
-    assert_eq!(needs_by_name(&cluster, |_| secret(&[MEMBERS, LONG])), None);
+    let refusal = |san: &str| needs_by_name(&cluster, &settings, |_| secret(&[MEMBERS, san]));
+    for san in [
+        "localhost",
+        "*.db.ns.svc.x.org",
+        "db.ns.svc.x.org",
+        "*.db-headless.ns.svc.x.org",
+        "*.db.ns.svc.Cluster.Local",
+    ] {
+        assert!(refusal(san).unwrap().why.contains("the SAN db.ns.svc"), "{san}");
+    }
+    for san in
+        [LONG, "*.db.ns.svc.cozy.local", "db-headless.ns.svc", "DB.ns.svc.Cozy.local.", "etcd.example.org"]
+    {
+        assert_eq!(refusal(san), None, "{san}");
+    }
+    let guessed = PodSettings::default();
+    assert_eq!(needs_by_name(&cluster, &guessed, |_| secret(&[MEMBERS, "*.db.ns.svc.example.org"])), None);
 }
 
 #[test]
@@ -265,7 +291,7 @@ fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
         (
             peers(),
             present(data(&ca, &[MEMBERS], &[]), None),
-            "Secret s: tls.crt needs the SAN db.ns.svc or *.db.ns.svc.<cluster domain>",
+            "Secret s: tls.crt needs the SAN db.ns.svc or the lower-case SAN *.db.ns.svc.<cluster domain>",
         ),
     ] {
         let Source::Unusable(said) = source(&cluster, secret) else { panic!("not refused: {message}") };
