@@ -69,6 +69,7 @@ const FORMED: &[Check] = &[
     rolling_update::broken,
     transition::roll_back,
     members_differ,
+    rolling_update::cut_off,
     replacement::replace_lost,
     // Before everything that waits for a new member.
     downgrade::cancel,

@@ -5,6 +5,8 @@
 //! readiness probe gets a linearizable read, so a Ready Pod contradicts the failed probe. If the process is really gone, the
 //! contradiction ends by itself: the kubelet notices within seconds, and Kubernetes notices a dead node within a minute.
 
+use std::time::Duration;
+
 use crate::{
     certificates::MemberTls,
     etcd::Probe,
@@ -103,6 +105,14 @@ pub(crate) fn is_proved(s: &ClusterSituation, m: &MemberFacts, blueprint: &Bluep
         (has.version, &has.pod) == (blueprint.version, &blueprint.pod) && up && is_up_to_date(other)
     };
     s.members.iter().any(|other| other.member.name != m.member.name && proves(other))
+}
+
+/// How long a member must make no progress before its spec or its certificates are suspected.
+pub(crate) const STUCK: Duration = Duration::from_secs(60);
+
+/// Whether the member has come no closer to serving for that long.
+pub(crate) fn is_stuck(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    m.no_progress_since.is_some_and(|since| s.now.since(since) >= STUCK)
 }
 
 /// Whether the member's state is known. A probe from before its promotion is outdated.

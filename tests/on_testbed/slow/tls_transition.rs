@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use etcd_operator_api::{EtcdCluster, conditions, labels};
 use etcd_operator_testbed::{eventually, object};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::support::converged::{message, settled, wait_condition, wait_condition_within};
@@ -130,6 +132,35 @@ async fn peer_tls_is_taken_back_in_the_second_pass_under_a_client() {
     assert!(before.iter().any(spared), "the second pass went on to its end");
     assert!(membership_log::check(&scene, &[]).contains_key("member-update"));
     stayed_available(&statuses);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn members_that_refuse_each_other_heal_when_verify_peers_by_name_is_set_again() {
+    let scene = begin("by-name", 0, Value::Null).await;
+    // The operator cannot know that the second name does not resolve.
+    let pair = tls::on().old.sign(&[&format!("*.db.{}.svc", scene.namespace.name()), "db-peer"]);
+    let data = Patch::Merge(json!({"stringData": {"tls.crt": pair.certificate, "tls.key": pair.key}}));
+    scene.api::<Secret>().patch("db-peer", &PatchParams::default(), &data).await.unwrap();
+    let by_name = json!({"spec": {"replicas": 3, "tls": peer(), "options": {"verifyPeersByName": true}}});
+    scene.edit("db", by_name.clone()).await;
+    rests(&scene).await;
+    let before = listed(&scene).await;
+    scene.edit("db", json!({"spec": {"options": null}})).await;
+    eventually("a member that runs and has lost the leader", LIMIT, async || {
+        let lost = |pod: &Pod| {
+            let etcd = &json!(pod.status)["containerStatuses"][0];
+            let since = etcd["state"]["running"]["startedAt"].as_str().map(|at| at.parse().unwrap());
+            let settled = since.is_some_and(|since| Timestamp::now().duration_since(since).as_secs() > 45);
+            settled && etcd["ready"] == false && !json!(pod.spec).to_string().contains("allowed-hostname")
+        };
+        if scene.pods().await.iter().any(lost) { Ok(()) } else { Err(message(&scene.get("db").await)) }
+    })
+    .await
+    .unwrap();
+    println!("set again at: {}", message(&scene.edit("db", by_name).await));
+    rests(&scene).await;
+    same_members(&scene, &before, true).await;
     scene.finish().await;
 }
 

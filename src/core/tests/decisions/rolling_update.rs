@@ -5,6 +5,7 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Part, Wait},
     cluster::decide,
     condition::ConditionStatus,
+    etcd::Probe,
     guard::Change,
     lost::MANY_RESTARTS,
     member::decide as decide_member,
@@ -94,6 +95,27 @@ fn a_member_that_does_not_come_back_stops_the_roll_and_is_named() {
     let corrected = edited(s, |b| b.pod = "corrected".into());
     let again = Permit { reason: Reason::SpecChanged, pod_uid: Some("new".into()), generation: 2 };
     assert_eq!(updated(&corrected), Some(("m1".into(), Part::Pod, Some(again))));
+}
+
+#[test]
+fn an_undone_edit_reaches_the_one_voter_that_runs_and_does_not_serve() {
+    let cut_off = MemberFacts { probe: answers(4), no_progress_since: Some(Time(0)), ..renewed(voter(4)) };
+    let s = cluster(5, vec![renewed(permitted(voter(0), 0)), voter(1), voter(2), voter(3), cut_off]);
+    assert_eq!(updated(&s), Some(("m4".into(), Part::Pod, Some(permit(4)))));
+    let waits = |why: &str, change: fn(&mut ClusterSituation)| {
+        let mut s = s.clone();
+        change(&mut s);
+        assert!(matches!(decide(&s), ClusterDecision::Wait(_)), "{why}: {:?}", decide(&s));
+    };
+    waits("up to date", |s| s.members[4].member.blueprint = blueprint());
+    waits("not for long", |s| s.members[4].no_progress_since = Some(NOW));
+    waits("not alone", |s| s.members[3].probe = answers(3));
+    waits("in memory", |s| s.members[4].member.memory = true);
+    waits("a lower quota", |s| s.members[4].member.blueprint.quota += 1);
+    waits("an unpadded log", |s| s.padding = 1);
+    waits("catching up", |s| {
+        s.members[4].probe = Probe::Answered { at: NOW, status: status(4), linearizable: false };
+    });
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::{
     ids::{MemberName, Uid},
     lost::{MANY_RESTARTS, crashes, lost_volume},
     reason::Reason,
-    running::{has_outdated_pod, is_proved, is_up_to_date},
+    running::{has_outdated_pod, is_proved, is_stuck, is_up_to_date},
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
     termination_message::{Cause, cause},
@@ -153,6 +153,19 @@ pub(crate) fn broken(s: &ClusterSituation) -> Option<ClusterDecision> {
         (grows && s.has_quorum()).then_some(Reason::StorageChanged)
     };
     s.members.iter().filter(broken).find_map(|m| renew(m, why(m).or_else(|| outgrown(m))?))
+}
+
+/// Updates a voter that runs with an outdated spec and is the only one that does not serve. That spec may be what cuts it off
+/// from the leader, and no other member can restart meanwhile. The restart goes through the guard.
+pub(crate) fn cut_off(s: &ClusterSituation) -> Option<ClusterDecision> {
+    // A member that knows the leader may be receiving a snapshot.
+    let m =
+        s.voters().find(|m| m.probe.status().is_some_and(|own| own.leader.is_none()) && is_stuck(s, m))?;
+    let alone = s.has_quorum() && s.serving() + 1 == s.voters().count();
+    let lowers_quota = followed(s)?.blueprint.quota < m.member.blueprint.quota;
+    let waits = lowers_quota || s.padding > 0 || canary::awaited(s, m).is_some();
+    let restarts = alone && !waits && m.member.stays() && !m.member.memory;
+    renew(m, due(s, m).filter(|why| restarts && *why == Reason::SpecChanged)?)
 }
 
 /// Gives the survivor of a recovery the target, if its Pods fail with the spec that it has.

@@ -14,13 +14,10 @@ use crate::{
     evidence::canary::lost_host,
     lost::lost_volume,
     reason::Reason,
-    running::is_up_to_date,
+    running::{STUCK, is_stuck, is_up_to_date},
     situation::{ClusterSituation, MemberFacts, MemberSituation},
     view::Presence,
 };
-
-/// How long a member must make no progress before its certificates are suspected.
-const STUCK: Duration = Duration::from_secs(60);
 
 /// How long a restarted member may run without being Ready before the next member restarts. With a new peer CA, it may need
 /// the next member for a quorum.
@@ -50,10 +47,6 @@ fn in_use<'a>(
 
 fn recorded(s: &ClusterSituation) -> Option<&Repair> {
     s.cluster.recorded.tls_repair.as_ref()
-}
-
-fn is_stuck(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    m.no_progress_since.is_some_and(|since| s.now.since(since) >= STUCK)
 }
 
 /// Whether members have a certificate or a CA for this port that has expired.
