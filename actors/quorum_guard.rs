@@ -387,11 +387,11 @@ impl GuardState {
                 self.args.context.writes.publish_event(&self.args.key, Reason::LeaderMoved, None, message);
                 Answer::Wait { reason: Reason::InProgress, again: Duration::ZERO }
             }
-            Err(failure) => self.failed(change, failure, sent),
+            Err(failure) => self.failed(&call, change, failure, sent),
         }
     }
 
-    fn failed(&mut self, change: &Change, failure: EtcdFailure, sent: Time) -> Answer {
+    fn failed(&mut self, call: &Call, change: &Change, failure: EtcdFailure, sent: Time) -> Answer {
         tracing::info!(?change, %failure, "a membership call failed");
         match failure {
             // A definite refusal: etcd changed nothing.
@@ -410,9 +410,18 @@ impl GuardState {
             }
             EtcdFailure::Ambiguous(_) => {
                 self.memory.ambiguous_call = Some(AmbiguousCall::about(change.clone(), sent.max(self.now())));
+                if matches!(call, Call::MoveLeader { .. }) {
+                    self.transfer_failed();
+                }
                 Answer::Wait { reason: Reason::MembershipInDoubt, again: SOON }
             }
         }
+    }
+
+    fn transfer_failed(&mut self) {
+        self.memory.transfer_failed(self.now());
+        let message = "etcd did not confirm a leadership transfer. If this repeats, check that the followers can reach each other".to_owned();
+        self.args.context.writes.publish_event(&self.args.key, Reason::LeaderTransferFailed, None, message);
     }
 
     fn share_list(&self, list: ObservedList) {

@@ -247,6 +247,7 @@ fn member_of(voters: u64) -> MemberSituation {
         pdb_covers_label: true,
         eviction_refused: false,
         restarts_while_down: false,
+        has_obsolete_permit: false,
         grows_first: false,
         from_snapshot: false,
         needs_peers: false,

@@ -404,7 +404,7 @@ pub enum MemberAction {
         /// Why.
         why: Reason,
     },
-    /// Clear the restart permit, because the member is a serving voter again.
+    /// Clear the restart permit, because the member is a serving voter again or the permit is obsolete.
     ClearPermit,
     /// Expand the PVC.
     GrowPvc {

@@ -179,3 +179,15 @@ async fn a_leader_hands_over_before_it_is_removed() {
     let at = |verb| done.iter().position(|d| d.verb == verb && d.member == leader);
     assert!(at("MoveLeader").unwrap() < at("MemberRemove").unwrap());
 }
+
+#[tokio::test(start_paused = true)]
+async fn leadership_transfers_that_time_out_back_off() {
+    let world = World::with_formed(3).await;
+    world.fault(&["MoveLeader"], u32::MAX, Fault::LostRequest(secs(7)));
+    world.delete_member(&world.leader("c"));
+    world.run_for(secs(600)).await;
+    let attempts = world.calls().iter().filter(|call| call.verb == "MoveLeader").count();
+    assert!((8..=12).contains(&attempts), "{attempts} in ten minutes");
+    world.clear_faults();
+    world.until_settled("c", 3, secs(180)).await;
+}

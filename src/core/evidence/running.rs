@@ -80,15 +80,17 @@ impl MemberFacts {
 /// Whether the Pod predates the last spec change that needs a new Pod. That happens with OnDelete, or if the Pod was created
 /// during the change. A Pod without a recorded generation comes from another operator or an older build. It counts only with
 /// TLS, because it may mount other Secrets than its EtcdMember names.
-pub(crate) fn has_outdated_pod(m: &MemberFacts) -> bool {
+pub(crate) fn predates_spec(m: &MemberFacts, pod: &PodView) -> bool {
     let first = u64::from(m.member.blueprint.tls == MemberTls::default());
-    // Capped at the current generation, or no Pod would ever be new enough. A Pod that a permit already replaces is not due
-    // again.
+    // Capped at the current generation, or no Pod would ever be new enough.
     let newest = m.member.pod_generation.min(m.member.generation);
+    pod.ours && (pod.outdated || (first..newest).contains(&pod.made_from))
+}
+
+/// Whether the Pod predates the member's spec, and no permit replaces it yet.
+pub(crate) fn has_outdated_pod(m: &MemberFacts) -> bool {
     let permitted = |pod: &PodView| m.member.permit.as_ref().is_some_and(|permit| !pod.fulfils(permit));
-    m.pod.present().is_some_and(|pod| {
-        pod.ours && (pod.outdated || (first..newest).contains(&pod.made_from)) && !permitted(pod)
-    })
+    m.pod.present().is_some_and(|pod| predates_spec(m, pod) && !permitted(pod))
 }
 
 /// Whether the Pod was created from the member's current spec.

@@ -590,6 +590,9 @@ reasons! {
     Normal VolumeCreated,
     /// Leadership was transferred to another member.
     Normal LeaderMoved,
+    /// etcd did not confirm a leadership transfer. Each attempt can cost an election, so the operator retries after a delay that
+    /// grows to two minutes. If that lasts, look for rejected peer connections in the followers' logs.
+    Warning LeaderTransferFailed,
     /// The cluster is scaling down to replicas.
     Normal ScalingDown,
     /// An object of the cluster had been edited, and the operator repaired it.

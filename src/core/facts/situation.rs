@@ -351,6 +351,8 @@ pub struct MemberSituation {
     pub granted: bool,
     /// Whether it may be restarted without a grant while it does not run.
     pub restarts_while_down: bool,
+    /// Whether its restart has not begun, and is for a spec that is no longer wanted.
+    pub has_obsolete_permit: bool,
     /// Whether the Pod must be deleted now, because etcd has loaded certificates that no longer work.
     pub has_stale_certificates: bool,
     /// Whether a decision waits for [`MemberFacts::peers`].

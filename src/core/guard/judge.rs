@@ -134,6 +134,8 @@ pub struct Evidence<'a> {
     pub restarting: Option<MemberId>,
     /// An earlier call that may still be applied.
     pub ambiguous_call: Option<&'a AmbiguousCall>,
+    /// The earliest time for a leadership transfer. A transferee that cannot win the election still deposes the leader.
+    pub transfer_not_before: Time,
 }
 
 /// The minimum time between the two probes of a learner. A process that is about to crash may still answer once, and etcd
@@ -463,6 +465,7 @@ fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
         return None;
     }
     match transferee {
+        Some(_) if e.now < e.transfer_not_before => wait(Reason::LeaderTransferFailed),
         Some(transferee) => Some(Verdict::Allow(Call::MoveLeader { from: member.id, to: transferee.id })),
         None => wait(Reason::AwaitingQuorum),
     }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::judge::{AmbiguousCall, Change, Evidence};
 use crate::{
+    backoff::Backoff,
     etcd::{MemberList, Probe},
     ids::{MemberId, PeerUrl, Uid},
     observed::{ObservedCluster, ObservedMember},
@@ -27,6 +28,8 @@ pub struct GuardMemory {
     pub ambiguous_call: Option<AmbiguousCall>,
     /// The restart that was granted last.
     pub granted: Option<Grant>,
+    transfers: Backoff,
+    transfer_not_before: Time,
     began: Time,
 }
 
@@ -56,7 +59,8 @@ impl GuardMemory {
     /// cluster has no recorded ID yet, and without one no guard makes a call.
     pub fn new(now: Time, fresh: bool) -> Self {
         let ambiguous_call = (!fresh).then(|| AmbiguousCall::of_previous_process(now));
-        Self { ambiguous_call, granted: None, began: now }
+        let transfers = Backoff::new(Duration::from_secs(1), Duration::from_secs(120));
+        Self { ambiguous_call, granted: None, transfers, transfer_not_before: Time(0), began: now }
     }
 
     /// Whether a restart that a previous operator process granted may still delete a Pod. Nothing is judged meanwhile.
@@ -81,7 +85,13 @@ impl GuardMemory {
             doomed: is_doomed(change.peer_url(), cached),
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),
+            transfer_not_before: self.transfer_not_before,
         }
+    }
+
+    /// Records a leadership transfer that etcd did not confirm, which delays the next.
+    pub fn transfer_failed(&mut self, now: Time) {
+        self.transfer_not_before = now + self.transfers.failed(now);
     }
 
     /// Records the start of a defragmentation. It blocks all other changes until it finishes or times out.

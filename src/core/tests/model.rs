@@ -220,6 +220,7 @@ impl Reconcile {
         let ambiguous_call = ambiguous_call
             .map(|change| AmbiguousCall { change: change.clone(), until: first + timeouts::AMBIGUOUS_CALL });
         let evidence = Evidence {
+            transfer_not_before: Time(0),
             now: first,
             cluster_id: Some(ClusterId(7)),
             list: &list,

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use etcd_operator_api::{EtcdCluster, conditions, labels};
 use etcd_operator_testbed::{eventually, object};
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{Event, Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::support::converged::{message, settled, wait_condition, wait_condition_within};
@@ -32,11 +32,15 @@ fn peer() -> Value {
 
 /// Waits until three members are as the spec says, and prints each status on the way.
 async fn rests(scene: &Scene) {
+    rests_with(scene, 3).await;
+}
+
+async fn rests_with(scene: &Scene, replicas: usize) {
     let (start, mut last) = (Instant::now(), String::new());
     object(
         scene.api::<EtcdCluster>(),
         "db",
-        "three members at rest",
+        "the members at rest",
         LIMIT * 2,
         |cluster: Option<&EtcdCluster>| {
             let cluster = cluster.ok_or("it is gone")?;
@@ -44,7 +48,7 @@ async fn rests(scene: &Scene) {
                 last = message(cluster);
                 println!("{:.0?}: {last}", start.elapsed());
             }
-            settled(cluster, 3).map(drop)
+            settled(cluster, replicas).map(drop)
         },
     )
     .await
@@ -135,33 +139,71 @@ async fn peer_tls_is_taken_back_in_the_second_pass_under_a_client() {
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn members_that_refuse_each_other_heal_when_verify_peers_by_name_is_set_again() {
+/// Removes `verifyPeersByName` while the certificate needs it, and sets it again after `meanwhile`.
+async fn verify_peers_by_name_again(replicas: usize, meanwhile: impl AsyncFnOnce(&Scene)) {
     let scene = begin("by-name", 0, Value::Null).await;
     // The operator cannot know that the second name does not resolve.
     let pair = tls::on().old.sign(&[&format!("*.db.{}.svc", scene.namespace.name()), "db-peer"]);
     let data = Patch::Merge(json!({"stringData": {"tls.crt": pair.certificate, "tls.key": pair.key}}));
     scene.api::<Secret>().patch("db-peer", &PatchParams::default(), &data).await.unwrap();
-    let by_name = json!({"spec": {"replicas": 3, "tls": peer(), "options": {"verifyPeersByName": true}}});
+    let by_name =
+        json!({"spec": {"replicas": replicas, "tls": peer(), "options": {"verifyPeersByName": true}}});
     scene.edit("db", by_name.clone()).await;
-    rests(&scene).await;
+    rests_with(&scene, replicas).await;
     let before = listed(&scene).await;
     scene.edit("db", json!({"spec": {"options": null}})).await;
+    meanwhile(&scene).await;
+    println!("set again at: {}", message(&scene.edit("db", by_name).await));
+    rests_with(&scene, replicas).await;
+    same_members(&scene, &before, true).await;
+    scene.finish().await;
+}
+
+/// Waits for a Pod without `verifyPeersByName` that runs and stays unready.
+async fn cut_off(scene: &Scene) -> Pod {
     eventually("a member that runs and has lost the leader", LIMIT, async || {
         let lost = |pod: &Pod| {
             let etcd = &json!(pod.status)["containerStatuses"][0];
             let since = etcd["state"]["running"]["startedAt"].as_str().map(|at| at.parse().unwrap());
             let settled = since.is_some_and(|since| Timestamp::now().duration_since(since).as_secs() > 45);
-            settled && etcd["ready"] == false && !json!(pod.spec).to_string().contains("allowed-hostname")
+            let runs = settled && pod.metadata.deletion_timestamp.is_none();
+            runs && etcd["ready"] == false && !json!(pod.spec).to_string().contains("allowed-hostname")
         };
-        if scene.pods().await.iter().any(lost) { Ok(()) } else { Err(message(&scene.get("db").await)) }
+        scene.pods().await.into_iter().find(lost).ok_or(message(&scene.get("db").await))
     })
     .await
-    .unwrap();
-    println!("set again at: {}", message(&scene.edit("db", by_name).await));
-    rests(&scene).await;
-    same_members(&scene, &before, true).await;
-    scene.finish().await;
+    .unwrap()
+}
+
+#[tokio::test]
+async fn members_that_refuse_each_other_heal_when_verify_peers_by_name_is_set_again() {
+    verify_peers_by_name_again(3, async |scene| drop(cut_off(scene).await)).await;
+}
+
+/// etcd answers no client until it has reached a leader once.
+#[tokio::test]
+async fn members_that_refuse_each_other_heal_after_the_unready_pod_was_deleted() {
+    verify_peers_by_name_again(3, async |scene| {
+        let name = cut_off(scene).await.metadata.name.unwrap();
+        scene.api::<Pod>().delete(&name, &Default::default()).await.unwrap();
+        cut_off(scene).await;
+    })
+    .await;
+}
+
+/// Each follower reaches only the leader, so all serve and none can be elected.
+#[tokio::test]
+async fn five_members_that_refuse_each_other_report_the_failed_transfer_and_heal() {
+    verify_peers_by_name_again(5, async |scene| {
+        let failed = ListParams::default().fields("reason=LeaderTransferFailed");
+        eventually("a failed transfer", LIMIT, async || {
+            let mut events = scene.api::<Event>().list(&failed).await.unwrap().items;
+            events.pop().ok_or(message(&scene.get("db").await))
+        })
+        .await
+        .unwrap();
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -359,6 +359,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         departure: RemovalCheck::Go,
         granted: false,
         restarts_while_down: true,
+        has_obsolete_permit: false,
         grows_first: false,
         from_snapshot: false,
         needs_peers: false,

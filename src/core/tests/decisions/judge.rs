@@ -67,6 +67,7 @@ impl Case {
         judge(
             change,
             &Evidence {
+                transfer_not_before: Time(0),
                 now: NOW,
                 cluster_id: self.cluster_id,
                 list: &self.list,

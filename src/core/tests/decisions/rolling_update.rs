@@ -10,11 +10,15 @@ use etcd_operator_core::{
     lost::MANY_RESTARTS,
     member::decide as decide_member,
     reason::Reason,
+    record::Pass,
     situation::*,
     spec::*,
     status::report,
     time::Time,
-    topics::rollout::{rolling_update::restarts_while_down, upgrade},
+    topics::rollout::{
+        rolling_update::{has_obsolete_permit, restarts_while_down},
+        upgrade,
+    },
     version::EtcdVersion,
     view::*,
 };
@@ -116,6 +120,47 @@ fn an_undone_edit_reaches_the_one_voter_that_runs_and_does_not_serve() {
     waits("catching up", |s| {
         s.members[4].probe = Probe::Answered { at: NOW, status: status(4), linearizable: false };
     });
+}
+
+#[test]
+fn an_undone_edit_withdraws_a_restart_that_has_not_begun() {
+    let with_pod = |mut m: MemberFacts, change: fn(&mut PodView)| {
+        let Presence::Present(pod) = &mut m.pod else { panic!("no Pod") };
+        change(pod);
+        m
+    };
+    let mut waiting = with_pod(renewed(permitted(voter(0), 0)), |pod| pod.made_from = 1);
+    (waiting.member.generation, waiting.member.pod_generation) = (2, 2);
+    let mut s = cluster(3, vec![waiting.clone(), renewed(voter(1)), renewed(dead(2))]);
+    let own = MemberSituation {
+        has_obsolete_permit: has_obsolete_permit(&s, &waiting),
+        ..situation(waiting.clone())
+    };
+    assert_eq!(decide_member(&own), MemberDecision::Act(MemberAction::ClearPermit));
+    assert!(!has_obsolete_permit(&edited(s.clone(), resources), &waiting), "still wanted");
+    for (why, m) in [
+        ("evicted", with_pod(waiting.clone(), |pod| pod.deleting = true)),
+        ("no generation", with_pod(waiting.clone(), |pod| pod.made_from = 0)),
+        ("not serving", MemberFacts { probe: answers(0), ..waiting }),
+    ] {
+        assert!(!has_obsolete_permit(&s, &m), "{why}");
+    }
+    let mut passing = s.clone();
+    passing.cluster.recorded.tls_pass = Some(Pass { from: blueprint().tls, since: NOW });
+    assert!(!has_obsolete_permit(&passing, &s.members[0]));
+    s.members[0].member.permit = None;
+    assert_eq!(updated(&s), Some(("m2".into(), Part::Pod, Some(permit(2)))));
+    s.members[2] = renewed(voter(2));
+    assert_eq!(updated(&edited(s, resources)).unwrap().0, "m0", "the edit is made again");
+}
+
+#[test]
+fn a_voter_that_stays_down_does_not_wait_for_a_restart_that_it_blocks() {
+    let down = |since| MemberFacts { no_progress_since: Some(since), ..renewed(dead(0)) };
+    let next = |m0, m1| updated(&cluster(5, vec![m0, permitted(m1, 1), voter(2), voter(3), voter(4)]));
+    assert_eq!(next(down(Time(0)), voter(1)), Some(("m0".into(), Part::Pod, Some(permit(0)))));
+    assert_eq!(next(down(NOW), voter(1)), None, "a grant may be in flight");
+    assert_eq!(next(down(Time(0)), dead(1)), None, "the restart has begun");
 }
 
 #[test]

@@ -82,6 +82,7 @@ fn with_nobody_looked_at_no_voter_is_removed_and_nobody_promoted() {
     let probes = (0..4).map(|n| (id(n), Probe::Unknown { since: Time(0) })).collect();
     let members = list(vec![listed(0), listed(1), listed(2), learner(3)]);
     let evidence = Evidence {
+        transfer_not_before: Time(0),
         now: NOW,
         cluster_id: Some(CLUSTER),
         list: &members,

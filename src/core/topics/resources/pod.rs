@@ -120,6 +120,9 @@ pub(crate) fn restart(s: &MemberSituation) -> Option<MemberDecision> {
     if pod.fulfils(permit) {
         return s.facts.probe.serves().then_some(MemberDecision::Act(MemberAction::ClearPermit));
     }
+    if s.has_obsolete_permit {
+        return Some(MemberDecision::Act(MemberAction::ClearPermit));
+    }
     // Deleting a Pod that is down costs nothing, unless the Pod is needed and may recover by itself.
     if s.facts.is_down() && s.restarts_while_down {
         return Some(delete(pod, permit.reason));

@@ -17,7 +17,7 @@ use crate::{
     ids::{MemberName, Uid},
     lost::{MANY_RESTARTS, crashes, lost_volume},
     reason::Reason,
-    running::{has_outdated_pod, is_proved, is_stuck, is_up_to_date},
+    running::{has_outdated_pod, is_proved, is_stuck, is_up_to_date, predates_spec},
     situation::{ClusterSituation, LastUp, MemberFacts},
     spec::{Blueprint, Drift, Permit, Target},
     termination_message::{Cause, cause},
@@ -168,6 +168,21 @@ pub(crate) fn cut_off(s: &ClusterSituation) -> Option<ClusterDecision> {
     renew(m, due(s, m).filter(|why| restarts && *why == Reason::SpecChanged)?)
 }
 
+/// Whether the member's restart has not begun, and is for Pod settings that have been edited since. Those settings may be what
+/// blocks the restart, while its permit keeps the correction from the other members.
+pub fn has_obsolete_permit(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let (Some(permit), Some(pod), Some(target)) = (&m.member.permit, m.pod.present(), followed(s)) else {
+        return false;
+    };
+    let edited = permit.reason == Reason::SpecChanged && pod_drift(s, target, m) == Some(Reason::SpecChanged);
+    // Without the permit, only the Pod's generation shows that it is still due.
+    let waits = m.probe.serves() && !pod.deleting && predates_spec(m, pod);
+    // A TLS pass ends when no permit is open, and other members wait for a canary's restart.
+    let awaited =
+        s.cluster.recorded.tls_pass.is_some() || s.staying().any(|o| canary::awaited(s, o).is_some());
+    s.cluster.rolls && edited && waits && !awaited
+}
+
 /// Gives the survivor of a recovery the target, if its Pods fail with the spec that it has.
 pub(crate) fn correct(s: &ClusterSituation, survivor: &MemberFacts) -> Option<ClusterDecision> {
     let target = followed(s).filter(|_| !downgrade::holds(s, survivor))?;
@@ -188,7 +203,11 @@ fn waits_for_another(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> 
         let done = |pod: &PodView| other.member.permit.as_ref().is_some_and(|p| pod.fulfils(p));
         other.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none() && done(pod))
     };
-    let held = |other: &MemberFacts| s.grows_first() && other.probe.serves();
+    // The guard grants no restart while this voter is down.
+    let blocked = |pod: &PodView| !pod.deleting && s.is_voter(m) && is_stuck(s, m);
+    let held = |other: &MemberFacts| {
+        other.probe.serves() && (s.grows_first() || other.pod.present().is_some_and(blocked))
+    };
     let restarting = |other: &MemberFacts| {
         s.is_restarting(other) && !up(other) && !held(other) && lost_volume(other).is_none()
     };
