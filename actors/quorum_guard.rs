@@ -20,7 +20,7 @@ use etcd_operator_core::{
     endpoint::{endpoints, listed},
     etcd::{EtcdFailure, MemberList, Probe, Refusal},
     guard::{self, AmbiguousCall, Call, Change, GuardMemory, MIN_PROBE_GAP, Verdict, judge, rank, weigh},
-    ids::{MemberId, PeerUrl, Uid},
+    ids::{MemberId, MemberName, PeerUrl, Uid},
     kinds::defrag,
     memory::ClusterMemory,
     observed::{Endpoint, ObservedCluster},
@@ -368,6 +368,11 @@ impl GuardState {
                 None => Err(EtcdFailure::Unreachable("the leader has no address".into())),
             },
         };
+        if let Call::MoveLeader { to, .. } = &call
+            && let Some(transferee) = by_id.get(to)
+        {
+            self.record_transfer(&transferee.member, result.as_ref().err());
+        }
         match result {
             // The list in the response is as good as a linearizable read, because etcd applied the change first.
             Ok(Some(list)) => {
@@ -382,16 +387,12 @@ impl GuardState {
                 Answer::Done
             }
             // Leadership has moved. The change itself is judged again on a fresh list.
-            Ok(None) => {
-                let message = "leadership was transferred to another voter".to_owned();
-                self.args.context.writes.publish_event(&self.args.key, Reason::LeaderMoved, None, message);
-                Answer::Wait { reason: Reason::InProgress, again: Duration::ZERO }
-            }
-            Err(failure) => self.failed(&call, change, failure, sent),
+            Ok(None) => Answer::Wait { reason: Reason::InProgress, again: Duration::ZERO },
+            Err(failure) => self.failed(change, failure, sent),
         }
     }
 
-    fn failed(&mut self, call: &Call, change: &Change, failure: EtcdFailure, sent: Time) -> Answer {
+    fn failed(&mut self, change: &Change, failure: EtcdFailure, sent: Time) -> Answer {
         tracing::info!(?change, %failure, "a membership call failed");
         match failure {
             // A definite refusal: etcd changed nothing.
@@ -410,18 +411,24 @@ impl GuardState {
             }
             EtcdFailure::Ambiguous(_) => {
                 self.memory.ambiguous_call = Some(AmbiguousCall::about(change.clone(), sent.max(self.now())));
-                if matches!(call, Call::MoveLeader { .. }) {
-                    self.transfer_failed();
-                }
                 Answer::Wait { reason: Reason::MembershipInDoubt, again: SOON }
             }
         }
     }
 
-    fn transfer_failed(&mut self) {
-        self.memory.transfer_failed(self.now());
-        let message = "etcd did not confirm a leadership transfer. If this repeats, check that the followers can reach each other".to_owned();
-        self.args.context.writes.publish_event(&self.args.key, Reason::LeaderTransferFailed, None, message);
+    fn record_transfer(&mut self, to: &MemberName, failure: Option<&EtcdFailure>) {
+        let (reason, message) = match failure {
+            None => (Reason::LeaderMoved, format!("leadership was transferred to member {to}")),
+            Some(EtcdFailure::Ambiguous(_)) => {
+                self.memory.transfer_failed(self.now());
+                let message = format!(
+                    "etcd did not confirm the leadership transfer to member {to}. If this repeats, check that {to} can reach the other members"
+                );
+                (Reason::LeaderTransferFailed, message)
+            }
+            Some(_) => return,
+        };
+        self.args.context.writes.publish_event(&self.args.key, reason, Some(to), message);
     }
 
     fn share_list(&self, list: ObservedList) {

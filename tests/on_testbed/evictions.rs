@@ -76,6 +76,22 @@ async fn the_only_member_is_not_evicted_and_the_condition_says_what_to_do() {
     scene.finish().await;
 }
 
+#[tokio::test]
+async fn a_second_pdb_is_named_as_the_reason_why_a_restart_waits() {
+    let mut scene = Scene::new("two-pdbs").await;
+    scene.expect_refusals();
+    scene.cluster("db", 3).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    counted(&scene, 2, 3, 1).await;
+    let second = json!({"metadata": {"name": "all"}, "spec": {"minAvailable": 1, "selector": {}}});
+    let budgets = scene.api::<PodDisruptionBudget>();
+    budgets.create(&Default::default(), &serde_json::from_value(second).unwrap()).await.unwrap();
+    scene.annotate("db", labels::RESTARTED_AT, Some("noon")).await;
+    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "ObjectRefused", "exclude the members"])
+        .await;
+    scene.finish().await;
+}
+
 /// The resource version of the first state, at or after `from`, for which `is` holds.
 fn first<
     K: kube::Resource

@@ -188,6 +188,7 @@ async fn leadership_transfers_that_time_out_back_off() {
     world.run_for(secs(600)).await;
     let attempts = world.calls().iter().filter(|call| call.verb == "MoveLeader").count();
     assert!((8..=12).contains(&attempts), "{attempts} in ten minutes");
+    assert!(world.at(|s| s.journal.told.iter().any(|told| told.contains("transfer to member c-"))));
     world.clear_faults();
     world.until_settled("c", 3, secs(180)).await;
 }

@@ -7,6 +7,9 @@ use kube::core::Status;
 /// In seconds. The API server asks for 32 at most, but a webhook can ask for anything.
 const MAX_RETRY_AFTER: u32 = 60;
 
+/// The Eviction API refuses such a Pod with HTTP 500 and no reason, so only the message tells it from a failure.
+const SEVERAL_PDBS: &str = "more than one PodDisruptionBudget";
+
 /// Whether a call can change something. Only a write can be ambiguous.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -99,6 +102,9 @@ impl ApiFailure {
                     retry_after: (seconds > 0).then(|| Duration::from_secs(u64::from(seconds))),
                 }
             }
+            (500, _) if status.message.contains(SEVERAL_PDBS) => {
+                Self::Forbidden(status.message.trim_end_matches('.').to_owned())
+            }
             (500.., _) => Self::unanswered(call, format!("HTTP {}: {}", status.code, status.message)),
             // kube makes up a Status without a code only for bodies that it cannot read.
             (0, _) => Self::unanswered(call, message()),
@@ -153,12 +159,15 @@ fn is_denial(message: &str) -> bool {
     message.starts_with("admission webhook \"") && message.contains("\" denied the request")
 }
 
-/// Advice for a 401 or 403. Quotas and policies use the same code as RBAC, so the message decides.
+/// Advice for a forbidden request. Quotas and policies use the same code as RBAC, so the message decides.
 fn advice(message: &str) -> &'static str {
     let by_rbac = message.contains("forbidden: User \"") || message.contains("you can't set finalizers on");
     match message {
         "Unauthorized" => ". Check the token of the operator's service account",
         _ if by_rbac => ". The operator's RBAC role lacks this permission. Apply the roles of this release",
+        _ if message.contains(SEVERAL_PDBS) => {
+            ". Delete the PDB that the EtcdCluster does not own, or exclude the members from its selector: kubectl describe pdb"
+        }
         _ => "",
     }
 }
