@@ -1,7 +1,8 @@
 //! Keeps an edit of `storage` that needs new volumes out of the target until the operator has checked that the data fits.
 
 use crate::{
-    EtcdCluster, EtcdOptions, ObservedClusterSpec, StorageMedium, VolumeReplacementStatus, bytes, quota_for,
+    EtcdCluster, EtcdMember, EtcdOptions, ObservedClusterSpec, StorageMedium, VolumeReplacementStatus, bytes,
+    quota_for,
 };
 
 impl EtcdCluster {
@@ -23,10 +24,18 @@ impl EtcdCluster {
         let Some(held) = self.held_storage() else { return };
         target.storage.size = held.storage.size.clone();
         target.storage.storage_class_name.clone_from(&held.storage.storage_class_name);
-        if EtcdOptions::quota(target.options.as_ref()) < EtcdOptions::quota(held.options.as_ref()) {
-            let quota = held.options.as_ref().and_then(|options| options.quota_backend_bytes);
-            target.options.get_or_insert_default().quota_backend_bytes = quota;
+        keep_higher_quota(target, held.options.as_ref());
+    }
+
+    /// The recorded target for an existing member, whose quota does not fall while volumes are replaced.
+    #[must_use]
+    pub fn target_for(&self, member: &EtcdMember) -> Option<ObservedClusterSpec> {
+        let status = self.status.as_ref()?;
+        let mut target = status.observed.clone()?;
+        if status.volume_replacement.is_some() {
+            keep_higher_quota(&mut target, member.spec.options.as_ref());
         }
+        Some(target)
     }
 
     /// The derived quota once smaller volumes are accepted. `had` is its previous value. The size of a snapshot is not known
@@ -72,5 +81,12 @@ impl EtcdCluster {
 
     fn is_formed(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.cluster_id.is_some())
+    }
+}
+
+fn keep_higher_quota(target: &mut ObservedClusterSpec, had: Option<&EtcdOptions>) {
+    if EtcdOptions::quota(target.options.as_ref()) < EtcdOptions::quota(had) {
+        target.options.get_or_insert_default().quota_backend_bytes =
+            had.and_then(|had| had.quota_backend_bytes);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::conditions;
+use etcd_operator_api::{EtcdMember, EtcdOptions, conditions};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -123,6 +123,36 @@ async fn members_move_to_smaller_volumes_of_another_class_and_wrong_edits_cost_n
     assert_eq!(etcd::ask(&scene, "db", &["get", "before"]).await.unwrap()["count"], 1);
     writer.finish(&scene).await;
     membership_log::check(&scene, &[]);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_member_keeps_its_quota_through_a_shrink_that_is_reverted() {
+    let scene = Scene::new("quota").await;
+    scene.create(&spec::cluster_with("db", 1, |spec| spec.storage.size = Quantity("2Gi".to_owned()))).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    let history = History::<EtcdMember>::start(scene.api()).await;
+    let name = scene.members().await[0].name_any();
+    scene.edit("db", json!({"spec": {"updateStrategy": {"type": "OnDelete"}}})).await;
+    for (gib, mib) in [("1Gi", 204), ("2Gi", 665)] {
+        scene.edit("db", size(gib)).await;
+        eventually("the derived quota follows", LIMIT, async || {
+            let quota = scene.get("db").await.status_or_default().derived_quota_bytes;
+            if quota == Some(mib << 20) { Ok(()) } else { Err(format!("{quota:?}")) }
+        })
+        .await
+        .unwrap();
+        scene.edit("db", json!({"spec": {"options": {"maxTxnOps": mib}}})).await;
+        eventually("another edit reaches the member", LIMIT, async || {
+            let options = json!(history.of(&name).last().map(|state| &state.object.spec.options));
+            if options["maxTxnOps"] == mib { Ok(()) } else { Err(options.to_string()) }
+        })
+        .await
+        .unwrap();
+    }
+    for state in history.of(&name) {
+        assert_eq!(EtcdOptions::quota(state.object.spec.options.as_ref()), 665 << 20);
+    }
     scene.finish().await;
 }
 

@@ -21,6 +21,10 @@ fn fill(world: &World, size: u64, in_use: u64) {
 
 /// Every member's quota is 10,000 bytes.
 fn limit(world: &World) {
+    world.edit_cluster("c", |c| {
+        c.blueprint.quota = 10_000;
+        c.recorded.target.as_mut().unwrap().blueprint.quota = 10_000;
+    });
     let now = world.now();
     for name in world.members("c") {
         world.at(|s| {

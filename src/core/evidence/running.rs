@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::{
     certificates::MemberTls,
     etcd::Probe,
+    evidence::volume_drift::settings_differ,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     view::{PodView, Presence},
@@ -104,7 +105,7 @@ pub(crate) fn is_proved(s: &ClusterSituation, m: &MemberFacts, blueprint: &Bluep
     let proves = |other: &MemberFacts| {
         let has = &other.member.blueprint;
         let up = other.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none());
-        (has.version, &has.pod) == (blueprint.version, &blueprint.pod) && up && is_up_to_date(other)
+        has.version == blueprint.version && !settings_differ(s, has, blueprint) && up && is_up_to_date(other)
     };
     s.members.iter().any(|other| other.member.name != m.member.name && proves(other))
 }

@@ -51,7 +51,7 @@ pub struct Blueprint {
     pub class: Option<String>,
     /// Bytes that its WAL may take.
     pub wal: u64,
-    /// All settings that need a new Pod, as one comparable text.
+    /// The settings that need a new Pod, except the version, TLS and the quota, as one comparable text.
     pub pod: String,
     /// Labels and annotations, as one comparable text. They are patched in place.
     pub metadata: String,

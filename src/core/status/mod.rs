@@ -59,7 +59,7 @@ pub struct Report {
     pub leader: Option<MemberName>,
     /// Size of the leader's database file in bytes.
     pub db_size: Option<u64>,
-    /// Bytes of the smallest volume, while a database is near its quota.
+    /// Bytes of the smallest volume, while a database is near its quota or volumes shrink.
     pub room_to_fill: Option<u64>,
     /// When the members' certificates expire.
     pub certificates: BTreeMap<Port, Time>,

@@ -283,9 +283,7 @@ impl Kubernetes {
         permit: Option<Permit>,
     ) -> ActionResult {
         let Some(member) = self.stored_member(key) else { return Ok(Outcome::Outdated) };
-        let Some(target) = cluster.status.as_ref().and_then(|status| status.observed.clone()) else {
-            return Ok(Outcome::Outdated);
-        };
+        let Some(target) = cluster.target_for(&member) else { return Ok(Outcome::Outdated) };
         let wanted = resources::with_part(&member, &target, part);
         let spec = change(Some(&member.spec), &wanted.spec);
         let mut change = spec.map_or_else(|| json!({}), |spec| json!({ "spec": spec }));

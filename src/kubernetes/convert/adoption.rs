@@ -206,7 +206,7 @@ pub(crate) fn member(
 
 /// The value of [`labels::MEMBER_SPEC`] for a Pod of this member.
 pub(crate) fn member_spec(member: &EtcdMember) -> String {
-    let pod = spec_diff::blueprint(&ObservedClusterSpec::from(&member.spec)).pod;
+    let pod = spec_diff::pod_settings(&ObservedClusterSpec::from(&member.spec));
     let hash = resources::digest(&json!([member.spec.version, pod, member.spec.tls]).to_string());
     format!("{}/{hash}", member.uid().unwrap_or_default())
 }

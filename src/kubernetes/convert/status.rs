@@ -60,7 +60,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     }
     if let Some(observed) = &mut status.observed {
         observed.tls = tls;
-        status.derived_quota_bytes = derived_quota(object, report);
+        status.derived_quota_bytes = derived_quota(object, observed, report);
     }
     status.volume_replacement = report.record.volume_replacement.as_ref().map(|r| VolumeReplacementStatus {
         size_bytes: i64::try_from(r.size).unwrap_or(i64::MAX),
@@ -132,16 +132,18 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     status
 }
 
-/// The derived quota falls only with smaller volumes. It rises when a database needs room and every volume has grown. A
-/// restore in place resets it.
-fn derived_quota(object: &EtcdCluster, report: &Report) -> Option<i64> {
+/// The derived quota falls only with smaller volumes. It rises when a database needs room and every volume has grown, or
+/// when a shrink is reverted. A restore in place resets it.
+fn derived_quota(object: &EtcdCluster, target: &ObservedClusterSpec, report: &Report) -> Option<i64> {
     let known =
         object.status.as_ref().and_then(|status| status.restore_in_place.as_ref()?.replaced_at.as_ref());
     let replaced_at = report.record.in_place.as_ref().and_then(|restore| restore.replaced_at).map(to_api);
     let restored = replaced_at.is_some() && replaced_at.as_ref() != known;
     let quota = object.derived_quota().filter(|_| !restored)?;
-    // Volumes that are larger than the spec says are being replaced.
-    let size = bytes(&object.spec.storage.size).and_then(|size| u64::try_from(size).ok());
+    // Volumes that are larger than the spec says are being replaced. A size that is not the target yet may never become it.
+    let size = bytes(&object.spec.storage.size)
+        .min(bytes(&target.storage.size))
+        .and_then(|size| u64::try_from(size).ok());
     let room =
         report.room_to_fill.min(size).and_then(|volume| quota_for(volume, object.spec.options.as_ref()));
     room.max(Some(quota))

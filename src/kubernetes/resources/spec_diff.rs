@@ -45,17 +45,32 @@ pub fn blueprint(spec: &ObservedClusterSpec) -> Blueprint {
     parts(spec, normalized(spec))
 }
 
+/// The Pod settings with the quota. Pods carry a digest of this text, so it must not change.
+pub(crate) fn pod_settings(spec: &ObservedClusterSpec) -> String {
+    pod_text(normalized(spec))
+}
+
+fn pod_text(mut fields: Fields) -> String {
+    for field in ["additionalMetadata", "replicas", "version", "storage", "tls"] {
+        fields.remove(field);
+    }
+    Value::Object(fields).to_string()
+}
+
 fn parts(spec: &ObservedClusterSpec, mut fields: Fields) -> Blueprint {
     let metadata = fields.remove("additionalMetadata").unwrap_or_default();
-    for field in ["replicas", "version", "storage", "tls"] {
-        fields.remove(field);
+    if let Some(Value::Object(options)) = fields.get_mut("options") {
+        options.remove("quotaBackendBytes");
+        if options.is_empty() {
+            fields.remove("options");
+        }
     }
     Blueprint {
         version: spec.version.parse().ok(),
         size: bytes(&spec.storage.size).and_then(|size| u64::try_from(size).ok()),
         class: spec.storage.storage_class_name.clone(),
         wal: EtcdOptions::wal_bytes(spec.options.as_ref()),
-        pod: Value::Object(fields).to_string(),
+        pod: pod_text(fields),
         metadata: metadata.to_string(),
         tls: mounts(spec.tls.as_ref()),
         quota: EtcdOptions::quota(spec.options.as_ref()),

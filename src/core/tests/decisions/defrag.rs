@@ -247,12 +247,15 @@ fn a_member_that_keeps_the_file_of_each_failed_try_gets_two_for_one_alarm() {
 #[test]
 fn a_larger_quota_counts_when_every_member_has_it() {
     let mut s = cluster(3, (0..3).map(|n| full(n, 2_048, 2_000)).collect());
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.quota = 8 * GIB;
     for m in &mut s.members {
         m.member.blueprint.quota = 8 * GIB;
     }
     assert_eq!(relief(&s, &DefragMemory::default()), Some(DefragAction::EndAlarm));
-    s.members[2].member.blueprint.pod = "the former options".into();
+    s.members[1].member.blueprint.quota = 2 * GIB;
     assert_eq!(relief(&s, &DefragMemory::default()), None);
+    let message = etcd_operator_core::status::report(&s).degraded.message;
+    assert!(message.contains("member m1 takes 2048 MiB of a quota of 2048 MiB"), "{message}");
 }
 
 #[test]

@@ -115,7 +115,6 @@ fn an_undone_edit_reaches_the_one_voter_that_runs_and_does_not_serve() {
     waits("not for long", |s| s.members[4].no_progress_since = Some(NOW));
     waits("not alone", |s| s.members[3].probe = answers(3));
     waits("in memory", |s| s.members[4].member.memory = true);
-    waits("a lower quota", |s| s.members[4].member.blueprint.quota += 1);
     waits("an unpadded log", |s| s.padding = 1);
     waits("catching up", |s| {
         s.members[4].probe = Probe::Answered { at: NOW, status: status(4), linearizable: false };

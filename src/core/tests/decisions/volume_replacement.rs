@@ -176,9 +176,31 @@ fn data_that_would_not_fit_is_refused_with_numbers_that_lead_out() {
     assert_eq!(accepted(&edit(fast())).map(|r| r.smaller), Some(false));
 }
 
+fn small() -> Blueprint {
+    Blueprint { quota: 665 * MIB, ..of(None, 2) }
+}
+
+#[test]
+fn the_quota_of_the_smaller_volumes_updates_no_member_and_holds_back_no_other_edit() {
+    let updates =
+        |s: &ClusterSituation| matches!(decide(s), ClusterDecision::Act(ClusterAction::UpdateMember { .. }));
+    for m in [voter(2), dead(2), MemberFacts { pod: Presence::Absent, ..dead(2) }] {
+        let grown = |target| holding(moving(3, with(olds(2), on(m.clone(), old())), target), 900);
+        assert!(!updates(&grown(small())), "{m:?}");
+        assert!(updates(&grown(Blueprint { pod: "more memory".into(), ..small() })), "{m:?}");
+    }
+    assert!(updates(&towards(3, olds(3), Blueprint { quota: MIB, ..old() })), "no volume is replaced");
+}
+
+#[test]
+fn during_a_shrink_the_quota_may_rise_to_what_every_bound_volume_holds() {
+    let room = |successor| report(&moving(3, with(olds(3), successor), small())).room_to_fill;
+    assert_eq!(room(pending(9, small())), Some(4 * GIB));
+    assert_eq!(room(on(joined(9), small())), Some(2 * GIB));
+}
+
 #[test]
 fn data_that_has_outgrown_the_new_size_stops_the_replacement() {
-    let small = || Blueprint { quota: 665 * MIB, pod: "a lower quota".into(), ..of(None, 2) };
     let grown = |members| holding(moving(3, members, small()), 900);
     assert_eq!(decide(&grown(olds(3))), ClusterDecision::Settled);
     assert_says(&grown(olds(3)), Reason::StorageChangeRefused, &["2792Mi"]);

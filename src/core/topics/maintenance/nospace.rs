@@ -9,6 +9,7 @@ use crate::{
     condition::ReasonMessage,
     disk::{self, MIB},
     etcd::MemberStatus,
+    evidence::volume_drift::keeps_quota,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::rolling_update,
@@ -101,11 +102,17 @@ pub fn remedy(s: &ClusterSituation) -> Option<NospaceStep<'_>> {
     Some(next.map_or(NospaceStep::EndAlarm, |(m, _)| NospaceStep::Defragment(m)))
 }
 
-/// The size of the smallest volume in bytes, while a database is near its quota. A larger quota costs a restart, so an
-/// expanded volume is not used before that. None while a volume's size is unknown.
+/// The size of the smallest volume in bytes, while a database is near its quota or volumes shrink. A larger quota costs a
+/// restart, so an expanded volume is not used before that. Outside a shrink, every size must be known.
 pub(crate) fn room_to_fill(s: &ClusterSituation) -> Option<u64> {
+    let size = |m: &MemberFacts| m.member.blueprint.size.min(volume(m));
+    let target = &s.cluster.recorded.target.as_ref()?.blueprint;
+    // If a shrink is reverted, the quota must be back before the members stop keeping theirs. So an unbound PVC is skipped.
+    if s.voters().any(|m| keeps_quota(s, &m.member.blueprint, target)) {
+        return s.staying().filter_map(size).min();
+    }
     near_quota(s)?;
-    s.staying().map(|m| m.member.blueprint.size.min(volume(m))).min()?
+    s.staying().map(size).min()?
 }
 
 /// Of the members whose database takes more than 80 % of the quota, the one with the smallest quota.
@@ -132,7 +139,9 @@ pub(crate) fn pressure(s: &ClusterSituation) -> Option<ReasonMessage> {
 /// The status message. None without the alarm.
 pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
     let answers = s.members.iter().filter_map(|m| Some((m, m.probe.status()?)));
-    let (m, status) = answers.max_by_key(|(_, status)| status.db_size).filter(|_| s.has_alarm(ALARM))?;
+    let fullest =
+        answers.max_by_key(|(m, status)| i128::from(status.db_size) - i128::from(m.member.blueprint.quota));
+    let (m, status) = fullest.filter(|_| s.has_alarm(ALARM))?;
     let mib = |bytes: u64| bytes >> 20;
     let full = |m: &&MemberFacts| {
         m.probe.status().is_some_and(|status| status.db_size > room(m) && status.db_size_in_use <= room(m))

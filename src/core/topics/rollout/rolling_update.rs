@@ -12,7 +12,7 @@ use crate::{
     certificates::{MemberTls, Port, PortView},
     evidence::{
         canary,
-        volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
+        volume_drift::{is_to_be_replaced, needs_larger_tmpfs, settings_differ},
     },
     ids::{MemberName, Uid},
     lost::{MANY_RESTARTS, crashes, lost_volume},
@@ -66,7 +66,7 @@ fn pod_drift(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> Option<R
     if has.version != wants.version {
         return Some(Reason::VersionDiffers);
     }
-    if has.pod != wants.pod {
+    if settings_differ(s, has, wants) {
         return Some(Reason::SpecChanged);
     }
     let why = if has.tls.stages() == wants.tls.stages() {
@@ -162,8 +162,7 @@ pub(crate) fn cut_off(s: &ClusterSituation) -> Option<ClusterDecision> {
     let m =
         s.voters().find(|m| m.probe.status().is_some_and(|own| own.leader.is_none()) && is_stuck(s, m))?;
     let alone = s.has_quorum() && s.serving() + 1 == s.voters().count();
-    let lowers_quota = followed(s)?.blueprint.quota < m.member.blueprint.quota;
-    let waits = lowers_quota || s.padding > 0 || canary::awaited(s, m).is_some();
+    let waits = s.padding > 0 || canary::awaited(s, m).is_some();
     let restarts = alone && !waits && m.member.stays() && !m.member.memory;
     renew(m, due(s, m).filter(|why| restarts && *why == Reason::SpecChanged)?)
 }
@@ -219,7 +218,7 @@ fn waits_for_another(s: &ClusterSituation, target: &Target, m: &MemberFacts) -> 
     }
     let (has, wants) = (&m.member.blueprint, &target.blueprint);
     let unchecked = canary::awaited(s, m).is_some();
-    if unchecked && (has.version, &has.pod) == (wants.version, &wants.pod) {
+    if unchecked && has.version == wants.version && !settings_differ(s, has, wants) {
         return true;
     }
     let unproved = !is_proved(s, m, &target.blueprint);
@@ -302,14 +301,12 @@ pub(crate) fn roll(s: &ClusterSituation) -> Option<ClusterDecision> {
     }
     let follows = s.cluster.rolls && followed(s).is_some();
     let grows = |m: &MemberFacts| (follows && wants_restart(s, m)).then_some(Reason::VolumeGrows);
-    let staying = s.staying();
     // A restore in place is about to replace these members, and its request alone may have changed the target's quota.
     // The request counts before it is recorded, as when it waits for a cancelled restore to end.
     let request = s.cluster.in_place.as_deref().filter(|request| !request.from_member);
     let restores = s.staged.is_some() || request.is_some_and(|r| r.replaces == s.cluster.recorded.cluster_id);
     let due = |m: &MemberFacts| due(s, m).filter(|why| !(restores && *why == Reason::SpecChanged));
-    let all =
-        staying.filter(|m| !has_outgrown_quota(s, m)).filter_map(|m| Some((m, due(m).or_else(|| grows(m))?)));
+    let all = s.staying().filter_map(|m| Some((m, due(m).or_else(|| grows(m))?)));
     let leader = s.leader();
     let (next, why) = all.min_by_key(|(m, _)| {
         (m.member.recorded.member_id == leader, m.member.created, m.member.name.clone())
@@ -318,14 +315,6 @@ pub(crate) fn roll(s: &ClusterSituation) -> Option<ClusterDecision> {
         return Some(ClusterDecision::Wait(Wait::RollingUpdate));
     }
     renew(next, why)
-}
-
-/// Whether the member's database exceeds the lower quota of the smaller volumes. With that quota, etcd would refuse writes.
-fn has_outgrown_quota(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let outgrown = |quota| {
-        quota < m.member.blueprint.quota && m.probe.status().is_some_and(|status| status.db_size > quota)
-    };
-    is_to_be_replaced(s, m) && followed(s).is_some_and(|target| outgrown(target.blueprint.quota))
 }
 
 /// The members for which [`differs`] holds.

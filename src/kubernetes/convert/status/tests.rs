@@ -462,6 +462,13 @@ fn other_volumes_and_their_quota_become_the_target_only_when_they_are_accepted()
 }
 
 #[test]
+fn the_derived_quota_does_not_rise_for_a_size_that_is_not_accepted() {
+    let object = edited(json!({}), json!({"storage": {"size": "4Gi", "storageClassName": "fast"}}));
+    let status = cluster(&object, &Report { room_to_fill: Some(4 << 30), ..report(&object) }, Time(0));
+    assert_eq!(status.derived_quota_bytes, Some(204 << 20));
+}
+
+#[test]
 fn a_larger_tmpfs_needs_new_volumes() {
     let sized = |size: &str| json!({"storage": {"medium": "Memory", "size": size}});
     assert_eq!(target_after(&mut edited(sized("1Gi"), sized("2Gi")), Some(false)).0, 2);

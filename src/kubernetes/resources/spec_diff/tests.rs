@@ -261,3 +261,13 @@ fn every_option_has_a_default() {
         assert!(name == "snapshotCount" || !default(name).is_null(), "{name} has no default in meaning.rs");
     }
 }
+
+#[test]
+fn the_quota_is_compared_by_itself_and_stays_in_the_digest_of_a_pod() {
+    let spec = json!({"version": "3.6.16", "resources": {"requests": {"cpu": "1"}}, "options": {"quotaBackendBytes": 7}});
+    let without = of(&json!({"resources": spec["resources"]})).blueprint;
+    assert_eq!(of(&spec).blueprint, Blueprint { quota: 7, ..without.clone() });
+    let spec: EtcdClusterSpec = serde_json::from_value(spec).unwrap();
+    let with_quota = without.pod.replacen('{', r#"{"options":{"quotaBackendBytes":7},"#, 1);
+    assert_eq!(pod_settings(&ObservedClusterSpec::from(&spec)), with_quota);
+}
