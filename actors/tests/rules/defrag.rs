@@ -190,6 +190,9 @@ async fn free_space_is_given_back_and_the_alarm_ended_once_in_ten_minutes() {
     assert_eq!(ended(&world), 1);
     world.until("it is ended again", secs(200), |w| ended(w) == 2).await;
     world.run_for(millis(1)).await;
+    world.at(|s| s.etcd.no_space = true);
+    world.edit_cluster("c", |c| (c.template, c.blueprint.quota) = ("a larger quota".into(), 20_000));
+    world.until("a larger quota ends the cooldown", secs(200), |w| ended(w) == 3).await;
 }
 
 #[tokio::test(start_paused = true)]

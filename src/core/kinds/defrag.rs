@@ -12,6 +12,7 @@ use crate::{
     guard::{Change, DefragThreshold},
     ids::{MemberId, MemberName, Uid},
     reason::Reason,
+    running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
@@ -147,6 +148,8 @@ pub struct DefragMemory {
     ended: Option<(Uid, MemberDefrag)>,
     /// Nothing is done about the alarm before this time.
     not_before: Time,
+    /// The smallest quota that the voters were last known to run with.
+    quota: u64,
     /// Bytes in use in the database that the guard was asked about last.
     in_use: u64,
     /// That member, if a killed defragmentation leaves a file on its volume.
@@ -203,6 +206,16 @@ pub enum DefragAction {
 }
 
 impl DefragMemory {
+    /// Ends the cooldown once every voter runs with a larger quota.
+    pub fn observe_quota(&mut self, s: &ClusterSituation) {
+        let running = s.voters().map(|m| is_up_to_date(m).then_some(m.member.blueprint.quota));
+        let Some(quota) = running.min().flatten() else { return };
+        if quota > self.quota {
+            self.not_before = s.now;
+        }
+        self.quota = quota;
+    }
+
     /// Records that the guard says to wait.
     pub fn waits(&mut self, reason: Reason) {
         self.waits = (reason != Reason::InProgress).then_some(reason);
