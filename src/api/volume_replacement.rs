@@ -11,7 +11,11 @@ impl EtcdCluster {
     pub fn storage_edit(&self) -> Option<ObservedClusterSpec> {
         self.held_storage()?;
         let mut spec = ObservedClusterSpec::from(&self.spec);
-        let derived = self.derived_quota();
+        let mut derived = self.derived_quota();
+        // During a replacement, a derived quota follows an accepted larger size, unless a smaller volume is already bound.
+        if self.status.as_ref()?.volume_replacement.is_some() && !self.shrinks() {
+            derived = derived.and(self.lowered(None));
+        }
         if let Some(quota) = if self.shrinks() { self.lowered(derived) } else { derived } {
             spec.options.get_or_insert_default().quota_backend_bytes = Some(quota);
         }

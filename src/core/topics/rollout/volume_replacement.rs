@@ -50,7 +50,7 @@ fn does_not_fit(s: &ClusterSituation, wanted: &Blueprint) -> Option<String> {
         return None;
     };
     Some(format!(
-        "no volume is replaced: the database of member {} takes {} MiB. {short}. Raise {raise}, or set storage back. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits",
+        "no volume is replaced: the database of member {} takes {} MiB. {short}. Raise {raise}, or set storage and any lowered quota back. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits",
         m.member.name,
         file.div_ceil(MIB),
     ))

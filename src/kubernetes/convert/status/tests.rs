@@ -469,6 +469,16 @@ fn the_derived_quota_does_not_rise_for_a_size_that_is_not_accepted() {
 }
 
 #[test]
+fn a_shrink_whose_size_and_class_are_corrected_together_is_checked_with_the_larger_quota() {
+    let mut object = edited(json!({"storage": {"size": "4Gi"}}), json!({"storage": {"size": "1Gi"}}));
+    assert_eq!(target_after(&mut object, Some(true)), (1, None, 204));
+    (object.spec.storage.size.0, object.spec.storage.storage_class_name) =
+        ("2Gi".into(), Some("fast".into()));
+    assert_eq!(observed::cluster(&object).storage_edit.unwrap().quota >> 20, 665);
+    assert_eq!(target_after(&mut object, Some(true)), (2, Some("fast".into()), 665));
+}
+
+#[test]
 fn a_larger_tmpfs_needs_new_volumes() {
     let sized = |size: &str| json!({"storage": {"medium": "Memory", "size": size}});
     assert_eq!(target_after(&mut edited(sized("1Gi"), sized("2Gi")), Some(false)).0, 2);
