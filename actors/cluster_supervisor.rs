@@ -403,6 +403,7 @@ impl SupervisorState {
                 let has_work = defrags != DefragQueue::default() || !observed.metadata_drift.is_empty();
                 let is_busy = waits || users_wait || has_work;
                 self.set_idle(!is_busy && self.monitor.is_running() && idle::is_idle(&situation));
+                self.monitor_links(myself, &situation, &observed);
                 self.refresh_list(&situation, now);
                 self.children.wake_members();
                 if self.releases { RELEASE_DELAY } else { next }

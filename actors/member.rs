@@ -3,7 +3,6 @@
 //! decides nothing for other members.
 
 use std::{
-    collections::BTreeSet,
     hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
     time::Duration,
@@ -15,7 +14,8 @@ use etcd_operator_core::{
     endpoint::endpoint,
     etcd::Probe,
     guard::Change,
-    ids::{MemberId, Uid},
+    ids::Uid,
+    links::PeerMetrics,
     member::{Intent, decide},
     memory::{ClusterMemory, idle},
     observed::ObservedCluster,
@@ -24,7 +24,6 @@ use etcd_operator_core::{
     situation::MemberSituation,
     status::member_trouble,
     time::{Time, timeouts},
-    topics::rollout::downgrade,
 };
 use etcd_operator_etcd::MemberReader;
 use etcd_operator_kubernetes::{
@@ -45,7 +44,7 @@ use crate::{
     wake::{Waker, WakerSlot},
 };
 
-/// Probe interval while a downgrade or a new certificate waits for the result. Otherwise a serving member is probed at each
+/// Probe interval while a decision waits for the result. Otherwise a serving member is probed at each
 /// resync, because the watch already delivers the result of the Pod's readiness probe.
 const AWAITED_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// More frequent probes would show nothing new.
@@ -98,6 +97,8 @@ pub(crate) struct MemberState {
     last_probe: Option<LastProbe>,
     /// Whether the last decision found nothing to do.
     settled: bool,
+    /// See [`MemberSituation::awaited`].
+    awaited: bool,
     requeue: RequeueTimer,
     /// Failed repairs of `additionalMetadata`.
     metadata_refusal: Refusal,
@@ -141,6 +142,7 @@ impl Actor for MemberActor {
             probing: false,
             last_probe: None,
             settled: false,
+            awaited: false,
             requeue: RequeueTimer::default(),
             metadata_refusal: Refusal::default(),
             reported: false,
@@ -254,15 +256,19 @@ impl MemberState {
         }
     }
 
-    fn on_probed(&mut self, pod_uid: Uid, probe: Probe, peers: Option<BTreeSet<MemberId>>) {
+    fn on_probed(&mut self, pod_uid: Uid, probe: Probe, peers: Option<PeerMetrics>) {
         self.probing = false;
-        if let Some(peers) = peers {
-            let now = self.now();
-            self.args.shared.with(|memory| memory.read_peers(self.uid(), pod_uid.clone(), peers, now));
+        if self.args.shared.with(|memory| memory.probed(&self.args.key.uid, pod_uid.clone(), probe)) {
+            self.requeue.changed();
             self.args.supervisor.wake();
         }
-        if self.args.shared.with(|memory| memory.probed(&self.args.key.uid, pod_uid, probe)) {
-            self.requeue.changed();
+        let mut changed = false;
+        if let Some(peers) = peers {
+            let now = self.now();
+            changed = self.args.shared.with(|memory| memory.read_peers(self.uid(), pod_uid, &peers, now));
+        }
+        // A decision that waits may depend on the age of an unchanged result.
+        if changed || self.awaited {
             self.args.supervisor.wake();
         }
     }
@@ -315,8 +321,8 @@ impl MemberState {
         }
         self.settled = false;
         let next = if self.in_flight.is_some() { RESYNC_INTERVAL } else { self.act(myself, &s) };
-        let downgrades = observed.cluster.present().is_some_and(|c| downgrade::awaits_status(c, &s.facts));
-        let steady = if downgrades || s.needs_peers { AWAITED_PROBE_INTERVAL } else { RESYNC_INTERVAL };
+        self.awaited = s.awaited;
+        let steady = if s.awaited { AWAITED_PROBE_INTERVAL } else { RESYNC_INTERVAL };
         let every = if s.facts.probe.serves() { steady } else { self.requeue.probe_interval().min(steady) };
         // Refused expansions and metadata repairs are retried after a while, without an event.
         let retries = observed.members.iter().any(|m| !m.metadata_drift.is_empty())
@@ -327,7 +333,7 @@ impl MemberState {
             && !retries
             && self.args.shared.with(|memory| memory.is_idle());
         let every = observed.cluster.present().filter(|_| is_idle).map_or(every, |c| idle::intervals(c).1);
-        let again = self.probe_if_due(myself, &observed, every, now, s.needs_peers);
+        let again = self.probe_if_due(myself, &observed, every, now);
         if is_idle && again == every {
             // The supervisor wakes this actor at each of its resyncs.
             self.tasks.reap();
@@ -485,7 +491,6 @@ impl MemberState {
         observed: &ObservedCluster,
         every: Duration,
         now: Time,
-        with_peers: bool,
     ) -> Duration {
         let Some(mine) = observed.members.iter().find(|m| m.member.uid == *self.uid()) else { return every };
         let cluster_id = observed.cluster.present().and_then(|cluster| cluster.recorded.cluster_id);
@@ -508,11 +513,11 @@ impl MemberState {
         let (reader, pod_uid) = (self.args.reader.clone(), pod.uid.clone());
         let probe = async move {
             let probe = reader.probe(&endpoint).await;
-            if !with_peers {
+            if probe.status().is_none() {
                 return (probe, None);
             }
             let peers = reader.peers(&endpoint).await.inspect_err(|failure| {
-                tracing::warn!(%failure, "cannot read the member's peers to verify its new certificate");
+                tracing::warn!(%failure, "cannot read the member's metrics, so its links to its peers are not checked");
             });
             (probe, peers.ok())
         };

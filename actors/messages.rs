@@ -1,14 +1,15 @@
 //! Messages between the actors. A message is a hint or a result, never the only record of a fact: a lost message costs time,
 //! never correctness.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     accounts::EtcdAccounts,
     etcd::{EtcdFailure, KvHash, Probe},
     guard::Change,
-    ids::{MemberId, MemberName, Uid},
+    ids::{MemberName, Uid},
     kinds::defrag,
+    links::PeerMetrics,
     observed::{Endpoint, ObservedCluster},
     reason::Reason,
     time::Time,
@@ -72,7 +73,7 @@ pub(crate) enum MemberMsg {
     /// Result of an action's write.
     Written(Result<Outcome, ApiFailure>),
     /// Result of a probe: the UID of the probed Pod, the probe, and the member's peers if they were read.
-    Probed(Uid, Probe, Option<BTreeSet<MemberId>>),
+    Probed(Uid, Probe, Option<PeerMetrics>),
     /// The guard's answer.
     Answered(Change, Answer),
     /// One of the actor's tasks panicked with this message.

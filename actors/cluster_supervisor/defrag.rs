@@ -55,7 +55,6 @@ impl SupervisorState {
         observed: &ObservedCluster,
         now: Time,
     ) -> Duration {
-        self.defrag.memory.observe_quota(s);
         let next = next(defrags, s, &self.defrag.memory);
         let mut again = RESYNC_INTERVAL;
         if let Some((defrag, progress)) = next.status.filter(|_| !self.defrag.writing) {

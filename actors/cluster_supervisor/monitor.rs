@@ -9,9 +9,11 @@ use etcd_operator_core::{
     cluster::RESYNC_INTERVAL,
     endpoint::{endpoint, endpoints},
     etcd::{EtcdFailure, Heartbeat},
+    ids::Uid,
+    links,
     memory::{ClusterMemory, idle},
     observed::{Endpoint, ObservedCluster},
-    situation::ClusterSituation,
+    situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
 use ractor::ActorRef;
@@ -26,6 +28,8 @@ pub(super) const RELEASE_DELAY: Duration = Duration::from_secs(2);
 pub(super) struct Monitor {
     /// The monitored member, and the task with the connection.
     running: Option<(Endpoint, Tasks)>,
+    /// The followers whose links are read while the cluster is idle, and the task that reads them.
+    links: Option<(Vec<(Uid, Endpoint)>, Tasks)>,
     backoff: Backoff,
     not_before: Time,
 }
@@ -33,7 +37,7 @@ pub(super) struct Monitor {
 impl Default for Monitor {
     fn default() -> Self {
         let backoff = Backoff::new(Duration::from_millis(500), RESYNC_INTERVAL);
-        Self { running: None, backoff, not_before: Time(0) }
+        Self { running: None, links: None, backoff, not_before: Time(0) }
     }
 }
 
@@ -43,7 +47,7 @@ impl Monitor {
     }
 
     pub(super) fn stop(&mut self) {
-        self.running = None;
+        (self.running, self.links) = (None, None);
     }
 }
 
@@ -78,6 +82,46 @@ impl SupervisorState {
         RESYNC_INTERVAL
     }
 
+    /// Reads the links of an idle cluster. etcd sends no event for a link between followers.
+    pub(super) fn monitor_links(
+        &mut self,
+        myself: &ActorRef<SupervisorMsg>,
+        s: &ClusterSituation,
+        observed: &ObservedCluster,
+    ) {
+        if !self.releases {
+            return;
+        }
+        let target = |m: &MemberFacts| {
+            let member = observed.members.iter().find(|member| member.member.uid == m.member.uid)?;
+            Some((m.member.uid.clone(), endpoint(member, s.cluster.recorded.cluster_id)?))
+        };
+        let targets: Vec<(Uid, Endpoint)> = idle::to_read_links(s).filter_map(target).collect();
+        if self.monitor.links.as_ref().is_some_and(|(known, _)| *known == targets) {
+            return;
+        }
+        let (reader, shared, clock) = (self.reader.clone(), self.shared.clone(), self.context.clock.clone());
+        let (members, mut task) = (targets.clone(), Tasks::default());
+        let until_a_change = async move {
+            loop {
+                tokio::time::sleep(links::IDLE_INTERVAL).await;
+                for (member, target) in &members {
+                    // A member that cannot be read for long turns unready, and the hourly probe reports other causes.
+                    let Ok(metrics) = reader.peers(target).await else { continue };
+                    if shared.with(|memory| {
+                        memory.read_peers(member, target.pod_uid.clone(), &metrics, clock.now())
+                    }) {
+                        return;
+                    }
+                }
+            }
+        };
+        if !targets.is_empty() {
+            task.run(myself, until_a_change, |()| SupervisorMsg::Signal, SupervisorMsg::Panicked);
+        }
+        self.monitor.links = Some((targets, task));
+    }
+
     /// Until there is a new connection the cluster is not idle, so it is polled.
     pub(super) fn on_monitor_ended(&mut self, failure: &EtcdFailure) {
         tracing::debug!(%failure, "the standing connection has ended");
@@ -89,12 +133,14 @@ impl SupervisorState {
 
     pub(super) fn on_signal(&mut self) {
         self.shared.with(ClusterMemory::signal);
+        self.monitor.links = None;
         self.list_requested_at = None;
         self.requeue.changed();
     }
 
     pub(super) fn set_idle(&mut self, idle: bool) {
         self.releases = idle;
+        self.monitor.links.take_if(|_| !idle);
         self.shared.with(|memory| memory.set_idle(idle));
     }
 

@@ -29,7 +29,9 @@ const LOG_TARGET: &str = "etcd_operator_actors::cluster_supervisor::telling";
 pub(super) const LABEL_WAIT: Duration = Duration::from_millis(500);
 
 /// Reasons why a part of the spec is not applied.
-const REFUSALS: [Reason; 5] = [
+const REFUSALS: [Reason; 7] = [
+    Reason::RolledBack,
+    Reason::QuotaChangeRefused,
     Reason::StorageChangeRefused,
     Reason::RestoreHeldBack,
     Reason::VersionStepRefused,

@@ -11,7 +11,7 @@ spec:
       app.kubernetes.io/managed-by: etcd-operator
   policyTypes: [Ingress, Egress]
   ingress:
-    # The operator probes each member and changes the membership. Enter the operator's namespace here if it differs.
+    # The operator probes each member, reads its metrics and changes the membership. Enter the operator's namespace here if it differs.
     - from:
         - namespaceSelector:
             matchLabels:
@@ -21,6 +21,7 @@ spec:
               app.kubernetes.io/name: etcd-operator
       ports:
         - port: 2379
+        - port: 2381
     # Peer traffic between the members.
     - from:
         - podSelector:

@@ -55,6 +55,19 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub derived_quota_bytes: Option<i64>,
 
+    /// Largest `--snapshot-count` that the operator derived from storage.size, used if the spec sets none. Absent means etcd's
+    /// default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub derived_snapshot_count: Option<i64>,
+
+    /// The spec that members go back to if the current rollout fails. Absent once all members are healthy with `observed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_good: Option<LastGoodStatus>,
+
+    /// The voters that serve but cannot connect to each other.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub broken_links: Vec<BrokenLinkStatus>,
+
     /// The new volumes, while members are being replaced to get them. Absent when no member is left to replace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_replacement: Option<VolumeReplacementStatus>,
@@ -123,6 +136,51 @@ pub struct EtcdClusterStatus {
     pub conditions: Vec<Condition>,
 }
 
+/// The member template before the current rollout.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct LastGoodStatus {
+    /// The template, in the form of `observed`.
+    #[schemars(schema_with = "crate::schema::any_object")]
+    pub spec: ObservedClusterSpec,
+
+    /// The members that fail with this template too. Their failure causes no rollback.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_members: Vec<String>,
+
+    /// Why members go back to this template. Absent while the rollout goes forward.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<RollbackStatus>,
+}
+
+/// A rollout that has failed. It is tried again when the generation or the annotation restarted-at changes.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct RollbackStatus {
+    /// The generation of the spec that failed.
+    pub generation: i64,
+
+    /// The annotation restarted-at at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted_at: Option<String>,
+
+    /// The member on which the spec failed.
+    pub member: String,
+
+    /// How it failed.
+    pub message: String,
+}
+
+/// A voter that cannot connect to another voter.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq, Eq)]
+pub struct BrokenLinkStatus {
+    /// The EtcdMember that dials.
+    pub from: String,
+
+    /// The EtcdMember that it does not reach.
+    pub to: String,
+}
+
 /// An edit of `storage` that the operator has checked against the data.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase", default)]
@@ -134,7 +192,7 @@ pub struct VolumeReplacementStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_class_name: Option<String>,
 
-    /// Whether the new volumes are smaller than the old ones, which lowers a derived quota.
+    /// Whether the new volumes are smaller than the old ones, which lowers a derived quota once the last is replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub smaller: bool,
 }

@@ -33,7 +33,6 @@ mod options;
 mod prefix_restore;
 mod printable;
 mod quantity;
-mod quota;
 pub mod readiness;
 #[allow(unreachable_pub, reason = "see above")]
 mod restore_in_place;
@@ -52,14 +51,14 @@ mod users;
 mod validation;
 mod values;
 mod volume_record;
-mod volume_replacement;
+mod wal;
 mod warnings;
 
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
-    CertificatesStatus, ClientCaStatus, DriftMode, EtcdClusterStatus, MtlsRemovalStatus, ObservedClusterSpec,
-    RecoveryPhase, RecoveryStatus, RefusedRecovery, RejectedCertificate, StalePodStatus, TlsPass, TlsRepair,
-    VolumeReplacementStatus,
+    BrokenLinkStatus, CertificatesStatus, ClientCaStatus, DriftMode, EtcdClusterStatus, LastGoodStatus,
+    MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus, RefusedRecovery,
+    RejectedCertificate, RollbackStatus, StalePodStatus, TlsPass, TlsRepair, VolumeReplacementStatus,
 };
 pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};
 pub use crd::{CrdError, crd_file_name, crds};
@@ -84,7 +83,6 @@ pub use options::{
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use printable::printable;
 pub use quantity::{bytes, canonical, thousandths};
-pub use quota::quota_for;
 pub use restore_in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use snapshot::{
     EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, SnapshotArtifact, SnapshotPhase, SnapshotReport,

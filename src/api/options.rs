@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use etcd_operator_core::disk;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -134,10 +135,10 @@ options! {
         "a duration, or a number of hours or revisions", else "off";
 
         /// `--snapshot-count`: committed Raft entries that etcd keeps in memory before it writes a Raft snapshot. Unrelated
-        /// to EtcdSnapshot.
+        /// to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.
         #[schemars(range(min = 1))]
         snapshot_count "snapshotCount": i64, "snapshot-count" 5..=7;
-        "from 1", else "100000 in 3.5, 10000 since 3.6";
+        "from 1; [absent](concepts.md#quota-and-storage), what the volume holds", else "100000 in 3.5, 10000 since 3.6";
 
         /// `--heartbeat-interval`, in milliseconds: about the round trip between members. Absent means etcd's
         /// 100.
@@ -194,7 +195,12 @@ impl EtcdOptions {
     /// The backend quota in bytes. Both 0 and an absent value mean etcd's default.
     pub fn quota(options: Option<&Self>) -> u64 {
         let set = options.and_then(|options| u64::try_from(options.quota_backend_bytes?).ok());
-        set.filter(|bytes| *bytes > 0).unwrap_or(2 << 30)
+        set.filter(|bytes| *bytes > 0).unwrap_or(disk::DEFAULT_QUOTA)
+    }
+
+    /// Bytes of the largest request.
+    pub fn max_request(options: Option<&Self>) -> u64 {
+        options.and_then(|options| u64::try_from(options.max_request_bytes?).ok()).unwrap_or(3 << 19)
     }
 
     /// Bytes that the WAL may take: the files that are kept, and one that is preallocated.

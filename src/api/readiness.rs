@@ -14,8 +14,10 @@ use crate::{
 };
 
 /// Reasons for which an EtcdCluster does not reach its spec until a user intervenes.
-const STALL_A_CLUSTER: [Reason; 8] = [
+const STALL_A_CLUSTER: [Reason; 10] = [
     Reason::StorageChangeRefused,
+    Reason::QuotaChangeRefused,
+    Reason::RolledBack,
     Reason::InvalidSpec,
     Reason::VersionStepRefused,
     Reason::AllMembersLost,

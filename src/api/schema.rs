@@ -77,6 +77,11 @@ pub(crate) fn defrag_schedule(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// An object that the operator writes, and whose schema stands elsewhere in the CRD.
+pub(crate) fn any_object(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
+}
+
 /// Name of a time zone.
 pub(crate) fn time_zone(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "minLength": 1, "maxLength": 64 })

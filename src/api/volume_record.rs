@@ -32,6 +32,9 @@ pub struct VolumeRecord {
     /// The quota that the database may have grown to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_backend_bytes: Option<i64>,
+    /// The `--snapshot-count` that the WAL was written with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_count: Option<i64>,
     /// The member's `spec.tls`, which decides the scheme of its URLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<EtcdMemberTls>,

@@ -16,7 +16,7 @@ use crate::{
         membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up},
         recovery::{quorum_loss, restore_in_place},
         resources::{owned_objects, pdb},
-        rollout::{downgrade, log_padding, rolling_restart, rolling_update, volume_replacement},
+        rollout::{budget, downgrade, log_padding, plan, rollback, volume_replacement},
         rollout_limit,
         tls::{cert_manager, rotation, self_signed, transition},
     },
@@ -60,16 +60,13 @@ const FORMING: &[Check] = &[
 const FORMED: &[Check] = &[
     no_member_left,
     unexplained_member,
+    quota_outgrown,
     log_padding::pad,
     volume_replacement::discard_successor,
     // A dormant member gets the new spec before it resumes.
-    rolling_update::in_place,
-    rolling_restart::without_pod,
+    plan::urgent,
     pause::pause,
-    rolling_update::broken,
-    transition::roll_back,
     members_differ,
-    rolling_update::cut_off,
     replacement::replace_lost,
     // Before everything that waits for a new member.
     downgrade::cancel,
@@ -84,7 +81,8 @@ const FORMED: &[Check] = &[
     scale_up::voter_not_serving,
     volume_replacement::add_successor,
     rollout_limit::wait,
-    rolling_update::roll,
+    plan::routine,
+    rollback::wait,
     owned_objects::wait_for_voter_label,
     root_password::wait,
 ];
@@ -143,6 +141,11 @@ fn no_member_left(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 fn unexplained_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     halt::is_unexplained(s).then_some(ClusterDecision::ReadMembers)
+}
+
+/// No member may get the recorded quota. The next status records a higher one.
+fn quota_outgrown(s: &ClusterSituation) -> Option<ClusterDecision> {
+    budget::is_outgrown(s).then_some(ClusterDecision::Wait(Wait::InProgress))
 }
 
 /// Under the CORRUPT alarm a removed member may be the one with the right data. So membership changes only if a user has

@@ -24,8 +24,8 @@ pub mod memory;
 pub mod status;
 pub mod topics;
 
-pub use evidence::{endpoint, lost, lost_node, running, termination_message, volume};
+pub use evidence::{endpoint, health, lost, lost_node, running, termination_message, volume};
 pub use facts::{
-    accounts, backoff, certificates, condition, disk, etcd, former, ids, login, observed, reason, record,
-    revision, situation, spec, stage, time, version, view,
+    accounts, backoff, certificates, condition, disk, etcd, former, ids, links, login, observed, reason,
+    record, revision, situation, spec, stage, time, version, view,
 };

@@ -11,7 +11,7 @@ use crate::{
     topics::{
         membership::{join, teardown},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
-        resources::{pod, storage},
+        resources::{pod, restart, storage},
         tls::{repair, transition},
     },
     view::Presence,
@@ -45,7 +45,7 @@ const LIVING: &[Check] = &[
     pod::replace,
     pod::reconcile_metadata,
     storage::claim,
-    pod::restart,
+    restart::decide,
     pod::wait_for_start,
     join::promote,
     pod::wait_for_service,

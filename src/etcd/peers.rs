@@ -1,25 +1,46 @@
-//! Reads a member's active peers from its metrics. etcd's gRPC API does not report them.
+//! Reads a member's links to its peers from its metrics. etcd's gRPC API does not report them.
 
-use std::{collections::BTreeSet, error::Error};
+use std::{error::Error, net::SocketAddr, time::Duration};
 
-use etcd_operator_core::{etcd::EtcdFailure, ids::MemberId, observed::Endpoint};
+use etcd_operator_core::{
+    etcd::EtcdFailure,
+    ids::MemberId,
+    links::PeerMetrics,
+    observed::{Endpoint, METRICS_PORT},
+};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::{body::Bytes, client::conn::http1};
 use hyper_util::rt::TokioIo;
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::{dial::Dialer, tunnel::Stream};
 
 /// Even with `--metrics=extensive`, etcd returns less than a tenth of this.
 const MAX_METRICS_BYTES: usize = 4 << 20;
 
-/// The peers that count as active: the member's last attempt to connect to them has not failed.
-pub(crate) async fn active(dialer: &Dialer, target: &Endpoint) -> Result<BTreeSet<MemberId>, EtcdFailure> {
+/// A NetworkPolicy that closes the metrics port drops the packets, so the attempt must end soon.
+const METRICS_PORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Reads from the metrics port, which costs no TLS handshake, or else from the client port.
+pub(crate) async fn read(dialer: &Dialer, target: &Endpoint) -> Result<PeerMetrics, EtcdFailure> {
     let failed = |why: &dyn std::fmt::Display| {
         EtcdFailure::Unreachable(format!("the metrics of member {}: {why}", target.member))
     };
-    let read = async { metrics(dialer.http1(target).await?, target).await.map_err(|why| failed(&why)) };
-    let text = tokio::time::timeout(dialer.deadlines().read, read).await.map_err(|late| failed(&late))??;
-    Ok(String::from_utf8_lossy(&text).lines().filter_map(active_peer).collect())
+    let read = async {
+        if let Some(text) = from_metrics_port(target).await {
+            return Ok(text);
+        }
+        metrics(dialer.http1(target).await?, target).await.map_err(|why| failed(&why))
+    };
+    let text = timeout(dialer.deadlines().read, read).await.map_err(|late| failed(&late))??;
+    let text = String::from_utf8_lossy(&text);
+    parse(&text, target.expected.member_id).ok_or_else(|| failed(&"they are those of another member"))
+}
+
+async fn from_metrics_port(target: &Endpoint) -> Option<Bytes> {
+    let address = SocketAddr::new(target.address.ip(), METRICS_PORT);
+    let stream = timeout(METRICS_PORT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
+    metrics(Box::new(stream), target).await.ok()
 }
 
 async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<Bytes, Box<dyn Error + Send + Sync>> {
@@ -37,10 +58,50 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<Bytes, Bo
     futures::join!(read, connection).0
 }
 
-/// The peer in a line such as `etcd_network_active_peers{Local="a",Remote="b"} 1`.
-fn active_peer(line: &str) -> Option<MemberId> {
-    let (_, rest) = line.strip_prefix("etcd_network_active_peers{")?.split_once("Remote=\"")?;
-    let (id, rest) = rest.split_once('"')?;
+/// None if another member than `expected` has answered. Pod IPs are reused.
+fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
+    let mut read = PeerMetrics::default();
+    for (name, labels) in
+        text.lines().filter(|line| line.starts_with("etcd_")).filter_map(|line| line.split_once('{'))
+    {
+        let positive = |label: &str| sample(labels, label).filter(|(_, value)| *value > 0).map(|(id, _)| id);
+        match name {
+            "etcd_network_active_peers" => read.active.extend(positive("Remote=\"")),
+            "etcd_network_peer_round_trip_time_seconds_count" => read.checks.extend(sample(labels, "To=\"")),
+            "etcd_network_snapshot_send_inflights_total" => read.receiving.extend(positive("To=\"")),
+            "etcd_server_id" if expected.is_some() && positive("server_id=\"") != expected => return None,
+            _ => {}
+        }
+    }
+    Some(read)
+}
+
+/// The member ID in this label, and the value, of a line's rest such as `Local="a",Remote="b"} 1`.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count, written as a float")]
+fn sample(labels: &str, label: &str) -> Option<(MemberId, u64)> {
+    let (id, rest) = labels.split_once(label)?.1.split_once('"')?;
     let value: f64 = rest.rsplit(' ').next()?.parse().ok()?;
-    u64::from_str_radix(id, 16).ok().filter(|_| value > 0.0).map(MemberId)
+    Some((MemberId(u64::from_str_radix(id, 16).ok()?), value as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_and_transfers_are_read_from_the_expected_member_only() {
+        let text = r#"# TYPE etcd_network_active_peers gauge
+etcd_network_active_peers{Local="a",Remote="b"} 2
+etcd_network_active_peers{Local="a",Remote="c"} 0
+etcd_network_peer_round_trip_time_seconds_bucket{To="b",le="+Inf"} 7
+etcd_network_peer_round_trip_time_seconds_count{To="b"} 1.2e+06
+etcd_network_snapshot_send_inflights_total{To="b"} 0
+etcd_network_snapshot_send_inflights_total{To="c"} 1
+etcd_server_id{server_id="a"} 1
+"#;
+        let (a, b, c) = (MemberId(10), MemberId(11), MemberId(12));
+        let wanted =
+            PeerMetrics { active: [b].into(), checks: [(b, 1_200_000)].into(), receiving: [c].into() };
+        assert_eq!((parse(text, Some(a)), parse(text, Some(b))), (Some(wanted), None));
+    }
 }

@@ -1,11 +1,12 @@
 //! The traits through which the actors use etcd. Tests implement them with fakes.
 
-use std::{collections::BTreeSet, fmt, ops::Deref, sync::Arc, time::Duration};
+use std::{fmt, ops::Deref, sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     accounts::{EtcdAccounts, UsersView},
     etcd::{Downgrade, EtcdFailure, Heartbeat, KvHash, MemberList, MemberStatus, Probe},
     ids::{MemberId, PeerUrl},
+    links::PeerMetrics,
     login::{Login, Password, PasswordId},
     observed::Endpoint,
     topics::auth::grants::UserChange,
@@ -61,8 +62,8 @@ pub trait EtcdReads: Send + Sync {
     /// Closes the connection that reads keep open to this member. A call in flight finishes first.
     fn disconnect(&self, _target: &Endpoint) {}
 
-    /// The peers that this member is connected to, according to its metrics.
-    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<BTreeSet<MemberId>, EtcdFailure>>;
+    /// What this member's metrics say about its peers.
+    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<PeerMetrics, EtcdFailure>>;
 }
 
 /// Changes etcd's membership. Implemented by [`crate::Etcd`].

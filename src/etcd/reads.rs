@@ -1,10 +1,10 @@
 //! Member lists, Status and probes: hedged across members and bounded in time.
 
-use std::{collections::BTreeSet, future::Future, time::Duration};
+use std::{future::Future, time::Duration};
 
 use etcd_operator_core::{
     etcd::{EtcdFailure, Heartbeat, MemberList, MemberStatus, Probe, Refusal},
-    ids::MemberId,
+    links::PeerMetrics,
     observed::Endpoint,
 };
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -49,8 +49,8 @@ impl EtcdReads for Etcd {
         Box::pin(async move { self.served(target, self.read_deadline()).await.map(|_| ()) })
     }
 
-    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<BTreeSet<MemberId>, EtcdFailure>> {
-        Box::pin(crate::peers::active(self.dialer(), target))
+    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<PeerMetrics, EtcdFailure>> {
+        Box::pin(crate::peers::read(self.dialer(), target))
     }
 
     fn monitor<'a>(

@@ -9,6 +9,7 @@ use etcd_operator_core::{
     etcd::{EtcdFailure, Heartbeat, KvHash, MemberList, MemberStatus, Probe, Refusal, quorum},
     guard::Call,
     ids::{MemberId, PeerUrl},
+    links::PeerMetrics,
     login::Login,
     observed::Endpoint,
     time::{Time, timeouts},
@@ -220,7 +221,7 @@ impl EtcdReads for Reads {
         })
     }
 
-    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<BTreeSet<MemberId>, EtcdFailure>> {
+    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<PeerMetrics, EtcdFailure>> {
         Box::pin(async move {
             let state = self.0.lock();
             let Found::Here(own) = find(&state, target) else {
@@ -276,7 +277,7 @@ impl EtcdReads for GuardReads {
         self.0.linearizable_read(target)
     }
 
-    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<BTreeSet<MemberId>, EtcdFailure>> {
+    fn peers<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Result<PeerMetrics, EtcdFailure>> {
         self.0.peers(target)
     }
 

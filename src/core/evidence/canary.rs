@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::{
     certificates::{Certificates, MemberTls, Port, PortView, Rejection, Source},
-    ids::MemberId,
-    running::is_up_to_date,
+    health::LINK_TIMEOUT,
+    running::{is_up_to_date, stalled_for, time_to_load},
     situation::{ClusterSituation, MemberFacts},
     view::PodView,
 };
@@ -17,9 +17,6 @@ use crate::{
 /// How long the connections must last. etcd counts a peer as active from its first call until a call to it fails, which may
 /// take 5 s.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(10);
-
-/// How long peers may reject the canary. DNS caches may not know its address for 30 s.
-const LONGEST_REFUSAL: Duration = Duration::from_secs(60);
 
 /// How long the canary may run without coming closer to serving.
 const LONGEST_START: Duration = Duration::from_secs(180);
@@ -62,7 +59,7 @@ impl<'a> Rollout<'a> {
     fn is_proved(&self, s: &ClusterSituation) -> bool {
         let connected = |m: &MemberFacts| {
             others(s, m).next().is_some()
-                && peers(s, m).is_some_and(|(all, lasts)| all && lasts >= MIN_CONNECTION_AGE)
+                && links(s, m).all(|link| link.is_some_and(|(up, lasts)| up && lasts >= MIN_CONNECTION_AGE))
         };
         let proves = |m: &MemberFacts| if self.port == Port::Peer { connected(m) } else { m.probe.serves() };
         s.members.iter().any(|m| self.is_canary(m) && proves(m))
@@ -70,15 +67,24 @@ impl<'a> Rollout<'a> {
 }
 
 /// The other members that answer.
-fn others<'a>(s: &'a ClusterSituation, m: &'a MemberFacts) -> impl Iterator<Item = MemberId> + 'a {
-    let others = s.members.iter().filter(|other| other.member.name != m.member.name && s.is_listed(other));
-    others.filter_map(|other| Some(other.probe.status()?.member_id))
+fn others<'a>(s: &'a ClusterSituation, m: &'a MemberFacts) -> impl Iterator<Item = &'a MemberFacts> {
+    let answers = |other: &&MemberFacts| s.is_listed(other) && other.probe.status().is_some();
+    s.members.iter().filter(|other| other.member.name != m.member.name).filter(answers)
 }
 
-/// Whether this member is connected to all other answering members, and for how long that has been unchanged.
-fn peers(s: &ClusterSituation, m: &MemberFacts) -> Option<(bool, Duration)> {
-    let peers = m.peers.as_ref()?;
-    Some((others(s, m).all(|id| peers.active.contains(&id)), peers.at.since(peers.since)))
+/// For each other answering member, whether this member is connected to it, and for how long that has been so.
+fn links<'a>(
+    s: &'a ClusterSituation,
+    m: &'a MemberFacts,
+) -> impl Iterator<Item = Option<(bool, Duration)>> + 'a {
+    others(s, m).map(|other| {
+        let peers = m.peers.as_ref()?;
+        let link = peers.to(other.probe.status()?.member_id);
+        // A link is also down while its other end is.
+        let since =
+            other.serving_since.filter(|_| link.is_down()).map_or(link.since, |at| at.max(link.since));
+        Some((!link.is_down(), peers.at.since(since)))
+    })
 }
 
 fn unproved(s: &ClusterSituation) -> impl Iterator<Item = Rollout<'_>> {
@@ -130,14 +136,13 @@ pub(crate) fn rejected(s: &ClusterSituation) -> Vec<Rejection> {
 
 fn failure(s: &ClusterSituation, rollout: &Rollout<'_>) -> Option<Rejection> {
     let refused = |m: &MemberFacts| {
-        rollout.port == Port::Peer && peers(s, m).is_some_and(|(all, lasts)| !all && lasts >= LONGEST_REFUSAL)
+        rollout.port == Port::Peer && links(s, m).flatten().any(|(up, lasts)| !up && lasts >= LINK_TIMEOUT)
     };
     let stuck = |m: &MemberFacts| {
         // The kubelet probes a plaintext port. So a Ready member has its peers, and rejects only the operator.
         let fails =
             |pod: &PodView| (pod.started || pod.restarts > 0) && pod.ready == (rollout.port == Port::Client);
-        m.pod.present().is_some_and(fails)
-            && m.no_progress_since.is_some_and(|since| s.now.since(since) >= LONGEST_START)
+        m.pod.present().is_some_and(fails) && stalled_for(s, m) >= LONGEST_START + time_to_load(s)
     };
     let m = s.members.iter().find(|m| rollout.is_canary(m) && (refused(m) || stuck(m)))?;
     // The cause may have been something else, such as DNS. Each attempt costs two restarts.

@@ -8,7 +8,7 @@
 use crate::{
     lost_node::is_lost,
     reason::Reason,
-    running::{is_proved, is_up_to_date},
+    running::{is_up_to_date, runs_elsewhere},
     situation::{ClusterSituation, MemberFacts},
     termination_message::{self, Cause},
     view::{PodFailure, PodView, Presence},
@@ -42,12 +42,12 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
 /// While the container runs again, the termination message is about an earlier process. The new one may have joined, and be
 /// silent because it is loading the leader's snapshot. If it crashes too, a new message comes soon enough.
 fn is_proof(s: &ClusterSituation, m: &MemberFacts, why: Reason) -> bool {
-    let runs_elsewhere = || is_up_to_date(m) && is_proved(s, m, &m.member.blueprint);
+    let spec_works = || is_up_to_date(m) && runs_elsewhere(s, m);
     let runs_again = m.pod.present().is_some_and(|pod| pod.runs_again);
     !runs_again
         && match why {
-            Reason::PodCrashLooping => !s.is_voter(m) || runs_elsewhere(),
-            Reason::PodOutOfMemory => s.is_voter(m) && runs_elsewhere(),
+            Reason::PodCrashLooping => !s.is_voter(m) || spec_works(),
+            Reason::PodOutOfMemory => s.is_voter(m) && spec_works(),
             _ => true,
         }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod canary;
 pub mod endpoint;
+pub mod health;
 pub mod lost;
 pub mod lost_node;
 pub mod running;

@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::{
     certificates::MemberTls,
     etcd::Probe,
-    evidence::volume_drift::settings_differ,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     view::{PodView, Presence},
@@ -100,14 +99,26 @@ pub(crate) fn is_up_to_date(m: &MemberFacts) -> bool {
     m.pod.present().is_some_and(permitted) && !has_outdated_pod(m)
 }
 
-/// Whether etcd is up in another member's Pod with the same version and Pod settings. That proves that the blueprint works.
-pub(crate) fn is_proved(s: &ClusterSituation, m: &MemberFacts, blueprint: &Blueprint) -> bool {
-    let proves = |other: &MemberFacts| {
-        let has = &other.member.blueprint;
-        let up = other.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none());
-        has.version == blueprint.version && !settings_differ(s, has, blueprint) && up && is_up_to_date(other)
-    };
-    s.members.iter().any(|other| other.member.name != m.member.name && proves(other))
+/// Whether the member's spec has the version and the Pod settings of `blueprint`.
+pub(crate) fn has_settings(m: &MemberFacts, blueprint: &Blueprint) -> bool {
+    m.member.blueprint.version == blueprint.version && !m.member.blueprint.settings_differ(blueprint)
+}
+
+/// The other members in whose Pods etcd is up with the settings of `blueprint`.
+pub(crate) fn up_with<'a>(
+    s: &'a ClusterSituation,
+    m: &'a MemberFacts,
+    blueprint: &'a Blueprint,
+) -> impl Iterator<Item = &'a MemberFacts> {
+    let is_up =
+        |other: &MemberFacts| other.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none());
+    let others = s.members.iter().filter(|other| other.member.name != m.member.name);
+    others.filter(move |other| has_settings(other, blueprint) && is_up(other) && is_up_to_date(other))
+}
+
+/// Whether etcd is up with this member's settings in another member's Pod.
+pub(crate) fn runs_elsewhere(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    up_with(s, m, &m.member.blueprint).next().is_some()
 }
 
 /// How long a member must make no progress before its spec or its certificates are suspected.
@@ -115,7 +126,47 @@ pub(crate) const STUCK: Duration = Duration::from_secs(60);
 
 /// Whether the member has come no closer to serving for that long.
 pub(crate) fn is_stuck(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    m.no_progress_since.is_some_and(|since| s.now.since(since) >= STUCK)
+    stalled_for(s, m) >= STUCK
+}
+
+/// How long the member has come no closer to serving.
+pub(crate) fn stalled_for(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+    m.no_progress_since.map_or(Duration::ZERO, |since| s.now.since(since))
+}
+
+/// The lowest rate at which a member copies or loads a database, in bytes per second. The startup probe assumes the same.
+pub(crate) const COPY_RATE: u64 = 5_000_000;
+
+/// How long a member may take to load the database. etcd reports no progress meanwhile.
+pub(crate) fn time_to_load(s: &ClusterSituation) -> Duration {
+    Duration::from_secs(largest_database(s).map_or(0, |(_, bytes)| bytes) / COPY_RATE)
+}
+
+/// The answering member with the largest database file, and its bytes.
+pub(crate) fn largest_database(s: &ClusterSituation) -> Option<(&MemberFacts, u64)> {
+    s.members.iter().filter_map(|m| Some((m, m.probe.status()?.db_size))).max_by_key(|(_, bytes)| *bytes)
+}
+
+/// Whether the member shows a fault of its own, and is not just starting.
+pub(crate) fn fails(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    // The API server refuses the Pod, or the node rejects one Pod after another.
+    let gets_no_pod = m.pod == Presence::Absent && (m.refused.is_some() || m.failed_pods.pods > 1);
+    gets_no_pod || m.trouble().is_some() || is_stuck(s, m)
+}
+
+/// Whether no quorum counts on the member now: it is down, or both it and its kubelet say that it has no leader.
+pub(crate) fn is_out(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let leaderless = m.probe.status().is_some_and(|status| status.leader.is_none())
+        && m.pod.present().is_some_and(|pod| !pod.ready);
+    m.is_down() || (leaderless && (is_stuck(s, m) || m.member.permit.is_some()))
+}
+
+/// Whether every voter serves. None while none is known not to, and the state of some is unknown.
+pub(crate) fn all_serve(s: &ClusterSituation) -> Option<bool> {
+    if s.voters().any(|m| known(s, m) && !m.probe.serves()) {
+        return Some(false);
+    }
+    ready(s).map(|serving| serving > 0)
 }
 
 /// Whether the member's state is known. A probe from before its promotion is outdated.

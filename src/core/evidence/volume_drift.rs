@@ -1,4 +1,4 @@
-//! Whether a member needs a new volume to match the spec, and which settings it keeps meanwhile.
+//! Whether a member needs a new volume to match the spec.
 
 use crate::{
     situation::{ClusterSituation, MemberFacts},
@@ -31,17 +31,6 @@ pub(crate) fn is_to_be_replaced(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let recorded = &s.cluster.recorded;
     let target = recorded.target.as_ref().filter(|_| recorded.volume_replacement.is_some());
     target.is_some_and(|target| needs_another_volume(s, m, &target.blueprint))
-}
-
-/// No member's quota falls while volumes are replaced. The data may still outgrow the quota of the smaller volumes, and one
-/// member above its quota makes the whole cluster refuse writes.
-pub(crate) fn keeps_quota(s: &ClusterSituation, has: &Blueprint, wanted: &Blueprint) -> bool {
-    s.cluster.recorded.volume_replacement.is_some() && has.quota > wanted.quota
-}
-
-/// Whether an update to `wanted` would change the Pod settings or the quota.
-pub(crate) fn settings_differ(s: &ClusterSituation, has: &Blueprint, wanted: &Blueprint) -> bool {
-    has.pod != wanted.pod || (has.quota != wanted.quota && !keeps_quota(s, has, wanted))
 }
 
 fn class_of(m: &MemberFacts) -> Option<&String> {

@@ -306,8 +306,6 @@ pub struct TlsView {
     pub clients_use: Option<Stage>,
     /// The ports that may lose TLS (annotation `turn-off-tls`).
     pub may_turn_off: Vec<Port>,
-    /// The SANs of which the peer certificate needs one, if peer TLS is being turned on and it has none of them.
-    pub peer_lacks: Option<String>,
     /// Fingerprints of the peer certificates with a SAN that may resolve to members, if `--cluster-domain` or the operator's
     /// resolv.conf is right.
     pub peer_in_dns: Vec<String>,

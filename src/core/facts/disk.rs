@@ -1,4 +1,6 @@
-//! How much disk space etcd needs for a given quota.
+//! The disk budget: how a volume is divided between the database and the WAL.
+//!
+//! A full disk crashes etcd, on all members at about the same time. A full quota only stops writes.
 
 /// Bytes of one MiB.
 pub const MIB: u64 = 1 << 20;
@@ -10,6 +12,17 @@ pub const UNPURGED: u64 = 64 * MIB;
 /// etcd preallocates two WAL files of 64 MB when it starts.
 pub const FIRST_WAL: u64 = 128_000_000;
 
+/// etcd's default quota.
+pub const DEFAULT_QUOTA: u64 = 2 << 30;
+/// A smaller quota would be a worse surprise than the warning.
+const SMALLEST_QUOTA: u64 = 32 * MIB;
+/// The default of `--snapshot-count` since etcd 3.6.
+pub const SNAPSHOT_COUNT: u64 = 10_000;
+/// The default of `--snapshot-count` in etcd 3.5.
+pub const SNAPSHOT_COUNT_3_5: u64 = 100_000;
+/// Bytes of one WAL file, rounded up.
+const WAL_FILE: u64 = 64 * MIB;
+
 /// The largest quota that a volume holds beside `wal` bytes, in bytes of whole MiB. A tenth is left to the file system. The database
 /// counts twice: a defragmentation writes a copy beside it, and so does a member that receives a snapshot from the leader.
 pub fn held(volume: u64, wal: u64) -> u64 {
@@ -20,4 +33,31 @@ pub fn held(volume: u64, wal: u64) -> u64 {
 /// MiB of the smallest volume that holds this quota, see [`held`].
 pub fn needed_mib(quota: u64, wal: u64) -> u64 {
     ((2 * (quota.div_ceil(MIB) + OVERSHOOT / MIB) + wal.saturating_add(UNPURGED) / MIB) * 10).div_ceil(9)
+}
+
+/// The quota for volumes of this size: what they hold, and etcd's default at most. None if they hold no useful quota.
+pub fn quota_for(volume: u64, wal: u64) -> Option<u64> {
+    Some(held(volume, wal).min(DEFAULT_QUOTA)).filter(|quota| *quota >= SMALLEST_QUOTA)
+}
+
+/// Bytes of entries that fit into the kept WAL files. One file is preallocated, and one begins before the last raft snapshot.
+fn kept_entries(wal: u64) -> u64 {
+    wal.saturating_sub(2 * WAL_FILE).max(WAL_FILE / 2)
+}
+
+/// Bytes of a volume that neither the database nor the kept WAL files need.
+fn spare(volume: u64, quota: u64, wal: u64) -> u64 {
+    held(volume, wal).saturating_sub(quota) * 2
+}
+
+/// Bytes that the entries since the last raft snapshot may take. etcd purges no WAL file that holds such an entry.
+pub fn room_for_entries(volume: u64, quota: u64, wal: u64) -> u64 {
+    kept_entries(wal).saturating_add(spare(volume, quota, wal))
+}
+
+/// The largest `--snapshot-count` whose entries fit even if each takes `max_request` bytes. Half of the spare room stays free
+/// for the writes between two purges.
+pub fn snapshot_count_for(volume: u64, quota: u64, wal: u64, max_request: u64) -> u64 {
+    let room = kept_entries(wal).saturating_add(spare(volume, quota, wal) / 2);
+    (room / max_request.max(1)).clamp(1, SNAPSHOT_COUNT)
 }

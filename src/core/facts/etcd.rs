@@ -1,7 +1,5 @@
 //! What etcd reports about itself: the member list, each member's Status, and the errors of its calls.
 
-use std::collections::BTreeSet;
-
 use crate::{
     ids::{ClusterId, MemberId, MemberName, PeerUrl},
     time::Time,
@@ -209,17 +207,6 @@ pub struct Heartbeat {
     pub status: MemberStatus,
     /// The member list. Only some heartbeats read it.
     pub list: Option<MemberList>,
-}
-
-/// The peers to which a member has outgoing connections, according to its metrics.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Peers {
-    /// Member IDs of the connected peers.
-    pub active: BTreeSet<MemberId>,
-    /// When this set was first read, with no different reading since.
-    pub since: Time,
-    /// When the metrics were last read.
-    pub at: Time,
 }
 
 /// A call of etcd's downgrade API.

@@ -8,6 +8,7 @@ pub mod disk;
 pub mod etcd;
 pub mod former;
 pub mod ids;
+pub mod links;
 pub mod login;
 pub mod observed;
 pub mod reason;

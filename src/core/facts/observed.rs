@@ -56,6 +56,9 @@ pub struct ObservedMember {
 /// The port on which every member serves clients.
 pub const CLIENT_PORT: u16 = 2379;
 
+/// The port on which every member serves its metrics and probes, without TLS.
+pub const METRICS_PORT: u16 = 2381;
+
 /// Where a member can be dialled now, and which IDs must answer there.
 ///
 /// Built from the current objects in each reconcile. An operator that stores addresses ends up knowing only dead endpoints.

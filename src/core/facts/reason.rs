@@ -141,6 +141,12 @@ reasons! {
     /// [blocks node drains](troubleshooting.md#a-drain-is-blocked). Set replicas to 3, or delete the Pod and accept an
     /// outage. A member in memory loses its data with its Pod.
     Normal BudgetBlocksDrain,
+    /// The PDB refuses evictions for now, because a voter does not serve, has yet to join, is being defragmented or has a
+    /// broken link. Node drains wait until that is over.
+    Normal BudgetExhausted,
+    /// Two voters serve, but one cannot connect to the other, so losing the leader may cost the quorum. The PDB refuses
+    /// evictions meanwhile. Check the network between the two Pods on port 2380, DNS, and the SANs of the peer certificate.
+    Warning PeerUnreachable,
 
     // Invalid or risky specs.
 
@@ -205,6 +211,9 @@ reasons! {
     /// of all members may fill up, and etcd then exits. Raise storage.size, or lower options.quotaBackendBytes. The message
     /// has the numbers.
     Warning QuotaExceedsStorage,
+    /// Large writes can fill the volumes with WAL files while the database stays small, and etcd then exits. Set
+    /// options.snapshotCount to the number in the message, or raise storage.size.
+    Warning WalExceedsStorage,
     /// options.autoCompactionRetention is a duration, but autoCompactionMode is revision, so etcd will hardly ever compact.
     /// Set the mode to periodic, or the retention to a number of revisions.
     Warning RetentionNotRevisions,
@@ -237,7 +246,7 @@ reasons! {
     Warning SnapshotRefused,
     /// The operator takes a snapshot before the first member gets the new version.
     Normal SnapshotBeforeUpgrade,
-    /// The members keep their version, because the snapshot that updateStrategy.snapshotBefore asks for is not stored.
+    /// The members keep their version, because a voter does not serve, or the snapshot of updateStrategy.snapshotBefore is not stored.
     /// Other changes continue. The message says why, and how to proceed.
     Warning UpgradeHeldBack,
     /// The snapshot in bootstrap.restore is being restored into the first member's volume.
@@ -427,6 +436,12 @@ reasons! {
     /// The data would not fit into the volumes that the spec asks for, so no member is replaced. The message has the
     /// numbers. Raise storage.size, revert the change of storage, or make the database smaller.
     Warning StorageChangeRefused,
+    /// The data would not fit into the quota that the spec asks for, so members keep their quota. The message has the
+    /// numbers. Raise options.quotaBackendBytes, or make the database smaller.
+    Warning QuotaChangeRefused,
+    /// A member failed with the changed spec, so the operator [went back](maintenance.md#a-change-that-fails) to the last
+    /// good spec. Correct the spec. To try the same spec again, run `kubectl etcd restart <cluster>`.
+    Warning RolledBack,
     /// etcd exited because its volume is full, and has not served since. Raise storage.size.
     Warning VolumeFull,
     /// etcd cannot go from the running version to the one in the spec. The cluster continues unchanged. The message names

@@ -13,8 +13,14 @@ use crate::{
 pub struct ClusterRecord {
     /// The cluster ID. Once recorded, no member is ever started as a new cluster again.
     pub cluster_id: Option<ClusterId>,
-    /// The target: replicas and template. None before the first reconcile.
+    /// The target. None before the first reconcile.
     pub target: Option<Target>,
+    /// The settings that stand in for absent options.
+    pub derived: Derived,
+    /// The settings before the current rollout. None if there is no rollout, or nothing to go back to.
+    pub last_good: Option<Box<LastGood>>,
+    /// The links between serving voters that do not work.
+    pub broken_links: Vec<BrokenLink>,
     /// When the target counts as overdue.
     pub progress_deadline: Option<Time>,
     /// Whether members that differ from the target are updated. None before this operator first reconciled the cluster.
@@ -39,6 +45,48 @@ pub struct ClusterRecord {
     pub refused_recovery: Option<RefusedRequest>,
     /// The last accepted restore in place.
     pub in_place: Option<Box<InPlace>>,
+}
+
+/// The settings that the operator has derived from the size of the volumes. None means etcd's default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Derived {
+    /// The quota in bytes.
+    pub quota: Option<u64>,
+    /// The largest `--snapshot-count`. The target has less if the disk budget asks for that.
+    pub snapshot_count: Option<u64>,
+}
+
+/// The last settings that all members had, until all are healthy with newer ones.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LastGood {
+    /// The settings.
+    pub blueprint: Blueprint,
+    /// The members that fail with these settings too. Their failure says nothing about the newer ones.
+    pub failing: Vec<MemberName>,
+    /// Why the members go back to these settings. None while the rollout goes forward.
+    pub rollback: Option<Rollback>,
+}
+
+/// A rollout that has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rollback {
+    /// `metadata.generation` of the spec that failed.
+    pub generation: u64,
+    /// The annotation `restarted-at` at that time.
+    pub restart: Option<String>,
+    /// The member on which the spec failed.
+    pub member: MemberName,
+    /// How it failed.
+    pub why: String,
+}
+
+/// A voter that cannot connect to another voter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BrokenLink {
+    /// The member that dials.
+    pub from: MemberName,
+    /// The member that it does not reach.
+    pub to: MemberName,
 }
 
 /// What is recorded about the removal of mTLS. Empty for a cluster that never lost it and has no acknowledgement.

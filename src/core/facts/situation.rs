@@ -6,14 +6,18 @@ use std::{
 };
 
 use crate::{
-    etcd::{KvHash, ListedMember, MemberList, Peers, Probe, quorum},
+    etcd::{KvHash, ListedMember, MemberList, Probe, quorum},
     former::FormerMember,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
+    links::Peers,
     login::Login,
     reason::Reason,
+    record::Rollback,
+    spec::Blueprint,
     time::Time,
     view::{
-        ClusterView, MemberView, MetadataDrift, ObjectState, Owned, PdbState, PodView, Presence, PvcView,
+        ClusterView, MemberView, MetadataDrift, ObjectState, Owned, PdbState, PodFailure, PodView, Presence,
+        PvcView,
     },
 };
 
@@ -28,8 +32,12 @@ pub struct MemberFacts {
     pub pvc: Presence<PvcView>,
     /// The last probe of the member.
     pub probe: Probe,
-    /// The member's peer connections. Read only while it is the canary of a new peer certificate.
+    /// The member's links to its peers. None until its metrics have been read.
     pub peers: Option<Peers>,
+    /// Since when this process has seen the member serve without a break.
+    pub serving_since: Option<Time>,
+    /// Whether the leader is sending the member a raft snapshot. It may not answer meanwhile.
+    pub receiving: bool,
     /// The API server's last error, while it keeps refusing an object of this member.
     pub refused: Option<String>,
     /// The API server's error, if it refused to expand the PVC.
@@ -47,6 +55,18 @@ pub struct MemberFacts {
     pub defragmenting: bool,
     /// Where the Pod and the PVC differ from `additionalMetadata`, if a repair is due.
     pub metadata_drift: Vec<MetadataDrift>,
+}
+
+impl MemberFacts {
+    /// The quota that the member runs with. It may differ from that of its spec.
+    pub fn quota(&self) -> u64 {
+        self.member.quota_in(&self.pod)
+    }
+
+    /// Why the member's Pod does not run.
+    pub fn trouble(&self) -> Option<&PodFailure> {
+        self.pod.present()?.trouble.as_ref()
+    }
 }
 
 /// A container's restart count when its Pod was last Ready. The kubelet never resets the count, so only the difference gives
@@ -284,6 +304,19 @@ impl ClusterSituation {
         self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(quorum(wanted) + 1))
     }
 
+    /// The settings in the recorded target.
+    pub fn target(&self) -> Option<&Blueprint> {
+        self.cluster.recorded.target.as_ref().map(|target| &target.blueprint)
+    }
+
+    /// The rollback that holds for the present spec. An edit or a requested restart ends it.
+    pub fn rollback(&self) -> Option<(&Blueprint, &Rollback)> {
+        let good = self.cluster.recorded.last_good.as_deref()?;
+        let stands =
+            |r: &&Rollback| r.generation == self.cluster.generation && r.restart == self.cluster.restart;
+        Some((&good.blueprint, good.rollback.as_ref().filter(stands)?))
+    }
+
     /// The number of voters in the recorded target.
     pub fn wanted(&self) -> Option<usize> {
         self.cluster.recorded.target.as_ref().map(|t| t.replicas)
@@ -334,6 +367,23 @@ pub enum RecoveryRole {
     Discarded,
 }
 
+/// How a member carries out its restart permit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum RestartMethod {
+    /// The permit is cleared: the restart has not begun, and was for a spec that has changed since.
+    Withdraw,
+    /// The Pod is deleted without a grant, because no quorum depends on it.
+    Unguarded,
+    /// The cluster grows first.
+    Later,
+    /// The PDB would refuse the eviction.
+    AwaitPdb,
+    /// The Pod is evicted after a grant, so that the PDB serializes the restart with node drains.
+    Evict,
+    /// The Pod is deleted after a grant, because the PDB allows no eviction at all.
+    Delete,
+}
+
 /// The input of a member decision.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct MemberSituation {
@@ -349,16 +399,12 @@ pub struct MemberSituation {
     pub departure: RemovalCheck,
     /// Whether the guard has just granted the restart of its present Pod.
     pub granted: bool,
-    /// Whether it may be restarted without a grant while it does not run.
-    pub restarts_while_down: bool,
-    /// Whether its restart has not begun, and is for a spec that is no longer wanted.
-    pub has_obsolete_permit: bool,
+    /// How its restart permit is carried out.
+    pub restart: RestartMethod,
     /// Whether the Pod must be deleted now, because etcd has loaded certificates that no longer work.
     pub has_stale_certificates: bool,
-    /// Whether a decision waits for [`MemberFacts::peers`].
-    pub needs_peers: bool,
-    /// See [`ClusterSituation::grows_first`].
-    pub grows_first: bool,
+    /// Whether a decision waits for the member's next probe or [`MemberFacts::peers`], which no event reports.
+    pub awaited: bool,
     /// See [`ClusterView::from_snapshot`].
     pub from_snapshot: bool,
     /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
@@ -371,8 +417,6 @@ pub struct MemberSituation {
     pub removed: bool,
     /// Whether the PodDisruptionBudget covers one more labelled voter (see [`crate::topics::resources::pdb::covers_label`]).
     pub pdb_covers_label: bool,
-    /// Whether the PodDisruptionBudget would refuse the eviction of the member's Pod.
-    pub eviction_refused: bool,
 }
 
 impl MemberSituation {

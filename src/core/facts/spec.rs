@@ -1,6 +1,11 @@
 //! The desired state: the target, the members' blueprint, and restart permits.
 
-use crate::{certificates::MemberTls, ids::Uid, reason::Reason, version::EtcdVersion};
+use crate::{
+    certificates::{MemberTls, Port},
+    ids::Uid,
+    reason::Reason,
+    version::EtcdVersion,
+};
 
 /// A spec field that is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +30,7 @@ pub struct SpecWarning {
 pub struct Target {
     /// The number of voters.
     pub replicas: usize,
-    /// See [`ClusterView::template`].
-    pub template: String,
-    /// See [`ClusterView::blueprint`].
+    /// The settings of every member.
     pub blueprint: Blueprint,
 }
 
@@ -51,7 +54,9 @@ pub struct Blueprint {
     pub class: Option<String>,
     /// Bytes that its WAL may take.
     pub wal: u64,
-    /// The settings that need a new Pod, except the version, TLS and the quota, as one comparable text.
+    /// Bytes of the largest request, and so of the largest entry in the WAL.
+    pub max_request: u64,
+    /// The settings that need a new Pod and have no field here, as one comparable text.
     pub pod: String,
     /// Labels and annotations, as one comparable text. They are patched in place.
     pub metadata: String,
@@ -59,6 +64,28 @@ pub struct Blueprint {
     pub tls: MemberTls,
     /// The backend quota in bytes.
     pub quota: u64,
+    /// `--snapshot-count`. None for etcd's default.
+    pub snapshot_count: Option<u64>,
+}
+
+impl Blueprint {
+    /// Whether the Pods differ in more than their version and TLS.
+    pub fn settings_differ(&self, other: &Blueprint) -> bool {
+        (&self.pod, self.quota, self.snapshot_count) != (&other.pod, other.quota, other.snapshot_count)
+    }
+
+    /// Whether they differ in a setting that a rollback restores. Certificates have their own rollback.
+    pub fn differs_reversibly(&self, other: &Blueprint) -> bool {
+        let stage = |blueprint: &Blueprint| blueprint.tls.stage(Port::Peer);
+        (&self.pod, self.version, stage(self)) != (&other.pod, other.version, stage(other))
+    }
+
+    /// Whether both are equal except for TLS, which the operator derives from Secrets.
+    pub fn equals_without_tls(&self, other: &Blueprint) -> bool {
+        (self.version, self.size, &self.class, &self.metadata)
+            == (other.version, other.size, &other.class, &other.metadata)
+            && !self.settings_differ(other)
+    }
 }
 
 /// The permission to restart a member. It is written on the EtcdMember before the guard is asked, and cleared when the

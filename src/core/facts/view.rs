@@ -1,6 +1,6 @@
 //! Kubernetes objects, reduced to the fields that decisions need.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use crate::{
     accounts::UsersView,
@@ -9,7 +9,7 @@ use crate::{
     login::RootView,
     reason::Reason,
     record::{ClusterRecord, MemberRecord},
-    spec::{Blueprint, Permit, RefusedField, SpecWarning, Target},
+    spec::{Blueprint, Permit, RefusedField, SpecWarning},
     time::Time,
     version::EtcdVersion,
 };
@@ -55,19 +55,20 @@ pub struct ClusterView {
     pub refused: Vec<RefusedField>,
     /// The number of voters that the spec asks for.
     pub replicas: usize,
-    /// The member template as one comparable value: `status.observed` without `replicas`.
-    pub template: String,
-    /// The parts of the template that reach existing members in different ways.
+    /// The members' settings as the spec has them. [`crate::topics::target`] decides which become the target.
     pub blueprint: Blueprint,
-    /// The blueprint with a new StorageClass or a smaller size, while that edit is not accepted. The template keeps the
-    /// previous storage meanwhile.
-    pub storage_edit: Option<Box<Blueprint>>,
+    /// Whether the spec has `options.quotaBackendBytes`.
+    pub has_quota: bool,
+    /// `updateStrategy.minReadySeconds`.
+    pub min_ready: Duration,
     /// Whether running members may be restarted for a changed spec (`updateStrategy` is not OnDelete).
     pub rolls: bool,
     /// The annotation `recover-from`: the member to recover the cluster from, and options.
     pub recover_from: Option<String>,
     /// Whether the cluster must begin with the data of a snapshot: `bootstrap.restore` without `allowEmpty`.
     pub from_snapshot: bool,
+    /// Whether the spec has `bootstrap.restore`, so that the size of the first data is unknown.
+    pub restores: bool,
     /// The snapshot that is to replace its data (`spec.restoreInPlace`).
     pub in_place: Option<Box<InPlaceRequest>>,
     /// The annotation `restarted-at`: the last request for a rolling restart.
@@ -78,8 +79,6 @@ pub struct ClusterView {
     pub pre_upgrade_snapshot: Option<PreUpgradeSnapshot>,
     /// The minor that a user allows a downgrade to (annotation `allow-downgrade-to`).
     pub allowed_downgrade: Option<EtcdVersion>,
-    /// `options.snapshotCount`.
-    pub snapshot_count: Option<u64>,
     /// The certificates that the spec asks for.
     pub tls: TlsView,
     /// The password of etcd's user root. None if the spec does not turn authentication on.
@@ -103,8 +102,6 @@ pub struct PreUpgradeSnapshot {
     pub name: Option<String>,
     /// Current phase.
     pub state: SnapshotState,
-    /// The target until the snapshot is stored: the spec with the previous version.
-    pub meanwhile: Target,
 }
 
 /// A request to replace the data of a cluster by a snapshot.
@@ -237,6 +234,11 @@ impl MemberView {
     pub fn had_data(&self) -> bool {
         self.adopted || self.recorded.member_id.is_some()
     }
+
+    /// The quota that etcd runs with in this Pod of the member.
+    pub fn quota_in(&self, pod: &Presence<PodView>) -> u64 {
+        pod.present().and_then(|pod| pod.quota).unwrap_or(self.blueprint.quota)
+    }
 }
 
 /// A member's Pod.
@@ -278,6 +280,8 @@ pub struct PodView {
     pub last_exit: Option<String>,
     /// The data directory within the volume, `.` for the root. None if the Pod does not show it.
     pub data_dir: Option<String>,
+    /// The quota in the Pod's arguments. None if they do not show it.
+    pub quota: Option<u64>,
     /// The generation of the EtcdMember that the Pod was created from. 0 if that is not recorded.
     pub made_from: u64,
     /// Whether a former EtcdMember created the Pod, from a spec that differs from the current one.
@@ -384,6 +388,11 @@ impl PodFailure {
             PodFailure::CrashLooping(_) => Reason::PodCrashLooping,
             PodFailure::Restore(_) => Reason::RestoreFailed,
         }
+    }
+
+    /// Whether the container has not been started.
+    pub fn precedes_start(&self) -> bool {
+        matches!(self, PodFailure::Unschedulable(_) | PodFailure::ImagePull(_) | PodFailure::CannotStart(_))
     }
 
     /// The original message.

@@ -129,6 +129,10 @@ pub struct Evidence<'a> {
     /// Whether the affected member's data is lost or about to be: its volume is gone or being deleted (see
     /// [`crate::volume::is_volume_doomed`]), or the Pod that had the data in memory is.
     pub doomed: bool,
+    /// Whether a restart gives the affected member a larger quota.
+    pub raises_quota: bool,
+    /// The links that the status records as broken, from the member that dials to its peer.
+    pub broken_links: Vec<(MemberId, MemberId)>,
     /// The voter whose restart was granted and whose Pod still exists. It may stop at any moment, so it counts as not
     /// serving.
     pub restarting: Option<MemberId>,
@@ -219,6 +223,19 @@ impl Evidence<'_> {
         self.list.voters().filter(|m| Some(m.id) != without && self.serves(m)).count()
     }
 
+    /// Whether etcd refuses all writes for lack of space, and a quorum serves. Then absent members protect no write, and a step
+    /// against the alarm does not wait for them.
+    fn is_full(&self) -> bool {
+        let serving = || self.list.voters().filter(|m| self.serves(m));
+        let alarm = serving().filter_map(|m| self.probe(m.id)?.status()).any(|s| s.has_alarm("NOSPACE"));
+        alarm && self.restarting.is_none() && serving().count() >= quorum(self.list.voters().count())
+    }
+
+    /// Whether a link is broken in both directions. One direction carries raft's messages both ways.
+    fn are_apart(&self, one: MemberId, other: MemberId) -> bool {
+        self.broken_links.contains(&(one, other)) && self.broken_links.contains(&(other, one))
+    }
+
     /// The leader according to the voter with the highest term, if that leader is a listed voter.
     fn leader(&self) -> Option<MemberId> {
         let by_term = self.list.voters().filter_map(|m| self.probe(m.id)?.status()).max_by_key(|s| s.term)?;
@@ -256,6 +273,12 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             leader_leaves,
             remove,
         ],
+        Change::Restart { .. } if evidence.raises_quota && evidence.is_full() => {
+            &[not_listed, leader_leaves, restart]
+        }
+        Change::Defragment { .. } if evidence.is_full() => {
+            &[not_listed, members_differ, not_serving, below_threshold, leader_leaves, defragment]
+        }
         Change::Restart { .. } => &[not_listed, other_voter_not_serving, leader_leaves, restart],
         Change::Defragment { .. } => &[
             not_listed,
@@ -429,6 +452,10 @@ fn other_voter_not_serving(change: &Change, e: &Evidence<'_>) -> Option<Verdict>
     if others_down { wait(Reason::VoterNotServing) } else { None }
 }
 
+fn not_serving(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    if e.serves(target(change, e)?) { None } else { wait(Reason::VoterNotServing) }
+}
+
 fn restart(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     target(change, e).map(|m| Verdict::Allow(Call::Restart(m.id)))
 }
@@ -449,24 +476,26 @@ fn defragment(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     target(change, e).map(|m| Verdict::Allow(Call::Defragment(m.id)))
 }
 
-/// The leader first transfers leadership to the serving voter with the highest applied index.
+/// The leader first transfers leadership to the serving voter with the highest applied index, among those that reach a
+/// quorum without it.
 fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let member = target(change, e)?;
     if e.leader() != Some(member.id) || !e.serves(member) {
         return None;
     }
-    let transferee = e
-        .list
-        .voters()
-        .filter(|m| m.id != member.id && e.serves(m))
-        .max_by_key(|m| (e.probe(m.id).and_then(Probe::status).map(|s| s.applied_index), m.id));
+    let others = || e.list.voters().filter(|m| m.id != member.id && e.serves(m));
     // The only voter has no member to hand over to, and is never removed.
-    if transferee.is_none() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
+    if others().next().is_none() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
         return None;
     }
+    let needed = quorum(e.list.voters().count()).min(others().count());
+    let transferee = others()
+        .filter(|m| others().filter(|other| !e.are_apart(m.id, other.id)).count() >= needed)
+        .max_by_key(|m| (e.probe(m.id).and_then(Probe::status).map(|s| s.applied_index), m.id));
     match transferee {
         Some(_) if e.now < e.transfer_not_before => wait(Reason::LeaderTransferFailed),
         Some(transferee) => Some(Verdict::Allow(Call::MoveLeader { from: member.id, to: transferee.id })),
+        None if needed > 0 => wait(Reason::PeerUnreachable),
         None => wait(Reason::AwaitingQuorum),
     }
 }

@@ -6,7 +6,7 @@ use super::judge::{AmbiguousCall, Change, Evidence};
 use crate::{
     backoff::Backoff,
     etcd::{MemberList, Probe},
-    ids::{MemberId, PeerUrl, Uid},
+    ids::{MemberId, MemberName, Uid},
     observed::{ObservedCluster, ObservedMember},
     running::{is_idle, weighed},
     time::{Time, timeouts},
@@ -76,13 +76,16 @@ impl GuardMemory {
         etcd: &Observation<'a>,
         cached: &ObservedCluster,
     ) -> Evidence<'a> {
+        let affected = cached.members.iter().find(|m| m.member.peer_url.meets(change.peer_url()));
         Evidence {
             now: etcd.began,
             cluster_id: cached.cluster.present().and_then(|cluster| cluster.recorded.cluster_id),
             list: etcd.list,
             probes: etcd.probes,
             second_probe: etcd.second_probe,
-            doomed: is_doomed(change.peer_url(), cached),
+            doomed: affected.is_some_and(is_doomed),
+            raises_quota: affected.is_some_and(|m| m.member.quota_in(&m.pod) < m.member.blueprint.quota),
+            broken_links: broken_links(cached),
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),
             transfer_not_before: self.transfer_not_before,
@@ -120,13 +123,17 @@ impl GuardMemory {
     }
 }
 
-/// Whether the data of the member at this peer URL is lost or about to be, according to the cache.
-fn is_doomed(peer_url: &PeerUrl, cached: &ObservedCluster) -> bool {
-    let doomed = |m: &ObservedMember| {
-        let pod_goes = m.pod.present().is_none_or(|pod| pod.deleting || pod.ended);
-        if m.member.memory { pod_goes } else { is_volume_doomed(&m.pvc, &m.member.recorded) }
-    };
-    cached.members.iter().find(|m| m.member.peer_url.meets(peer_url)).is_some_and(doomed)
+/// Whether the member's data is lost or about to be, according to the cache.
+fn is_doomed(m: &ObservedMember) -> bool {
+    let pod_goes = m.pod.present().is_none_or(|pod| pod.deleting || pod.ended);
+    if m.member.memory { pod_goes } else { is_volume_doomed(&m.pvc, &m.member.recorded) }
+}
+
+fn broken_links(cached: &ObservedCluster) -> Vec<(MemberId, MemberId)> {
+    let id =
+        |name: &MemberName| cached.members.iter().find(|m| m.member.name == *name)?.member.recorded.member_id;
+    let links = cached.cluster.present().into_iter().flat_map(|cluster| &cluster.recorded.broken_links);
+    links.filter_map(|link| id(&link.from).zip(id(&link.to))).collect()
 }
 
 /// The probe of the listed member `id`, weighed against its Pod. `answer` is None if there was no endpoint to probe.

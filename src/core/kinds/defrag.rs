@@ -12,7 +12,6 @@ use crate::{
     guard::{Change, DefragThreshold},
     ids::{MemberId, MemberName, Uid},
     reason::Reason,
-    running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
@@ -22,10 +21,10 @@ use crate::{
     },
 };
 
-/// How long nothing is done after an attempt to disarm NOSPACE. etcd may raise the alarm again at once.
+/// How long nothing is done after a defragmentation that did not make room.
 const COOLDOWN: Duration = Duration::from_secs(600);
-/// The shorter cooldown after the guard has found that a member has room by now: the time until the next probe.
-const MAX_PROBE_AGE: Duration = cluster::RESYNC_INTERVAL;
+/// The time until every member has been probed again. During the alarm that happens every 2 s.
+const MAX_PROBE_AGE: Duration = Duration::from_secs(5);
 /// The longest delay after failed defragmentations. See [`DefragBackoff`].
 const MAX_BACKOFF: Duration = Duration::from_secs(24 * 3_600);
 /// After this many failed attempts, a member on etcd 3.7 is left alone. Each kill leaves a copy of the database that etcd
@@ -148,8 +147,8 @@ pub struct DefragMemory {
     ended: Option<(Uid, MemberDefrag)>,
     /// Nothing is done about the alarm before this time.
     not_before: Time,
-    /// The smallest quota that the voters were last known to run with.
-    quota: u64,
+    /// No member is defragmented against the alarm before this time.
+    cooldown: Time,
     /// Bytes in use in the database that the guard was asked about last.
     in_use: u64,
     /// That member, if a killed defragmentation leaves a file on its volume.
@@ -206,16 +205,6 @@ pub enum DefragAction {
 }
 
 impl DefragMemory {
-    /// Ends the cooldown once every voter runs with a larger quota.
-    pub fn observe_quota(&mut self, s: &ClusterSituation) {
-        let running = s.voters().map(|m| is_up_to_date(m).then_some(m.member.blueprint.quota));
-        let Some(quota) = running.min().flatten() else { return };
-        if quota > self.quota {
-            self.not_before = s.now;
-        }
-        self.quota = quota;
-    }
-
     /// Records that the guard says to wait.
     pub fn waits(&mut self, reason: Reason) {
         self.waits = (reason != Reason::InProgress).then_some(reason);
@@ -286,7 +275,10 @@ impl DefragMemory {
                 Duration::ZERO
             }
             (MemberOutcome::Skipped { .. }, _) => MAX_PROBE_AGE,
-            _ => COOLDOWN,
+            _ => {
+                self.cooldown = now + COOLDOWN;
+                Duration::ZERO
+            }
         };
         self.not_before = now + delay;
         None
@@ -299,7 +291,7 @@ impl DefragMemory {
 
     /// Records that the alarm was disarmed.
     pub fn alarm_ended(&mut self, now: Time) {
-        self.not_before = now + COOLDOWN;
+        self.not_before = now + MAX_PROBE_AGE;
         self.backoff.take_if(|backoff| backoff.given_up.is_some());
     }
 }
@@ -315,7 +307,7 @@ pub fn next(view: &DefragQueue, s: &ClusterSituation, memory: &DefragMemory) -> 
             break;
         }
         if let (Some(m), Ok(rule)) = (next, &defrag.rule) {
-            requested = Some(ask(m, rule.threshold(m.member.blueprint.quota), Some(defrag.uid.clone())));
+            requested = Some(ask(m, rule.threshold(m.quota()), Some(defrag.uid.clone())));
         }
     }
     // The last outcome is written to the status before the next member begins.
@@ -339,6 +331,7 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
         NospaceStep::EndAlarm => Some(DefragAction::EndAlarm),
         NospaceStep::Recount | NospaceStep::Defragment(_) if s.snapshot.is_some() => None,
         NospaceStep::Recount => Some(DefragAction::Recount),
+        NospaceStep::Defragment(_) if s.now < memory.cooldown => None,
         NospaceStep::Defragment(m) if memory.backoff.is_some_and(|backoff| backoff.holds(m, s.now)) => None,
         NospaceStep::Defragment(m) => {
             let size = nospace::room(m);
@@ -404,7 +397,7 @@ fn progress_of<'a>(
     // After each defragmentation a member needs a moment to serve again. That is not worth a status write.
     let next = next.filter(|_| s.voters().all(|m| m.probe.serves()));
     let meets_threshold = |m: &&MemberFacts| {
-        let threshold = defrag.rule.as_ref().map(|rule| rule.threshold(m.member.blueprint.quota));
+        let threshold = defrag.rule.as_ref().map(|rule| rule.threshold(m.quota()));
         m.probe.status().is_some_and(|status| threshold.is_ok_and(|threshold| threshold.is_met(status)))
     };
     if let Some(m) = next.filter(meets_threshold)

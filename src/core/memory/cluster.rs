@@ -1,21 +1,19 @@
 //! What the actors of one cluster know beyond the cached objects.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::member::MemberMemory;
+use super::{idle, member::MemberMemory};
 use crate::{
     etcd::{Heartbeat, KvHash, Probe},
-    evidence::canary,
     guard::Change,
-    ids::{MemberId, Uid},
+    ids::Uid,
+    links::PeerMetrics,
     login::Login,
     observed::{ObservedCluster, ObservedMember},
     reason::Reason,
-    situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList, Owner, RemovalCheck},
+    situation::{
+        ClusterSituation, MemberFacts, MemberSituation, ObservedList, Owner, RemovalCheck, RestartMethod,
+    },
     time::Time,
     topics::{
         halt::halt_reason,
@@ -24,11 +22,9 @@ use crate::{
         resources::{
             metadata_drift::DriftRepairs,
             pdb::{self, covers_label},
+            restart,
         },
-        rollout::{
-            log_padding::Padding,
-            rolling_update::{has_obsolete_permit, restarts_while_down},
-        },
+        rollout::log_padding::Padding,
         tls::repair,
     },
     view::{MetadataDrift, Owned, Presence},
@@ -148,7 +144,9 @@ impl ClusterMemory {
     fn facts(&mut self, observed: &ObservedMember, now: Time) -> MemberFacts {
         let uid = &observed.member.uid;
         let defragmenting = self.defragmenting.as_ref() == Some(uid);
-        self.members.entry(uid.clone()).or_default().facts(observed, defragmenting, now)
+        let id = self.list.at(&observed.member.peer_url).map(|listed| listed.id);
+        let receiving = id.is_some_and(|id| self.members.values().any(|m| m.sends_snapshot_to(id)));
+        self.members.entry(uid.clone()).or_default().facts(observed, defragmenting, receiving, now)
     }
 
     /// The input of a decision about the EtcdMember with this UID. None if the cache does not have it.
@@ -186,12 +184,9 @@ impl ClusterMemory {
                 restore_in_place::role(situation, name).or_else(|| role(situation, name))
             }),
             pdb_covers_label: situation.is_some_and(|situation| covers_label(situation, name)),
-            eviction_refused: situation.is_some_and(|situation| pdb::refuses_eviction(situation, &facts)),
-            restarts_while_down: situation.is_some_and(|situation| restarts_while_down(situation, name)),
-            has_obsolete_permit: situation.is_some_and(|situation| has_obsolete_permit(situation, &facts)),
+            restart: situation.map_or(RestartMethod::Later, |situation| restart::method(situation, &facts)),
             has_stale_certificates: situation.is_some_and(|situation| repair::is_next(situation, &facts)),
-            needs_peers: situation.is_some_and(|situation| canary::needs_peers(situation, &facts)),
-            grows_first: situation.is_some_and(ClusterSituation::grows_first),
+            awaited: situation.is_some_and(|situation| idle::is_awaited(situation, &facts)),
             from_snapshot: situation.is_some_and(|situation| situation.cluster.from_snapshot),
             removed: false,
             granted: false,
@@ -277,9 +272,9 @@ impl ClusterMemory {
         !knows && self.change(member).probed(pod, probe)
     }
 
-    /// Records the peer connections of the member in this Pod.
-    pub fn read_peers(&mut self, member: &Uid, pod: Uid, active: BTreeSet<MemberId>, now: Time) {
-        self.change(member).read_peers(pod, active, now);
+    /// Records the metrics of the member in this Pod. Returns whether a link or a transfer has changed.
+    pub fn read_peers(&mut self, member: &Uid, pod: Uid, metrics: &PeerMetrics, now: Time) -> bool {
+        self.change(member).read_peers(pod, metrics, now)
     }
 
     /// Records the guard's answer that a member's change is done.

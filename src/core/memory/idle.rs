@@ -6,8 +6,11 @@ use crate::{
     action::ClusterDecision,
     cluster::decide,
     condition::ConditionStatus,
+    evidence::canary,
+    health,
     situation::{ClusterSituation, MemberFacts},
     status::report,
+    topics::rollout::{downgrade, drift},
     view::ClusterView,
 };
 
@@ -31,7 +34,8 @@ pub fn intervals(cluster: &ClusterView) -> (Duration, Duration) {
 pub fn is_idle(s: &ClusterSituation) -> bool {
     // No Pod event would report the end of a member whose Pod is not Ready already.
     let is_up = |m: &MemberFacts| m.probe.serves() && m.pod.present().is_some_and(|p| p.ready && !p.deleting);
-    let serves = s.is_formed() && s.list.list().is_some() && s.members.iter().all(is_up);
+    let serves =
+        s.is_formed() && s.list.list().is_some() && s.members.iter().all(|m| is_up(m) && !is_awaited(s, m));
     if !serves || decide(s) != ClusterDecision::Settled {
         return false;
     }
@@ -42,6 +46,25 @@ pub fn is_idle(s: &ClusterSituation) -> bool {
         && status.degraded.status == ConditionStatus::False
         && decide(&later) == ClusterDecision::Settled
         && report(&later) == status
+}
+
+/// Whether a decision waits for this member's next probe or metrics. No event reports those.
+pub(super) fn is_awaited(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let rolls = || {
+        health::is_on_trial(s) || s.restarting().is_some() || s.staying().any(|m| drift::due(s, m).is_some())
+    };
+    let gates = || s.voters().all(|m| m.probe.serves()) && rolls();
+    s.has_alarm("NOSPACE")
+        || downgrade::awaits_status(&s.cluster, m)
+        || health::is_in_doubt(s, m)
+        || canary::needs_peers(s, m)
+        || gates()
+}
+
+/// The members whose metrics are read while the cluster is idle. Dropped packets end both directions of a link, and a
+/// follower that loses the leader turns unready. So all followers but one cover every link.
+pub fn to_read_links(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
+    s.voters().filter(|m| s.is_formed() && m.probe.serves() && !s.is_leader(m)).skip(1)
 }
 
 /// The member for the standing connection: a serving voter that is not about to stop. The leader if possible, because the

@@ -1,12 +1,13 @@
 //! What the operator remembers about one member, from its probes and actions.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use crate::{
     backoff::Backoff,
-    etcd::{MemberStatus, Peers, Probe},
+    etcd::{MemberStatus, Probe},
     guard::{Change, GRANT_TTL},
     ids::{MemberId, Uid},
+    links::{PeerMetrics, Peers},
     lost_node::is_stranded,
     observed::ObservedMember,
     situation::{FailedPods, LastUp, MemberFacts, MemberSituation},
@@ -16,9 +17,6 @@ use crate::{
 
 /// The delay before a refused PVC expansion is retried. A user may have edited the StorageClass meanwhile.
 const GROW_AGAIN: Duration = Duration::from_secs(60);
-
-/// The longest gap between two reads of a member's peers that still counts as continuous.
-const LONGEST_GAP: Duration = Duration::from_secs(15);
 
 /// How long the first linearizable reads of this process may fail before that counts against a member that seems well. If
 /// its reads really hang, its Pod turns unready sooner.
@@ -44,11 +42,15 @@ pub(super) struct MemberMemory {
     first_reads: FirstReads,
     /// The last reading of the peer connections, and its Pod.
     peers: Option<(Uid, Peers)>,
+    serving_since: Option<Time>,
     /// Since when the member's node has seemed to be gone without a break.
     stranded: Option<Time>,
     last_up: Option<LastUp>,
+    restarts: Option<u32>,
     /// The member's furthest progress in its Pod without serving, and when it got there.
     progress: Option<(Uid, Progress, Time)>,
+    /// Whether the member was receiving a raft snapshot when its facts were last built.
+    received: bool,
     /// The backoff of the Pods that were created since the member last answered.
     pods: Option<Backoff>,
     failed_pods: FailedPods,
@@ -66,9 +68,19 @@ pub(super) struct MemberMemory {
 
 impl MemberMemory {
     /// The member's facts, given its observed state. Silence during a defragmentation counts as unknown.
-    pub(super) fn facts(&mut self, observed: &ObservedMember, defragmenting: bool, now: Time) -> MemberFacts {
+    pub(super) fn facts(
+        &mut self,
+        observed: &ObservedMember,
+        defragmenting: bool,
+        receiving: bool,
+        now: Time,
+    ) -> MemberFacts {
         let pod = observed.pod.present();
         if let Some(pod) = pod {
+            // etcd may have crashed and come back between two probes.
+            if self.restarts.replace(pod.restarts).is_some_and(|before| before < pod.restarts) {
+                self.serving_since = self.serving_since.map(|_| now);
+            }
             self.last_up = Some(LastUp::after(self.last_up.as_ref(), pod));
         }
         // A probe counts only for the Pod that was probed, and only until that Pod terminates.
@@ -81,11 +93,14 @@ impl MemberMemory {
             let progress = (pod.started || applied > 0, applied);
             let same =
                 self.progress.take().filter(|(uid, furthest, _)| *uid == pod.uid && progress <= *furthest);
-            same.unwrap_or_else(|| (pod.uid.clone(), progress, now))
+            same.filter(|_| !receiving && !self.received).unwrap_or_else(|| (pod.uid.clone(), progress, now))
         });
+        self.received = receiving;
         self.peers.take_if(|(uid, _)| pod.is_none_or(|pod| pod.uid != *uid));
         let mut facts = MemberFacts {
             peers: self.peers.as_ref().map(|(_, peers)| peers.clone()),
+            serving_since: self.serving_since,
+            receiving,
             member: observed.member.clone(),
             pod: observed.pod.clone(),
             pvc: observed.pvc.clone(),
@@ -168,17 +183,29 @@ impl MemberMemory {
         let before = self.probed.take().filter(|(uid, _)| *uid == pod).map(|(_, probe)| probe);
         let changed =
             before.as_ref().map_or(!matches!(probe, Probe::Unknown { .. }), |before| before.differs(&probe));
+        let served = self.serving_since.filter(|_| before.as_ref().is_some_and(Probe::serves));
+        self.serving_since = match &probe {
+            Probe::Answered { at, linearizable: true, .. } => served.or(Some(*at)),
+            _ => None,
+        };
         let probe = before.map_or(probe.clone(), |before| probe.after(&before));
         self.probed = Some((pod, probe));
         changed || (was_failing && self.first_reads == FirstReads::Over)
     }
 
-    pub(super) fn read_peers(&mut self, pod: Uid, active: BTreeSet<MemberId>, at: Time) {
-        let continues = |(uid, before): &(Uid, Peers)| {
-            *uid == pod && before.active == active && at.since(before.at) <= LONGEST_GAP
-        };
-        let since = self.peers.take().filter(continues).map_or(at, |(_, before)| before.since);
-        self.peers = Some((pod, Peers { active, since, at }));
+    pub(super) fn read_peers(&mut self, pod: Uid, metrics: &PeerMetrics, now: Time) -> bool {
+        let before = self.peers.take().filter(|(uid, _)| *uid == pod).map(|(_, peers)| peers);
+        let peers = Peers::read(before.as_ref(), metrics, now);
+        let changed =
+            before.is_none_or(|before| before.differs(&peers) || before.receiving != peers.receiving);
+        self.peers = Some((pod, peers));
+        changed
+    }
+
+    /// Whether this member serves, and is sending a raft snapshot to that one.
+    pub(super) fn sends_snapshot_to(&self, id: MemberId) -> bool {
+        self.serving_since.is_some()
+            && self.peers.as_ref().is_some_and(|(_, peers)| peers.receiving.contains(&id))
     }
 
     pub(super) fn answered(&mut self, change: &Change, now: Time) {

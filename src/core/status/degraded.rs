@@ -9,7 +9,7 @@ use super::{
     unknown, voter_count_message,
 };
 use crate::{
-    condition::ConditionStatus,
+    condition::{Condition, ConditionStatus},
     reason::Reason,
     running::known,
     situation::MemberFacts,
@@ -17,7 +17,7 @@ use crate::{
     view::{ObjectState, PdbState, Presence},
 };
 
-pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
+const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, halted_by_problem),
     (ConditionStatus::True, certificates_missing),
     (ConditionStatus::True, operator_fault),
@@ -33,7 +33,6 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, paused),
     (ConditionStatus::True, too_few_adopted),
     (ConditionStatus::Unknown, adopting),
-    (ConditionStatus::True, alarm),
     (ConditionStatus::True, locked_out_before_it_formed),
     (ConditionStatus::True, seed_stuck),
     (ConditionStatus::True, no_password_before_it_formed),
@@ -41,6 +40,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, all_members_lost),
     (ConditionStatus::True, defragmenting),
     (ConditionStatus::True, voters_down),
+    (ConditionStatus::True, link_broken),
     (ConditionStatus::True, eviction_refused),
     (ConditionStatus::True, login_in_trouble),
     (ConditionStatus::True, login_slow),
@@ -52,6 +52,33 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, former_cluster),
     (ConditionStatus::False, healthy),
 ];
+
+/// An alarm stops all writes, so it comes before every other fact, and hides none.
+pub(super) fn condition(case: &StatusInput<'_>) -> Condition {
+    let other = case.condition(FACTS);
+    let Some((reason, mut message)) = alarm(case) else { return other };
+    if other.status == ConditionStatus::True {
+        message = format!("{message}. Also: {}", other.message);
+    }
+    Condition { status: ConditionStatus::True, reason, message }
+}
+
+/// What keeps the operator from creating the cluster's objects.
+pub(super) fn obstacle(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    [operator_fault, object_refused, foreign_object, kind_not_installed].iter().find_map(|fact| fact(case))
+}
+
+fn link_broken(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let links: Vec<String> =
+        case.record.broken_links.iter().map(|link| format!("from {} to {}", link.from, link.to)).collect();
+    let message = || {
+        format!(
+            "connections between voters fail: {}. Losing the leader may cost the quorum, so evictions are refused. Check the network on port 2380, DNS, and the SANs of the peer certificate",
+            links.join(", ")
+        )
+    };
+    (!links.is_empty()).then(|| (Reason::PeerUnreachable, message()))
+}
 
 fn halted_by_problem(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     case.halt.clone().filter(|(reason, _)| *reason != Reason::ReconcilePaused)

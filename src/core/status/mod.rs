@@ -34,9 +34,11 @@ use crate::{
         auth::root_password,
         halt::halt_reason,
         maintenance::nospace,
-        membership::{adoption, pause},
+        membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::pdb,
+        rollout::budget,
+        target::{self, Resolution},
         tls::{mtls_removal, repair, rotation},
     },
 };
@@ -59,8 +61,8 @@ pub struct Report {
     pub leader: Option<MemberName>,
     /// Size of the leader's database file in bytes.
     pub db_size: Option<u64>,
-    /// Bytes of the smallest volume, while a database is near its quota or volumes shrink.
-    pub room_to_fill: Option<u64>,
+    /// Whether the recorded target is the whole spec.
+    pub accepted: bool,
     /// When the members' certificates expire.
     pub certificates: BTreeMap<Port, Time>,
     /// Whether etcd asks for a password as the spec wants it to.
@@ -88,6 +90,8 @@ struct StatusInput<'a> {
     record: &'a ClusterRecord,
     halt: Option<ReasonMessage>,
     next: ClusterDecision,
+    /// Why the target differs from the spec.
+    held: Vec<ReasonMessage>,
 }
 
 impl StatusInput<'_> {
@@ -112,26 +116,32 @@ pub fn report(s: &ClusterSituation) -> Report {
 /// The status and the metrics for this situation.
 pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
     let (halt, next) = (halt_reason(s), next(s));
-    let record = record::record(s, halt.is_some(), &next);
-    let case = StatusInput { s, record: &record, halt, next };
+    let resolved = target::resolve(s);
+    let record = record::record(s, halt.is_some(), &next, resolved.as_ref());
+    let is_spec = |r: &Resolution| r.held.is_empty() && record.target.as_ref() == Some(&r.target);
+    let accepted = resolved.as_ref().is_some_and(is_spec) && bootstrap::outdated_seed(s).is_none();
+    let held = resolved.map(|resolved| resolved.held).unwrap_or_default();
+    let case = StatusInput { s, record: &record, halt, next, held };
+    let available = case.condition(available::FACTS);
+    let no_quorum = matches!(available.reason, Reason::QuorumLost | Reason::ClusterUnreachable);
     let metrics = metrics::metrics(&case);
     let report = Report {
         ready_members: ready(s),
         broken_members: s.members.iter().filter(|m| is_broken(s, m)).count(),
         leader: leader(s).map(|m| m.member.name.clone()),
         db_size: leader(s).and_then(|m| m.probe.status()).map(|status| status.db_size),
-        room_to_fill: nospace::room_to_fill(s),
+        accepted,
         certificates: Port::ALL
             .iter()
             .filter_map(|port| Some((*port, rotation::expires(s, *port)?)))
             .collect(),
         auth_enabled: s.cluster.root.is_some() && s.login != Login::Unknown,
         users: None,
-        available: case.condition(available::FACTS),
+        available,
         progressing: case.condition(progressing::FACTS),
-        degraded: case.condition(degraded::FACTS),
+        degraded: degraded::condition(&case),
         spec_warnings: spec_warnings(s, &record),
-        disruptions: pdb::condition(s, &record),
+        disruptions: pdb::condition(s, &record, no_quorum),
         record,
     };
     (report, metrics)
@@ -145,6 +155,7 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     all.extend(restore_in_place::refused(s).map(|why| (Reason::RestoreRefused, why.to_owned())));
     all.extend(nospace::pressure(s));
     all.extend(s.cluster.warnings.iter().map(|w| (w.reason, w.message.clone())));
+    all.extend(record.target.iter().flat_map(|target| budget::warnings(s, &target.blueprint)));
     let messages: Vec<&str> = all.iter().map(|(_, message)| message.as_str()).collect();
     Some(Condition { status: ConditionStatus::True, reason: all.first()?.0, message: messages.join(". ") })
 }

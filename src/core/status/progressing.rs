@@ -4,20 +4,19 @@
 
 use super::{
     Fact, ReasonMessage, StatusInput, adopting, all_members_lost, bootstrap_failed, certificates_missing,
-    cut_off, locked_out_before_it_formed, not_probed, paused, recovering, stuck::stuck, trouble::trouble,
-    voter_count_message,
+    cut_off, degraded, locked_out_before_it_formed, not_probed, paused, recovering, stuck::stuck,
+    trouble::trouble, voter_count_message,
 };
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait},
     condition::ConditionStatus,
-    evidence::canary,
     reason::Reason,
     record::RestoreStage,
     running::ready,
     topics::{
         auth::root_password,
         recovery::{from_snapshot, restore_in_place},
-        rollout::{downgrade, rolling_update, upgrade, volume_expansion, volume_replacement},
+        rollout::{downgrade, drift, plan, rollback, volume_expansion, volume_replacement},
         rollout_limit,
         tls::{rotation, transition},
     },
@@ -37,11 +36,11 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, restore_held_back),
     (ConditionStatus::True, restoring_in_place),
     (ConditionStatus::True, recovering),
-    (ConditionStatus::False, version_refused),
-    (ConditionStatus::False, upgrade_held_back),
+    (ConditionStatus::False, refused),
     (ConditionStatus::True, pre_upgrade_snapshot),
     (ConditionStatus::True, tls_changes),
-    (ConditionStatus::False, storage_refused),
+    (ConditionStatus::Unknown, held_until_probed),
+    (ConditionStatus::False, held),
     (ConditionStatus::False, tls_waits),
     (ConditionStatus::False, settled),
     (ConditionStatus::False, nothing_left),
@@ -71,8 +70,9 @@ fn forming(case: &StatusInput<'_>) -> Option<ReasonMessage> {
         return Some((Reason::Restoring, "the snapshot is being restored into the first member".into()));
     }
     let message = || {
-        let cause = trouble(case.s).or_else(|| stuck(case.s));
-        cause.map_or_else(|| "the first member is starting".into(), |(_, message)| message)
+        let cause = trouble(case.s).or_else(|| stuck(case.s)).or_else(|| degraded::obstacle(case));
+        let state = if case.s.members.is_empty() { "being created" } else { "starting" };
+        cause.map_or_else(|| format!("the first member is {state}"), |(_, message)| message)
     };
     case.record.cluster_id.is_none().then(|| (Reason::WaitingForSeed, message()))
 }
@@ -87,26 +87,39 @@ fn restoring_in_place(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     Some((reason, if grows { format!("{message}: {}", progress_message(case)) } else { message }))
 }
 
-fn version_refused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    upgrade::refused(case.s).or_else(|| Some((Reason::VersionStepRefused, downgrade::refused(case.s)?)))
+fn held_for(case: &StatusInput<'_>, reasons: &[Reason]) -> Option<ReasonMessage> {
+    case.held.iter().find(|(reason, _)| reasons.contains(reason)).cloned()
 }
 
-fn upgrade_held_back(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    upgrade::progress(case.s).filter(|(reason, _)| *reason == Reason::UpgradeHeldBack)
+/// A part of the spec that a user must correct, or that waits for a user.
+fn refused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let probed = ready(case.s).is_some() || case.record.upgrade_waits_since.is_some();
+    held_for(case, &[Reason::RolledBack, Reason::VersionStepRefused])
+        .or_else(|| Some((Reason::VersionStepRefused, downgrade::refused(case.s)?)))
+        .or_else(|| held_for(case, &[Reason::UpgradeHeldBack]).filter(|_| probed))
 }
 
 fn pre_upgrade_snapshot(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    upgrade::progress(case.s)
+    held_for(case, &[Reason::SnapshotBeforeUpgrade])
 }
 
 fn storage_waits_for_resume(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let waits = case.s.cluster.storage_edit.is_some() || volume_replacement::message(case.s).is_some();
+    let waits =
+        held_for(case, &[Reason::StorageChanged]).is_some() || volume_replacement::message(case.s).is_some();
     let (reason, message) = paused(case).filter(|_| waits)?;
     Some((reason, format!("{message}. The storage change starts afterwards")))
 }
 
-fn storage_refused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    volume_replacement::refused(case.s)
+/// Right after the operator starts, the previous condition may still be true.
+fn held_until_probed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let is_refused = held_for(case, &[Reason::StorageChangeRefused, Reason::QuotaChangeRefused]).is_some();
+    (!case.held.is_empty() && !is_refused && ready(case.s).is_none()).then(not_probed)
+}
+
+fn held(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let messages: Vec<&str> = case.held.iter().map(|(_, message)| message.as_str()).collect();
+    let (reason, _) = case.held.iter().min_by_key(|(reason, _)| !reason.is_warning())?;
+    Some((*reason, messages.join(". ")))
 }
 
 /// Whether the recorded target already matches the spec.
@@ -143,8 +156,7 @@ fn tls_waits(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn settled(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let settled = is_target_current(case) && case.next == ClusterDecision::Settled;
     // The deadline stays while a volume grows.
-    (settled && case.record.progress_deadline.is_none() && case.s.cluster.storage_edit.is_none())
-        .then(|| (Reason::Reconciled, settled_message(case)))
+    (settled && case.record.progress_deadline.is_none()).then(|| (Reason::Reconciled, settled_message(case)))
 }
 
 /// Everything else is done, but authentication cannot be turned on.
@@ -161,7 +173,7 @@ fn settled_message(case: &StatusInput<'_>) -> String {
         return message;
     }
     let target = case.s.cluster.recorded.target.as_ref();
-    let outdated = target.map(|target| rolling_update::outdated(case.s, target)).unwrap_or_default();
+    let outdated = target.map(|target| drift::outdated(case.s, &target.blueprint)).unwrap_or_default();
     if outdated.is_empty() {
         return "the cluster matches its spec".into();
     }
@@ -253,14 +265,12 @@ fn step(case: &StatusInput<'_>) -> String {
     if let Some((_, message)) =
         trouble(case.s).or_else(locked_out).or_else(|| cut_off(case)).or_else(|| stuck(case.s))
     {
-        return message;
+        return plan::held(case.s).map_or_else(|| message.clone(), |held| format!("{message}. Also, {held}"));
     }
-    let canary = case.s.staying().find_map(|m| canary::awaited(case.s, m));
-    if let Some(m) = canary.filter(|_| case.s.restarting().is_none()) {
-        return format!(
-            "member {} has a new certificate. The others get it when its handshakes succeed",
-            m.member.name
-        );
+    let waits = case.next == ClusterDecision::Wait(Wait::RollingUpdate) && case.s.restarting().is_none();
+    if let Some(message) = waits.then(|| plan::held(case.s).or_else(|| rollback::unproved(case.s))).flatten()
+    {
+        return message;
     }
     match case.s.restarting() {
         Some(m) => {
@@ -277,6 +287,8 @@ fn step(case: &StatusInput<'_>) -> String {
         None => volume_expansion::message(case.s)
             .filter(|_| case.next == ClusterDecision::Settled)
             .or_else(|| root_password::progress(case.s))
+            .or_else(|| degraded::obstacle(case).map(|(_, message)| message))
+            .or_else(|| plan::held(case.s))
             .unwrap_or_else(|| voter_count_message(case.s)),
     }
 }

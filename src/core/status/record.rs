@@ -6,22 +6,29 @@ use crate::{
     action::{ClusterDecision, Wait},
     certificates::MemberTls,
     evidence::canary,
+    health,
     ids::ClusterId,
     record::ClusterRecord,
     situation::ClusterSituation,
-    spec::{Blueprint, Drift, Target},
+    spec::{Drift, Target},
     topics::{
-        membership::{adoption, bootstrap::outdated_seed},
+        membership::adoption,
         recovery::{quorum_loss, restore_in_place},
-        rollout::{downgrade, rolling_update, upgrade, volume_expansion, volume_replacement},
-        tls::{client_ca_grace, mtls_removal, repair, rotation, transition},
+        rollout::{budget, drift, rollback, upgrade, volume_expansion},
+        target::{self, Resolution},
+        tls::{client_ca_grace, mtls_removal, repair, transition},
     },
 };
 
 /// The cluster ID is recorded once, from the seed's own answer or from adopted members. The target follows the spec.
-pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision) -> ClusterRecord {
+pub(super) fn record(
+    s: &ClusterSituation,
+    halted: bool,
+    next: &ClusterDecision,
+    resolved: Option<&Resolution>,
+) -> ClusterRecord {
     let mut record = s.cluster.recorded.clone();
-    record.mtls = mtls_removal::record(s);
+    (record.mtls, record.broken_links) = (mtls_removal::record(s), health::broken_links(s));
     if halted {
         // An earlier snapshot may be weeks old by the time a user resumes the cluster.
         record.upgrade_waits_since = None;
@@ -36,22 +43,24 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
         return ClusterRecord {
             cluster_id: Some(id),
             drift,
+            derived: budget::of_members(s),
             refused_recovery,
             mtls,
             ..ClusterRecord::default()
         };
     }
-    let spec = Target {
-        replicas: s.cluster.replicas,
-        template: s.cluster.template.clone(),
-        blueprint: s.cluster.blueprint.clone(),
-    };
     (record.recovery, record.refused_recovery) = quorum_loss::records(s);
     restore_in_place::advance(s, &mut record);
     record.upgrade_waits_since = upgrade::waits_since(s);
     record.tls_repair = repair::record(s);
     (record.rejected, record.client_cas) = (canary::rejected(s), client_ca_grace::record(s));
-    let target = target(s, spec, restore_in_place::applies_spec(s, &record));
+    let restored = restore_in_place::applies_spec(s, &record).then(|| target::after_restore(s));
+    let resolved = restored.as_ref().map_or(resolved, Option::as_ref);
+    if let Some(resolved) = resolved {
+        (record.derived, record.volume_replacement) = (resolved.derived, resolved.volume_replacement.clone());
+        record.last_good = rollback::record(s, &resolved.target.blueprint).filter(|_| restored.is_none());
+    }
+    let target = resolved.map(|resolved| resolved.target.clone());
     if target.is_some() && record.target != target {
         if record.target.as_ref().zip(target.as_ref()).is_some_and(|(old, new)| is_edit(s, old, new)) {
             record.drift = Some(Drift::Rolled);
@@ -63,11 +72,10 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
         }
         record.target = target;
     }
-    record.volume_replacement = volume_replacement::record(s, record.target.as_ref());
     // Members that already differ when this operator first sees the cluster stay as they are until the spec is edited.
     if s.cluster.recorded.drift.is_none() {
         let differs =
-            record.target.as_ref().is_some_and(|target| !rolling_update::outdated(s, target).is_empty());
+            record.target.as_ref().is_some_and(|target| !drift::outdated(s, &target.blueprint).is_empty());
         record.drift = Some(if differs { Drift::Accepted } else { Drift::Rolled });
     }
     record.tls_pass = record.target.as_ref().and_then(|target| transition::pass(s, &target.blueprint.tls));
@@ -81,7 +89,7 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     // The time in a queue does not count: a rollout's deadline starts with its first restart, and a new cluster's with its turn.
     let forms =
         record.cluster_id.is_none() && record.target.as_ref().is_some_and(|target| target.replicas > 0);
-    if record.progress_deadline.is_none() && (forms || rolling_update::is_under_way(s)) {
+    if record.progress_deadline.is_none() && (forms || drift::is_under_way(s)) {
         record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
     }
     // An expansion holds the edit open until the deadline, but never makes it overdue: its pace is the driver's or the user's.
@@ -99,22 +107,6 @@ pub(super) fn record(s: &ClusterSituation, halted: bool, next: &ClusterDecision)
     record
 }
 
-/// The next target: the spec, or the previous target if the spec cannot be accepted. Either way it has the certificates that
-/// are due. While a pre-upgrade snapshot is pending, it is the spec with the previous version. None if there are no
-/// certificates to create a member with.
-fn target(s: &ClusterSituation, spec: Target, restored: bool) -> Option<Target> {
-    if restored {
-        let tls = s.cluster.recorded.target.as_ref()?.blueprint.tls.clone();
-        return Some(Target { blueprint: Blueprint { tls, ..spec.blueprint }, ..spec });
-    }
-    let tls = rotation::mounts(s)?;
-    let held = outdated_seed(s).is_some() || upgrade::refused(s).is_some();
-    let spec = upgrade::waits_for(s).map_or(spec, |save| save.meanwhile.clone());
-    let mut target = s.cluster.recorded.target.clone().filter(|_| held).unwrap_or(spec);
-    target.blueprint.tls = tls;
-    Some(target)
-}
-
 /// Whether the targets are equal except for the TLS settings, which the old one lacks.
 fn is_tls_pruned(old: &Target, new: &Target) -> bool {
     let mut without = new.clone();
@@ -126,8 +118,8 @@ fn is_tls_pruned(old: &Target, new: &Target) -> bool {
 /// certificates is no edit, because the members already have those certificates.
 fn is_edit(s: &ClusterSituation, old: &Target, new: &Target) -> bool {
     let (had, has) = (&old.blueprint.tls, &new.blueprint.tls);
-    old.template != new.template
-        || (*had != MemberTls::default() && rolling_update::certificates_differ(s, had, has))
+    !old.blueprint.equals_without_tls(&new.blueprint)
+        || (*had != MemberTls::default() && drift::certificates_differ(s, had, has))
 }
 
 /// The cluster ID from the seed's probe. It counts only if the seed's volume is recorded, the seed owns the probed Pod, and
@@ -150,6 +142,5 @@ fn formed_by_seed(s: &ClusterSituation) -> Option<ClusterId> {
 }
 
 fn is_reached_but_for_sizes(s: &ClusterSituation) -> bool {
-    let is_done = |m| rolling_update::due(s, m).is_none() && !downgrade::holds(s, m);
-    s.wanted() == Some(s.voters().count()) && s.members.iter().all(is_done)
+    s.wanted() == Some(s.voters().count()) && s.members.iter().all(|m| drift::due(s, m).is_none())
 }

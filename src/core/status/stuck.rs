@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{ReasonMessage, leader};
 use crate::{
     reason::Reason,
+    running::time_to_load,
     situation::{ClusterSituation, MemberFacts},
     topics::resources::pdb,
     view::PodView,
@@ -12,9 +13,6 @@ use crate::{
 
 /// A member joins within seconds. DNS and the kubelet's backoff can add some tens.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-
-/// The lowest rate at which a learner copies the leader's database, in bytes per second. The startup probe assumes the same.
-const COPY_RATE: u64 = 5_000_000;
 
 /// The operating system's error for a full volume.
 pub const NO_SPACE: &str = "no space left on device";
@@ -66,10 +64,9 @@ fn of_learner(s: &ClusterSituation, m: &MemberFacts, waited: Duration) -> (Reaso
     let leader = leader(s).and_then(|leader| leader.probe.status());
     // etcd lists the name once the learner has applied a write of its own.
     let announced = s.list.at(&m.member.peer_url).is_some_and(|listed| listed.started());
-    let copy = Duration::from_secs(leader.map_or(0, |leader| leader.db_size) / COPY_RATE);
     let cause = match m.probe.status() {
         None if announced => UNREACHABLE.to_owned(),
-        None if waited < copy * 2 => {
+        None if waited < time_to_load(s) * 2 => {
             return (
                 Reason::AwaitingLearnerSync,
                 "it is probably still copying the leader's database".into(),

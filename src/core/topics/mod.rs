@@ -10,4 +10,5 @@ pub mod recovery;
 pub mod resources;
 pub mod rollout;
 pub mod rollout_limit;
+pub mod target;
 pub mod tls;

@@ -14,7 +14,7 @@ use crate::{
     topics::{
         halt::halt_reason,
         maintenance::nospace,
-        rollout::rolling_update::{due, roll},
+        rollout::{drift::due, plan},
         tls::rotation,
     },
 };
@@ -48,7 +48,7 @@ pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
     if s.members.iter().any(has_begun) {
         return Some(Phase::Running);
     }
-    let ClusterDecision::Act(first) = roll(s)? else { return None };
+    let ClusterDecision::Act(first) = plan::routine(s)? else { return None };
     (!is_urgent(s, first.why())).then_some(Phase::Due)
 }
 

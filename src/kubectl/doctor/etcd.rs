@@ -145,7 +145,10 @@ fn nearly_full(observed: &Observation, report: &ClusterReport) -> Option<Finding
     let (member, status) = statuses(observed).max_by_key(|(_, status)| status.db_size)?;
     // A member may still run with a different quota than the spec has.
     let own = observed.members.iter().find(|m| m.name_any() == *member);
-    let options = own.map_or_else(|| observed.cluster.target().options, |m| m.spec.options.clone());
+    let options = own.map_or_else(
+        || observed.cluster.status_or_default().observed.and_then(|target| target.options),
+        |m| m.spec.options.clone(),
+    );
     let quota = EtcdOptions::quota(options.as_ref());
     (status.db_size / 4 > quota / 5).then(|| {
         Finding::new(

@@ -28,7 +28,7 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, patch},
-    convert::{self, adoption, defrag, observed, status, time::to_api},
+    convert::{self, defrag, observed, status, time::to_api},
     ports::{ActionFuture, ActionResult, ClusterKey, KubeWrites, MemberKey, Outcome},
     resources::{self, NewMember, owners, spec_diff::mounts},
 };
@@ -117,13 +117,7 @@ impl KubeWrites for Kubernetes {
             let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
             return Some(std::future::ready(Err(conflict)).boxed());
         }
-        let mut wanted = status::cluster(&object, report, now);
-        let had_id = object.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-        if !had_id && wanted.cluster_id.is_some() && wanted.observed.is_none() {
-            let members = self.0.stores.members_of(&key.uid);
-            wanted.derived_quota_bytes = adoption::quota(&members);
-            wanted.observed = adoption::former_target(&object, &members);
-        }
+        let wanted = status::cluster(&object, report, now);
         let change = change(object.status.as_ref(), &wanted)?;
         Some(self.clone().patch_status(Failpoint::ClusterStatus, object, change).boxed())
     }
@@ -283,8 +277,10 @@ impl Kubernetes {
         permit: Option<Permit>,
     ) -> ActionResult {
         let Some(member) = self.stored_member(key) else { return Ok(Outcome::Outdated) };
-        let Some(target) = cluster.target_for(&member) else { return Ok(Outcome::Outdated) };
-        let wanted = resources::with_part(&member, &target, part);
+        let Some(target) = cluster.status.as_ref().and_then(|s| s.observed.as_ref()) else {
+            return Ok(Outcome::Outdated);
+        };
+        let wanted = resources::with_part(&member, target, part);
         let spec = change(Some(&member.spec), &wanted.spec);
         let mut change = spec.map_or_else(|| json!({}), |spec| json!({ "spec": spec }));
         if part == Part::Metadata {

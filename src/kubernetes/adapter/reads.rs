@@ -216,7 +216,6 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             let root = root_password::view(cluster, get);
             let users = users::view(cluster, get);
             let mut tls = tls::view(cluster, get);
-            tls.peer_lacks = tls::peer_lacks(cluster, &settings.cluster_domain, get);
             tls::in_domain(&mut tls, cluster, settings);
             for (port, view) in [(Port::Client, &mut tls.client), (Port::Peer, &mut tls.peer)] {
                 if let Some(view) = view {
@@ -229,7 +228,6 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             let in_place =
                 restore_in_place::request(cluster, snapshot.filter(|_| restores), cached.from_member);
             let mut view = observed::cluster(cluster);
-            view.refused.extend(tls::needs_by_name(cluster, settings, get));
             view.refused.extend(restore_in_place::refused_source(cluster, cached.from_member));
             let reason = Reason::DeletionNotProtected;
             view.warnings

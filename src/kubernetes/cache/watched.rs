@@ -22,7 +22,7 @@ use k8s_openapi::{
 use kube::Resource;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::resources::{DATA_DIR_FLAG, certificate::Certificate};
+use crate::resources::{DATA_DIR_FLAG, certificate::Certificate, flags::QUOTA_FLAG};
 
 /// A kind that the cache watches.
 pub trait Watched:
@@ -155,11 +155,15 @@ fn is_kept(container: &str) -> bool {
 
 impl Watched for Pod {
     fn prune(&mut self) {
-        // Keeps only what messages name, and the location of etcd's data.
+        // Keeps only what messages name, the location of etcd's data, and its quota.
         let named = |containers: Vec<Container>| {
             let kept = containers.into_iter().filter(|c| is_kept(&c.name));
             kept.map(|c| {
-                let args = c.args.into_iter().flatten().filter(|arg| arg.starts_with(DATA_DIR_FLAG));
+                let args = c
+                    .args
+                    .into_iter()
+                    .flatten()
+                    .filter(|arg| [DATA_DIR_FLAG, QUOTA_FLAG].iter().any(|flag| arg.starts_with(flag)));
                 let args: Vec<String> = args.collect();
                 Container {
                     name: c.name,

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdOptions, ObservedClusterSpec, StorageMedium, StorageSpec, VolumeRecord,
-    bytes, labels, names,
+    EtcdCluster, EtcdMember, ObservedClusterSpec, StorageMedium, VolumeRecord, labels, names,
 };
 use etcd_operator_core::{
     former::{AdoptionBlocker, FormerMember, Ownership},
@@ -162,9 +161,10 @@ pub(crate) fn member(
     let (pod, pvc) = left.open();
     let mut target = ObservedClusterSpec::from(&cluster.spec);
     let status = cluster.status.as_ref();
-    target.tls = status.and_then(|status| status.observed.as_ref()?.tls.clone());
-    if status.is_some_and(|status| status.cluster_id.is_some()) {
-        target.options = cluster.target().options;
+    let observed = status.and_then(|status| status.observed.as_ref());
+    target.tls = observed.and_then(|observed| observed.tls.clone());
+    if let Some(observed) = observed.filter(|_| status.is_some_and(|status| status.cluster_id.is_some())) {
+        target.options.clone_from(&observed.options);
     }
     let memory = like.map_or_else(
         || left.is_in_memory(pod.as_deref()),
@@ -191,6 +191,9 @@ pub(crate) fn member(
         if record.quota_backend_bytes.is_some() || target.options.is_some() {
             target.options.get_or_insert_default().quota_backend_bytes = record.quota_backend_bytes;
         }
+        if let Some(count) = record.snapshot_count {
+            target.options.get_or_insert_default().snapshot_count = Some(count);
+        }
         address.extend([
             (labels::DATA_DIR_SUBPATH, record.data_dir),
             (labels::HEADLESS_SERVICE_NAME, record.headless_service),
@@ -215,33 +218,6 @@ pub(crate) fn member_spec(member: &EtcdMember) -> String {
 pub(crate) fn is_as_specified(pod: &Pod, member: &EtcdMember) -> Option<bool> {
     let (uid, hash) = pod.annotations().get(labels::MEMBER_SPEC)?.split_once('/')?;
     (member.metadata.uid.as_deref() != Some(uid)).then(|| member_spec(member).ends_with(&format!("/{hash}")))
-}
-
-/// The first target of a cluster whose adopted members have volumes that the spec would replace. With their storage in it, the
-/// spec is an edit like any other, and is checked against the data. None if there are no such members.
-pub(crate) fn former_target(
-    cluster: &EtcdCluster,
-    members: &[Arc<EtcdMember>],
-) -> Option<ObservedClusterSpec> {
-    let wants = &cluster.spec.storage;
-    let differs = |has: &StorageSpec| {
-        has.storage_class_name != wants.storage_class_name || bytes(&has.size) > bytes(&wants.size)
-    };
-    let member = members
-        .iter()
-        .filter(|member| differs(&member.spec.storage))
-        .max_by_key(|member| bytes(&member.spec.storage.size))?;
-    let mut target = ObservedClusterSpec::from(&cluster.spec);
-    (target.storage, target.tls) = (member.spec.storage.clone(), member.spec.tls.clone());
-    target.options.get_or_insert_default().quota_backend_bytes = quota(members);
-    Some(target)
-}
-
-/// The derived quota of a cluster that adopts these members: their largest quota, because a database may have grown to it.
-/// None is etcd's default.
-pub(crate) fn quota(members: &[Arc<EtcdMember>]) -> Option<i64> {
-    let largest = members.iter().map(|member| EtcdOptions::quota(member.spec.options.as_ref())).max()?;
-    i64::try_from(largest).ok().filter(|_| largest != EtcdOptions::quota(None))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use etcd_operator_api::{
     DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, MtlsRemovalStatus, ObservedClusterSpec,
-    StorageMedium, VolumeRecord, bytes, conditions, labels, names,
+    StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, labels, names,
 };
 use etcd_operator_core::{
     certificates::TlsView,
@@ -10,7 +10,7 @@ use etcd_operator_core::{
     kinds::snapshot::ClusterState,
     reason::Reason,
     record::{ClusterRecord, MemberRecord, MtlsRecord, MtlsRemoval, Pass, VolumeReplacement},
-    spec::{Drift, Permit, RefusedField, SpecWarning, Target},
+    spec::{Blueprint, Drift, Permit, RefusedField, SpecWarning},
     status::NO_SPACE,
     topics::recovery::quorum_loss::LONGEST_REQUEST,
     version::EtcdVersion,
@@ -27,7 +27,7 @@ use crate::{
     convert::{
         adoption, generation, helper_pod,
         pod_status::{is_ready, is_running, termination_message, trouble},
-        recovery, restore_in_place,
+        recovery, restore_in_place, target,
         time::from_api,
     },
     resources::{self, metadata::missing, owners, spec_diff},
@@ -41,9 +41,9 @@ fn uid<K: ResourceExt>(object: &K) -> etcd_operator_core::ids::Uid {
 pub fn cluster(object: &EtcdCluster) -> ClusterView {
     let too_large = too_large(object);
     // A refused spec is never acted on, so do not keep another copy of a large one.
-    let wanted = match &too_large {
-        Some(_) => Target::default(),
-        None => spec_diff::target(&object.target()),
+    let blueprint = match &too_large {
+        Some(_) => Blueprint::default(),
+        None => spec_diff::blueprint(&ObservedClusterSpec::from(&object.spec)),
     };
     let invalid =
         object.invalid().into_iter().map(|i| RefusedField { field: i.field.to_owned(), why: i.why });
@@ -61,9 +61,9 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         paused,
         refused: invalid.chain(damaged).chain(too_large).chain(unchecked_peers(object)).collect(),
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
-        template: wanted.template,
-        blueprint: wanted.blueprint,
-        storage_edit: object.storage_edit().map(|spec| Box::new(spec_diff::blueprint(&spec))),
+        blueprint,
+        has_quota: object.spec.options.as_ref().is_some_and(|options| options.quota_backend_bytes.is_some()),
+        min_ready: UpdateStrategy::min_ready(object.spec.update_strategy.as_ref()),
         rolls: object.spec.rolls(),
         // A request that is too long is refused, and the status records only its beginning.
         recover_from: object
@@ -74,7 +74,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         restart: labels::restart(object.annotations()),
         mtls_acknowledgement: labels::mtls_acknowledgement(object.annotations()),
         allowed_downgrade: object.annotations().get(labels::ALLOW_DOWNGRADE_TO).and_then(|text| minor(text)),
-        snapshot_count: object.spec.options.as_ref().and_then(|o| o.snapshot_count?.try_into().ok()),
+        restores: restore.is_some(),
         // The adapter fills these in from other objects.
         pre_upgrade_snapshot: None,
         in_place: None,
@@ -98,7 +98,7 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
     let found = [
         (Reason::VersionHasKnownBug, object.spec.version_has_known_bug()),
         (Reason::MemoryLimitTooSmall, object.spec.memory_limit_too_small()),
-        (Reason::QuotaExceedsStorage, object.quota_exceeds_storage()),
+        (Reason::QuotaExceedsStorage, object.spec.wal_never_fits()),
         (Reason::RetentionNotRevisions, object.spec.retention_not_revisions()),
         (Reason::CompactionNeedsRoot, object.spec.compaction_needs_root()),
     ];
@@ -147,6 +147,9 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         // An invalid ID is refused in `cluster`, so its absence here triggers nothing.
         cluster_id: status.cluster_id.as_ref().and_then(|id| id.parse().ok()),
         target: status.observed.as_ref().map(spec_diff::target),
+        derived: target::derived(status),
+        last_good: target::last_good(status),
+        broken_links: target::broken_links(status),
         progress_deadline: status.progress_deadline.as_ref().map(from_api),
         drift: status.drift.map(|drift| match drift {
             DriftMode::Accepted => Drift::Accepted,
@@ -262,6 +265,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         }),
         last_exit: container.and_then(last_exit),
         data_dir: resources::data_dir(object),
+        quota: resources::flags::quota(object),
         // The kubelet restarts all of the operator's other Pods, and the policy is immutable.
         rewrites: policy == Some("Never"),
         not_raised: (policy == Some("Never")).then(|| recovery::not_raised(object)).flatten(),

@@ -109,8 +109,12 @@ pub(crate) fn member(cluster: &EtcdCluster) -> Option<Result<EtcdMember, BuildEr
     let request = cluster.spec.restore_in_place.as_ref()?;
     let r = last(cluster).filter(|r| r.phase == Phase::Preparing && r.source_hash == source_hash(request))?;
     // Use the current spec, even if the old members cannot be updated to it.
-    let tls = cluster.status.as_ref()?.observed.as_ref()?.tls.clone();
-    let target = ObservedClusterSpec { tls, ..cluster.target() };
+    let observed = cluster.status.as_ref()?.observed.as_ref()?;
+    let mut target =
+        ObservedClusterSpec { tls: observed.tls.clone(), ..ObservedClusterSpec::from(&cluster.spec) };
+    if let Some(count) = observed.options.as_ref().and_then(|options| options.snapshot_count) {
+        target.options.get_or_insert_default().snapshot_count.get_or_insert(count);
+    }
     Some(resources::member(cluster, &target, NewMember { name: &r.member, seed: true }).map(|mut member| {
         member.spec.restore = Some(RestoreSpec { source: request.source.clone() });
         member.annotations_mut().insert(labels::RESTORE_REVISION.to_owned(), r.revision.to_string());

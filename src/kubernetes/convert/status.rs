@@ -2,8 +2,7 @@
 
 use etcd_operator_api::{
     CertificatesStatus, DriftMode, EtcdCluster, EtcdClusterStatus, EtcdMember, EtcdMemberStatus,
-    MtlsRemovalStatus, ObservedClusterSpec, TlsPass, VolumeReplacementStatus, bytes, conditions, labels,
-    names, quota_for,
+    MtlsRemovalStatus, TlsPass, conditions, labels, names,
     readiness::{self, Readiness},
 };
 use etcd_operator_core::{
@@ -14,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1;
 use kube::ResourceExt;
 
 use crate::{
-    convert::{recovery, restore_in_place, time::to_api, tls_status, upgrade},
+    convert::{recovery, restore_in_place, target, time::to_api, tls_status},
     resources::spec_diff,
 };
 
@@ -35,38 +34,11 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     if let Some(id) = report.record.cluster_id {
         status.cluster_id = Some(id.to_string());
     }
-    let tls = report.record.target.as_ref().and_then(|target| spec_diff::member_tls(&target.blueprint.tls));
-    // While the cluster is paused or its spec refused, the recorded target stays. A spec is recorded only if it equals
-    // core's target, either as it is or with the previous version while a pre-upgrade snapshot is taken.
-    let specs = [object.target(), upgrade::meanwhile(object)]
-        .map(|spec| ObservedClusterSpec { tls: tls.clone(), ..spec });
-    // Nearly always true, and much cheaper than converting the spec to a target.
-    let is_recorded =
-        status.cluster_token.is_some() && specs.iter().all(|spec| status.observed.as_ref() == Some(spec));
-    let is_target =
-        |spec: &ObservedClusterSpec| report.record.target.as_ref() == Some(&spec_diff::target(spec));
-    let is_accepted = is_recorded || specs.first().is_some_and(is_target);
-    if !is_recorded && let Some(spec) = specs.into_iter().find(is_target) {
-        status.observed = Some(spec);
-        if status.cluster_token.is_none() {
-            let namespace = object.namespace().unwrap_or_default();
-            let uid = object.uid().unwrap_or_default();
-            status.cluster_token = Some(names::cluster_token(&namespace, &name, &uid));
-        }
+    target::write(object, &report.record, &mut status);
+    if status.observed.is_some() && status.cluster_token.is_none() {
+        let (namespace, uid) = (object.namespace().unwrap_or_default(), object.uid().unwrap_or_default());
+        status.cluster_token = Some(names::cluster_token(&namespace, &name, &uid));
     }
-    // An adoption has dropped the target.
-    if report.record.target.is_none() {
-        status.observed = None;
-    }
-    if let Some(observed) = &mut status.observed {
-        observed.tls = tls;
-        status.derived_quota_bytes = derived_quota(object, observed, report);
-    }
-    status.volume_replacement = report.record.volume_replacement.as_ref().map(|r| VolumeReplacementStatus {
-        size_bytes: i64::try_from(r.size).unwrap_or(i64::MAX),
-        storage_class_name: r.class.clone(),
-        smaller: r.smaller,
-    });
     let pass = report.record.tls_pass.as_ref();
     status.tls_pass =
         pass.map(|pass| TlsPass { from: spec_diff::member_tls(&pass.from), since: to_api(pass.since) });
@@ -126,27 +98,10 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
             && report.users.is_some()
             && report.progressing.reason == Reason::Reconciled
             && compared.is_none_or(|users| users.observed_generation != generation);
-    let accepted = is_accepted && !users_unknown;
+    let accepted = report.accepted && !users_unknown;
     readiness::of_cluster(&mut status, accepted, generation, &to_api(now));
     status.db_size_bytes = db_size(object, &status, report.db_size);
     status
-}
-
-/// The derived quota falls only with smaller volumes. It rises when a database needs room and every volume has grown, or
-/// when a shrink is reverted. A restore in place resets it.
-fn derived_quota(object: &EtcdCluster, target: &ObservedClusterSpec, report: &Report) -> Option<i64> {
-    let known =
-        object.status.as_ref().and_then(|status| status.restore_in_place.as_ref()?.replaced_at.as_ref());
-    let replaced_at = report.record.in_place.as_ref().and_then(|restore| restore.replaced_at).map(to_api);
-    let restored = replaced_at.is_some() && replaced_at.as_ref() != known;
-    let quota = object.derived_quota().filter(|_| !restored)?;
-    // Volumes that are larger than the spec says are being replaced. A size that is not the target yet may never become it.
-    let size = bytes(&object.spec.storage.size)
-        .min(bytes(&target.storage.size))
-        .and_then(|size| u64::try_from(size).ok());
-    let room =
-        report.room_to_fill.min(size).and_then(|volume| quota_for(volume, object.spec.options.as_ref()));
-    room.max(Some(quota))
 }
 
 /// The database size alone triggers no write until it has changed by a quarter.

@@ -8,7 +8,6 @@ use std::{
 use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdOptions, labels, names};
 use etcd_operator_core::{
     certificates::{CertificateKind, Certificates, Copy, Port, PortView, Source, TlsView},
-    spec::RefusedField,
     stage::Stage,
 };
 use etcd_operator_pki::{self as pki, CA_CRT, Leaf, Purpose, TLS_CRT, TLS_KEY};
@@ -28,7 +27,6 @@ use crate::{
         certificate::dns_names,
         owners::{is_of, is_of_cluster},
         secret,
-        spec_diff::mounts,
     },
 };
 
@@ -156,59 +154,6 @@ pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, settings: &Po
         |one: &&Certificates| by_name(cluster.spec.options.as_ref()) || one.names.iter().any(may_work);
     view.peer_in_dns =
         peer.copies.values().flatten().chain(source).filter(is_found).map(|one| one.id.clone()).collect();
-}
-
-/// The SANs of which the peer certificate needs one, unless members are certain to accept each other in this cluster domain.
-/// None if the cluster already has peer TLS: it must keep running if the operator is wrong about the domain.
-pub(crate) fn peer_lacks(cluster: &EtcdCluster, domain: &str, get: impl GetSecret) -> Option<String> {
-    let observed = cluster.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
-    if matches!(mounts(observed).stage(Port::Peer), Stage::ListensTls | Stage::Tls) {
-        return None;
-    }
-    let (name, namespace) = (cluster.name_any(), cluster.namespace()?);
-    let secret = cluster.spec.tls.as_ref()?.peer_secret(&name)?;
-    let SecretState::Present(content) = get(&secret) else { return None };
-    let found = read(&content, Purpose { server: false, client: false }, &[]).ok()?;
-    let service = format!("{}.{namespace}.svc", names::headless_service(&name));
-    let checked = !by_name(cluster.spec.options.as_ref()) && !is_alone(cluster);
-    (checked && check_peer_sans(cluster, &found, Some(domain)) != SanMatch::Yes)
-        .then(|| format!("{service} or *.{service}.{domain}"))
-}
-
-/// Refuses the removal of `verifyPeersByName` while members have a certificate that needs the option. Each restarted member would
-/// still serve, until the last one has restarted.
-pub(crate) fn needs_by_name(
-    cluster: &EtcdCluster,
-    settings: &PodSettings,
-    get: impl GetSecret,
-) -> Option<RefusedField> {
-    let observed = cluster.status.as_ref()?.observed.as_ref()?;
-    if !by_name(observed.options.as_ref()) || by_name(cluster.spec.options.as_ref()) || is_alone(cluster) {
-        return None;
-    }
-    let (name, namespace) = (cluster.name_any(), cluster.namespace()?);
-    // Without resolv.conf, the cluster domain may be a guess.
-    let is_ours = |domain: &str| {
-        domain == settings.cluster_domain || settings.resolver_domain.as_ref().is_none_or(|own| own == domain)
-    };
-    let may_work = |san: &String| {
-        let lower = san.trim_end_matches('.').to_ascii_lowercase();
-        lower.split_once(&format!(".{namespace}.svc.")).is_none_or(|(_, domain)| is_ours(domain))
-            && peer_sans::check(std::slice::from_ref(san), &name, &namespace, None) != SanMatch::No
-    };
-    let needed = match get(&observed.tls.as_ref()?.peer_secret_ref.as_ref()?.name) {
-        SecretState::Unknown => true,
-        SecretState::Present(content) => read(&content, Purpose { server: false, client: false }, &[])
-            .is_ok_and(|copy| !copy.leaf.names.iter().any(may_work)),
-        SecretState::Absent | SecretState::Refused(_) => false,
-    };
-    needed.then(|| RefusedField {
-        field: "spec.options.verifyPeersByName".to_owned(),
-        why: format!(
-            "without it etcd looks up each calling peer in DNS, and no SAN of the peer certificate matches. Set the option again, and add the SAN {}.{namespace}.svc first",
-            names::headless_service(&name)
-        ),
-    })
 }
 
 fn by_name(options: Option<&EtcdOptions>) -> bool {

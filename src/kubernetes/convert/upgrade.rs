@@ -1,22 +1,10 @@
 //! The snapshot before a version change, as core's decisions see it.
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshot, ObservedClusterSpec, SnapshotBefore, names};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshot, SnapshotBefore, names};
 use etcd_operator_core::view::{PreUpgradeSnapshot, SnapshotState};
 use kube::ResourceExt;
 
-use crate::{
-    convert::{restore_in_place, snapshot},
-    resources::spec_diff,
-};
-
-/// The spec's target, but with the version that is already recorded.
-pub(crate) fn meanwhile(cluster: &EtcdCluster) -> ObservedClusterSpec {
-    let mut spec = cluster.target();
-    if let Some(observed) = cluster.status.as_ref().and_then(|status| status.observed.as_ref()) {
-        spec.version.clone_from(&observed.version);
-    }
-    spec
-}
+use crate::convert::{restore_in_place, snapshot};
 
 /// Name of the EtcdSnapshot that a change of version waits for.
 pub(crate) fn snapshot_name(cluster: &EtcdCluster) -> Option<String> {
@@ -32,11 +20,10 @@ pub(crate) fn awaited(cluster: &EtcdCluster) -> Option<(String, &SnapshotBefore)
 /// The snapshot that comes before the change of version. None if the spec asks for none or changes no version.
 pub(crate) fn view(cluster: &EtcdCluster, snapshot: Option<&EtcdSnapshot>) -> Option<PreUpgradeSnapshot> {
     cluster.spec.snapshot_before()?;
-    let meanwhile = meanwhile(cluster);
-    (meanwhile.version != cluster.spec.version).then(|| PreUpgradeSnapshot {
+    let observed = cluster.status.as_ref()?.observed.as_ref()?;
+    (observed.version != cluster.spec.version).then(|| PreUpgradeSnapshot {
         name: snapshot_name(cluster),
         state: snapshot.map_or(SnapshotState::Running(None), snapshot::progress),
-        meanwhile: spec_diff::target(&meanwhile),
     })
 }
 

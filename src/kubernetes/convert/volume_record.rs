@@ -68,6 +68,7 @@ fn record(member: &EtcdMember, cluster: &EtcdCluster) -> Option<VolumeRecord> {
         retain: false,
         restore_source: restore_source(cluster),
         quota_backend_bytes: member.spec.options.as_ref().and_then(|options| options.quota_backend_bytes),
+        snapshot_count: member.spec.options.as_ref().and_then(|options| options.snapshot_count),
         tls: member.spec.tls.clone(),
         data_dir: resources::data_dir_subpath(member).map(str::to_owned),
         headless_service: annotation(labels::HEADLESS_SERVICE_NAME),

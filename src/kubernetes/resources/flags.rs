@@ -3,8 +3,10 @@
 //! etcd exits on a flag that it does not know. Every flag is therefore checked against [`KNOWN`] for the version of *that
 //! member*, which differs from the cluster's during an upgrade.
 
-use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, names};
-use etcd_operator_core::{certificates::Port, stage::Stage, version::EtcdVersion};
+use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, labels, names};
+use etcd_operator_core::{certificates::Port, disk::DEFAULT_QUOTA, stage::Stage, version::EtcdVersion};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 
 use super::{address, literal};
 
@@ -18,6 +20,9 @@ pub const PEER_TLS_DIR: &str = "/etc/etcd/tls/peer";
 pub const JOIN_CLUSTER: &str = "JOIN_CLUSTER";
 /// The variable that carries `--initial-cluster-state`.
 pub const JOIN_STATE: &str = "JOIN_STATE";
+
+/// The flag with the quota, as it begins an argument.
+pub(crate) const QUOTA_FLAG: &str = "--quota-backend-bytes=";
 
 /// Why the command line cannot be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -128,6 +133,17 @@ pub fn recovery_args(member: &EtcdMember) -> Result<Vec<String>, FlagError> {
     options(&mut line, member)?;
     tls(&mut line, member)?;
     Ok(line.args)
+}
+
+/// The quota that etcd runs with in this Pod. None if the Pod does not configure etcd by arguments.
+pub(crate) fn quota(pod: &Pod) -> Option<u64> {
+    let container = pod.spec.as_ref()?.containers.iter().find(|c| c.name == names::CONTAINER)?;
+    let args = container.args.as_ref()?;
+    match args.iter().find_map(|arg| arg.strip_prefix(QUOTA_FLAG)) {
+        Some(bytes) => bytes.parse().ok().map(|bytes| if bytes == 0 { DEFAULT_QUOTA } else { bytes }),
+        // Another program's Pod may have the quota in a variable.
+        None => pod.annotations().contains_key(labels::MEMBER_GENERATION).then_some(DEFAULT_QUOTA),
+    }
 }
 
 /// Every address of both families. Go's listener opens a wildcard of either family as one socket

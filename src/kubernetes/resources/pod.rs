@@ -236,14 +236,14 @@ fn readiness_probe() -> Probe {
     }
 }
 
-/// `/livez` needs no quorum and no leader. Two minutes without an answer is a process that hangs;
-/// anything shorter would kill healthy members on a slow disk.
+/// Without its read of the database, which blocks for as long as a defragmentation takes. Two minutes without an answer is a
+/// process that hangs.
 fn liveness_probe() -> Probe {
     Probe {
         period_seconds: Some(10),
         timeout_seconds: Some(10),
         failure_threshold: Some(12),
-        ..probe("/livez")
+        ..probe("/livez?exclude=serializable_read")
     }
 }
 

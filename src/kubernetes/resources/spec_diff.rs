@@ -29,15 +29,7 @@ const MAPS: [&str; 6] = ["annotations", "labels", "limits", "matchLabels", "node
 
 /// The desired state of a cluster with this spec.
 pub fn target(spec: &ObservedClusterSpec) -> Target {
-    let mut fields = normalized(spec);
-    fields.remove("replicas");
-    // The TLS settings here are derived, not written by the user.
-    fields.remove("tls");
-    Target {
-        replicas: usize::try_from(spec.replicas).unwrap_or_default(),
-        template: serde_json::to_string(&fields).unwrap_or_default(),
-        blueprint: parts(spec, fields),
-    }
+    Target { replicas: usize::try_from(spec.replicas).unwrap_or_default(), blueprint: blueprint(spec) }
 }
 
 /// The parts of a spec that reach existing members in different ways. What cannot change is left out.
@@ -45,7 +37,7 @@ pub fn blueprint(spec: &ObservedClusterSpec) -> Blueprint {
     parts(spec, normalized(spec))
 }
 
-/// The Pod settings with the quota. Pods carry a digest of this text, so it must not change.
+/// The Pod settings with the quota and the snapshot count. Pods carry a digest of this text, so it must not change.
 pub(crate) fn pod_settings(spec: &ObservedClusterSpec) -> String {
     pod_text(normalized(spec))
 }
@@ -61,6 +53,7 @@ fn parts(spec: &ObservedClusterSpec, mut fields: Fields) -> Blueprint {
     let metadata = fields.remove("additionalMetadata").unwrap_or_default();
     if let Some(Value::Object(options)) = fields.get_mut("options") {
         options.remove("quotaBackendBytes");
+        options.remove("snapshotCount");
         if options.is_empty() {
             fields.remove("options");
         }
@@ -70,10 +63,12 @@ fn parts(spec: &ObservedClusterSpec, mut fields: Fields) -> Blueprint {
         size: bytes(&spec.storage.size).and_then(|size| u64::try_from(size).ok()),
         class: spec.storage.storage_class_name.clone(),
         wal: EtcdOptions::wal_bytes(spec.options.as_ref()),
+        max_request: EtcdOptions::max_request(spec.options.as_ref()),
         pod: pod_text(fields),
         metadata: metadata.to_string(),
         tls: mounts(spec.tls.as_ref()),
         quota: EtcdOptions::quota(spec.options.as_ref()),
+        snapshot_count: spec.options.as_ref().and_then(|options| options.snapshot_count?.try_into().ok()),
     }
 }
 

@@ -9,10 +9,9 @@ use crate::{
     condition::ReasonMessage,
     disk::{self, MIB},
     etcd::MemberStatus,
-    evidence::volume_drift::keeps_quota,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    topics::rollout::rolling_update,
+    topics::rollout::budget::{self, volume},
 };
 
 const ALARM: &str = "NOSPACE";
@@ -29,15 +28,9 @@ pub enum NospaceStep<'a> {
     EndAlarm,
 }
 
-/// The size in bytes up to which a database has room. A tenth of the quota stays free, or the next writes would raise the
-/// alarm again.
+/// The size in bytes up to which the member's database has room.
 pub fn room(m: &MemberFacts) -> u64 {
-    m.member.blueprint.quota / 10 * 9
-}
-
-/// The size of the member's volume in bytes. None while the PVC is unbound.
-fn volume(m: &MemberFacts) -> Option<u64> {
-    if m.member.memory { m.member.blueprint.size } else { m.pvc.present()?.capacity }
+    budget::room(m.quota())
 }
 
 /// Why a defragmentation would fill the member's volume: etcd copies all data in use to a second file. None if the copy
@@ -64,31 +57,26 @@ pub(crate) fn no_room_to_defragment(m: &MemberFacts) -> Option<String> {
 }
 
 /// What must be raised for this member's database to grow.
-fn to_raise(m: &MemberFacts) -> String {
-    let (quota, wal) = (m.member.blueprint.quota, m.member.blueprint.wal);
-    if volume(m).is_some_and(|volume| disk::held(volume, wal) <= quota) {
-        return format!(
-            "storage.size above {}Mi and options.quotaBackendBytes with it",
-            disk::needed_mib(quota, wal)
-        );
+fn to_raise(s: &ClusterSituation, m: &MemberFacts) -> String {
+    let (quota, wal) = (m.quota(), m.member.blueprint.wal);
+    if volume(m).is_none_or(|volume| disk::held(volume, wal) > quota) {
+        return "options.quotaBackendBytes".to_owned();
     }
-    "options.quotaBackendBytes".to_owned()
+    let follows = !s.cluster.has_quota && quota < disk::DEFAULT_QUOTA;
+    let with = if follows { "" } else { " and options.quotaBackendBytes with it" };
+    format!("storage.size above {}Mi{with}", disk::needed_mib(quota, wal))
 }
 
-/// Every listed member with its status. None if a member has not been probed since the alarm was raised: its size would be
-/// outdated.
+/// The serving voters with their statuses. None without a quorum, or if a status is from before the alarm. An absent member
+/// is not waited for: if its database is full, it raises the alarm again when it is back.
 fn databases(s: &ClusterSituation) -> Option<Vec<(&MemberFacts, &MemberStatus)>> {
-    let listed = s.members.iter().filter(|m| s.is_listed(m));
-    listed.map(|m| Some((m, m.probe.status().filter(|status| status.has_alarm(ALARM))?))).collect()
+    let serving = s.voters().filter(|m| m.probe.serves());
+    let all = serving.map(|m| Some((m, m.probe.status().filter(|status| status.has_alarm(ALARM))?)));
+    all.collect::<Option<_>>().filter(|_| s.has_quorum())
 }
 
-/// None if there is no alarm, or if a member's size is still unknown.
+/// None if there is no alarm, or if the sizes are still unknown.
 pub fn remedy(s: &ClusterSituation) -> Option<NospaceStep<'_>> {
-    // A new quota counts once every member has it.
-    let rolls = s.restarting().is_some() || (s.cluster.rolls && !rolling_update::is_over(s));
-    if !s.has_alarm(ALARM) || rolls {
-        return None;
-    }
     let databases = databases(s)?;
     let no_room = |m: &MemberFacts, status: &MemberStatus| {
         status.db_size > room(m) && no_room_to_defragment(m).is_some()
@@ -102,26 +90,12 @@ pub fn remedy(s: &ClusterSituation) -> Option<NospaceStep<'_>> {
     Some(next.map_or(NospaceStep::EndAlarm, |(m, _)| NospaceStep::Defragment(m)))
 }
 
-/// The size of the smallest volume in bytes, while a database is near its quota or volumes shrink. A larger quota costs a
-/// restart, so an expanded volume is not used before that. Outside a shrink, every size must be known.
-pub(crate) fn room_to_fill(s: &ClusterSituation) -> Option<u64> {
-    let size = |m: &MemberFacts| m.member.blueprint.size.min(volume(m));
-    let target = &s.cluster.recorded.target.as_ref()?.blueprint;
-    // If a shrink is reverted, the quota must be back before the members stop keeping theirs. So an unbound PVC is skipped.
-    if s.voters().any(|m| keeps_quota(s, &m.member.blueprint, target)) {
-        return s.staying().filter_map(size).min();
-    }
-    near_quota(s)?;
-    s.staying().map(size).min()?
-}
-
 /// Of the members whose database takes more than 80 % of the quota, the one with the smallest quota.
 fn near_quota(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let quota = |m: &&MemberFacts| m.member.blueprint.quota;
     let near = |m: &&MemberFacts| {
-        quota(m) > 0 && m.probe.status().is_some_and(|status| status.db_size / 4 > quota(m) / 5)
+        m.quota() > 0 && m.probe.status().is_some_and(|status| budget::is_near(status.db_size, m.quota()))
     };
-    s.members.iter().filter(near).min_by_key(quota)
+    s.members.iter().filter(near).min_by_key(|m| m.quota())
 }
 
 /// The warning before the alarm. It names no member and no size, because those change all the time.
@@ -130,8 +104,8 @@ pub(crate) fn pressure(s: &ClusterSituation) -> Option<ReasonMessage> {
     let message = format!(
         "a database takes more than 80 % of its quota of {} MiB. At the quota etcd takes no writes. Raise \
          {}, or delete keys, compact and defragment. A compaction destroys the history of all keys",
-        m.member.blueprint.quota >> 20,
-        to_raise(m),
+        m.quota() >> 20,
+        to_raise(s, m),
     );
     (!s.has_alarm(ALARM)).then_some((Reason::DatabaseNearQuota, message))
 }
@@ -139,8 +113,7 @@ pub(crate) fn pressure(s: &ClusterSituation) -> Option<ReasonMessage> {
 /// The status message. None without the alarm.
 pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
     let answers = s.members.iter().filter_map(|m| Some((m, m.probe.status()?)));
-    let fullest =
-        answers.max_by_key(|(m, status)| i128::from(status.db_size) - i128::from(m.member.blueprint.quota));
+    let fullest = answers.max_by_key(|(m, status)| i128::from(status.db_size) - i128::from(m.quota()));
     let (m, status) = fullest.filter(|_| s.has_alarm(ALARM))?;
     let mib = |bytes: u64| bytes >> 20;
     let full = |m: &&MemberFacts| {
@@ -162,8 +135,8 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
          {no_room}. To make room, raise {}, or delete keys and compact, which destroys the history of all keys",
         m.member.name,
         mib(status.db_size),
-        mib(m.member.blueprint.quota),
+        mib(m.quota()),
         mib(status.db_size_in_use),
-        to_raise(m),
+        to_raise(s, m),
     ))
 }

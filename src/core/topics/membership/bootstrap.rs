@@ -6,7 +6,10 @@ use crate::{
     condition::ReasonMessage,
     lost::lost_volume,
     reason::Reason,
+    record::Derived,
     situation::{ClusterSituation, MemberFacts},
+    spec::Blueprint,
+    topics::rollout::budget,
 };
 
 /// Creates the seed, unless `replicas` is 0.
@@ -33,11 +36,17 @@ pub(crate) fn wait_for_seed(_: &ClusterSituation) -> Option<ClusterDecision> {
     Some(ClusterDecision::Wait(Wait::Other(Reason::WaitingForSeed)))
 }
 
+/// The settings of a new seed, and those of them that are derived.
+pub(crate) fn blueprint(s: &ClusterSituation) -> (Blueprint, Derived) {
+    let (mut blueprint, derived) = (s.cluster.blueprint.clone(), budget::of_new_cluster(s));
+    budget::apply(s, derived, &mut blueprint);
+    (blueprint, derived)
+}
+
 /// The seed of an unformed cluster, if the spec has changed since the seed was created. The old target stays recorded until
 /// the seed is being deleted (see [`crate::status`]), so a restarted operator notices the change too.
 pub(crate) fn outdated_seed(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let target = s.cluster.recorded.target.as_ref()?;
-    let changed = !s.is_formed() && target.template != s.cluster.template;
+    let changed = !s.is_formed() && !s.target()?.equals_without_tls(&blueprint(s).0);
     s.members.iter().find(|m| changed && m.member.stays() && !m.member.had_data())
 }
 

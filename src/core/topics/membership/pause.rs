@@ -8,7 +8,6 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts, ObservedList},
-    topics::rollout::rolling_update,
     view::Presence,
     volume::is_volume_doomed,
 };
@@ -35,8 +34,7 @@ pub(crate) fn pause(s: &ClusterSituation) -> Option<ClusterDecision> {
         return Some(ClusterDecision::Wait(Wait::Other(Reason::VolumeMissing)));
     }
     if !is_the_cluster(s, last) {
-        // A broken spec may be why the member does not answer.
-        return Some(rolling_update::broken(s).unwrap_or(ClusterDecision::Wait(Wait::NotKnownYet)));
+        return Some(ClusterDecision::Wait(Wait::NotKnownYet));
     }
     let (name, uid) = (last.member.name.clone(), last.member.uid.clone());
     Some(act(ClusterAction::ParkMember { name, uid }))

@@ -3,7 +3,7 @@
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
     situation::ClusterSituation,
-    topics::rollout::rolling_update,
+    topics::rollout::plan,
 };
 
 /// An existing member must become a voter before another is added.
@@ -33,7 +33,7 @@ pub(crate) fn add_member(s: &ClusterSituation) -> Option<ClusterDecision> {
         return Some(ClusterDecision::Wait(not_serving(s)));
     }
     // Roll existing members before adding one. Replacements do not wait for that.
-    let rolls = if s.is_leaving() || s.grows_first() { None } else { rolling_update::roll(s) };
+    let rolls = if s.is_leaving() || s.grows_first() { None } else { plan::routine(s) };
     Some(rolls.unwrap_or(act(ClusterAction::CreateMember { seed: false })))
 }
 

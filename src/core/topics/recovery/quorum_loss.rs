@@ -28,7 +28,7 @@ use crate::{
             removal_check::departure,
         },
         resources::storage::volume,
-        rollout::rolling_update,
+        rollout::plan,
     },
     version::EtcdVersion,
     view::{NotRaised, PodView, Presence},
@@ -148,8 +148,8 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
         // A survivor that was made dormant by hand, or has a spec that etcd cannot start with, would never come back.
         _ => resume(s)
             .or_else(|| match r.phase {
-                Phase::Returning => rolling_update::broken(s),
-                _ => rolling_update::correct(s, s.member(&r.survivor)?),
+                Phase::Returning => plan::urgent(s),
+                _ => plan::for_survivor(s, s.member(&r.survivor)?),
             })
             .unwrap_or(ClusterDecision::Wait(Wait::Other(Reason::Recovering))),
     })

@@ -14,12 +14,12 @@ use crate::{
     record::{ClusterRecord, InPlace, Phase, RestoreStage},
     revision,
     situation::{ClusterSituation, MemberFacts, MemberSituation, Owner, RecoveryRole, RemovalCheck},
-    spec::{Blueprint, Target},
+    spec::Blueprint,
     topics::{
         membership::teardown,
         recovery::{from_snapshot, quorum_loss::FENCING},
         resources::{pod, storage},
-        rollout::rolling_update,
+        rollout::drift,
     },
     view::{InPlaceRequest, PodFailure, Presence, SnapshotState},
 };
@@ -150,9 +150,10 @@ fn valid_request<'a>(s: &'a ClusterSituation, r: &InPlace) -> Option<&'a InPlace
 /// Whether the staged member matches the spec. It has none of the old data, so the spec counts even if the old members
 /// cannot follow it, as with an older version.
 fn matches_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    s.cluster.recorded.target.as_ref().is_some_and(|target| {
-        let blueprint = Blueprint { tls: target.blueprint.tls.clone(), ..s.cluster.blueprint.clone() };
-        !rolling_update::differs(s, &Target { blueprint, ..target.clone() }, m)
+    s.target().is_some_and(|target| {
+        let spec = s.cluster.blueprint.clone();
+        let snapshot_count = spec.snapshot_count.or(m.member.blueprint.snapshot_count);
+        !drift::differs(s, &Blueprint { tls: target.tls.clone(), snapshot_count, ..spec }, m)
     })
 }
 

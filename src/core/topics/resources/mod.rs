@@ -4,4 +4,5 @@ pub mod metadata_drift;
 pub mod owned_objects;
 pub mod pdb;
 pub(crate) mod pod;
+pub mod restart;
 pub(crate) mod storage;

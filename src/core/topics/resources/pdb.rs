@@ -17,9 +17,11 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait},
     condition::{Condition, ConditionStatus, ReasonMessage},
     etcd::quorum,
+    health,
     ids::{MemberName, PeerUrl},
     reason::Reason,
     record::ClusterRecord,
+    running::known,
     situation::{ClusterSituation, MemberFacts},
     topics::membership::{adoption::is_unconfirmed, pause::scales_to_zero},
     view::PdbState,
@@ -52,8 +54,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     if voters == 0 || (s.list.list().is_none() && s.members.iter().any(is_unconfirmed)) {
         return None;
     }
-    // A member answers nothing during a defragmentation, but its Pod may stay Ready for a while.
-    let wanted = if s.members.iter().any(|m| m.defragmenting) { voters } else { quorum(voters) };
+    let wanted = if hidden_weakness(s).is_some() { voters } else { quorum(voters) };
     let (minimum, right) = match state {
         None => (wanted, false),
         Some((current, right)) if current > wanted && !membership_is_stable(s) => (current, right),
@@ -61,6 +62,14 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     };
     let blocks = blocks_every_eviction(voters);
     (!right).then_some(ClusterDecision::Act(ClusterAction::PutPdb { min_available: minimum, blocks }))
+}
+
+/// Why no voter can be spared although all Pods may be Ready.
+fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
+    if s.members.iter().any(|m| m.defragmenting) {
+        return Some("a member is being defragmented");
+    }
+    (!health::broken_links(s).is_empty()).then_some("a link between voters is broken")
 }
 
 /// Whether this member's Pod may get the voter label: `minAvailable` must be a quorum of the voters including this one. A
@@ -92,7 +101,7 @@ pub(crate) fn awaited_by(s: &ClusterSituation) -> Option<&MemberFacts> {
     let m = s.restarting().filter(|m| refuses_eviction(s, m))?;
     let is_back = m.pod.present()?.fulfils(m.member.permit.as_ref()?);
     let all_serve = s.voters().all(|m| m.probe.serves() && !m.defragmenting);
-    (!is_back && all_serve && !s.grows_first()).then_some(m)
+    (!is_back && all_serve && !s.grows_first() && s.cluster.recorded.broken_links.is_empty()).then_some(m)
 }
 
 /// How long a restart waits for the PDB's status before that is reported. As long as for any write that is refused.
@@ -113,14 +122,16 @@ pub(crate) fn lasting_refusal(s: &ClusterSituation) -> Option<ReasonMessage> {
     Some((Reason::ObjectRefused, message))
 }
 
-/// The condition DisruptionsAllowed, once the cluster ID is recorded. It depends only on the present and the wanted number
-/// of voters, not on their health, so that it rarely changes.
-pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord) -> Option<Condition> {
+/// The condition DisruptionsAllowed, once the cluster ID is recorded. `no_quorum` is whether Available says so.
+pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord, no_quorum: bool) -> Option<Condition> {
     record.cluster_id?;
     if s.members.is_empty() {
         return None;
     }
     let target = record.target.as_ref().map_or(0, |target| target.replicas);
+    let serves = |m: &&MemberFacts| {
+        m.pod.present().is_some_and(|pod| !pod.deleting && (m.probe.serves() || (pod.ready && !known(s, m))))
+    };
     let (status, reason, message) = match covered(s, target, None) {
         _ if s.pdb == PdbState::Foreign => {
             let message = "another PodDisruptionBudget has this cluster's name. See the condition Degraded";
@@ -136,6 +147,16 @@ pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord) -> Option<
             let message = "with one or two voters, no Pod can be evicted without losing quorum. Node drains will block. Set \
                  spec.replicas to 3, or accept an outage: kubectl delete pod, or kubectl drain --disable-eviction";
             (ConditionStatus::False, Reason::BudgetBlocksDrain, message)
+        }
+        n if no_quorum || s.voters().filter(serves).count() <= quorum(n) || hidden_weakness(s).is_some() => {
+            let why = hidden_weakness(s).unwrap_or("too few voters serve");
+            let message =
+                format!("no voter can be evicted without losing quorum, because {why}. Node drains wait");
+            return Some(Condition {
+                status: ConditionStatus::False,
+                reason: Reason::BudgetExhausted,
+                message,
+            });
         }
         _ => (
             ConditionStatus::True,

@@ -1,11 +1,10 @@
-//! A member's Pod: when it is created, deleted and restarted, and which labels and annotations it has.
+//! A member's Pod: when it is created and deleted, and which labels and annotations it has.
 
 use std::time::Duration;
 
 use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait, wait_soon},
     etcd::Probe,
-    guard::Change,
     reason::Reason,
     situation::{MemberSituation, ObservedList},
     time::timeouts,
@@ -112,40 +111,6 @@ fn voter_label(s: &MemberSituation, pod: &PodView) -> bool {
         }
     };
     s.is_formed() && votes
-}
-
-/// Carries out a restart permit: deletes the Pod that the permit names, and clears the permit once a new Pod serves.
-pub(crate) fn restart(s: &MemberSituation) -> Option<MemberDecision> {
-    let (pod, permit) = (s.facts.pod.present()?, s.facts.member.permit.as_ref()?);
-    if pod.fulfils(permit) {
-        return s.facts.probe.serves().then_some(MemberDecision::Act(MemberAction::ClearPermit));
-    }
-    if s.has_obsolete_permit {
-        return Some(MemberDecision::Act(MemberAction::ClearPermit));
-    }
-    // Deleting a Pod that is down costs nothing, unless the Pod is needed and may recover by itself.
-    if s.facts.is_down() && s.restarts_while_down {
-        return Some(delete(pod, permit.reason));
-    }
-    if s.grows_first && s.facts.probe.serves() {
-        return None;
-    }
-    // A grant costs a member list and a probe of every member, and would expire unused. The PDB watch triggers the next
-    // reconcile.
-    if s.eviction_refused {
-        return Some(wait(Reason::RollingUpdate));
-    }
-    if !s.granted {
-        let peer_url = s.facts.member.peer_url.clone();
-        return Some(MemberDecision::Ask(Change::Restart { peer_url, pod_uid: pod.uid.clone() }));
-    }
-    // The PDB for one or two voters allows no eviction.
-    let voters = s.list.list().map_or(0, |list| list.voters().count());
-    Some(if voters > 2 {
-        MemberDecision::Act(MemberAction::EvictPod { pod_uid: pod.uid.clone(), why: permit.reason })
-    } else {
-        delete(pod, permit.reason)
-    })
 }
 
 /// Waits until the member can be probed.

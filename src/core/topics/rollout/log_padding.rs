@@ -6,48 +6,54 @@
 //!   current members in them. At its next start it then skips the later changes, and counts quorums with the wrong voters.
 //! - Everything that 3.5 wrote, when 3.7 first reads the log. 3.7 panics on those entries.
 //!
+//! A lower `--snapshot-count` brings snapshots into the replay just as the lower default of 3.6 does. And a member that joins by
+//! replaying the leader's log takes such snapshots too, so it needs a later one before its next start.
+//!
 //! No call makes etcd take a snapshot, but more entries than `--snapshot-count` do. `tests/etcd_servers/padding.rs` shows
 //! both faults and the fix with real servers.
 
 use crate::{
     action::{ClusterAction, ClusterDecision, act},
+    disk::{SNAPSHOT_COUNT, SNAPSHOT_COUNT_3_5},
     ids::Uid,
     lost::lost,
     situation::{ClusterSituation, MemberFacts},
-    spec::Drift,
+    spec::{Blueprint, Drift},
     version::EtcdVersion,
 };
 
 /// Entries that one action writes. Few enough that a slow disk commits them within the deadline of an effect.
 pub const BATCH: u64 = 200;
 
-/// The default of `--snapshot-count` since etcd 3.6.
-pub const SNAPSHOT_COUNT: u64 = 10_000;
+/// A new member gets a raft snapshot instead of a log that is longer than this. etcd keeps 5,000 entries for slow followers.
+const LONGEST_REPLAY: u64 = 5_200;
 
-/// The largest default that etcd ever had. A spec must not make the operator write without end.
-const MAX_SNAPSHOT_COUNT: u64 = 100_000;
-
-/// How many entries are still to be written. A new operator process starts over while a member runs the older minor. It does not
-/// notice that the count was lowered before it began.
+/// How many entries are still to be written. A new operator process starts over while a member has the older settings.
 #[derive(Debug, Clone, Default)]
 pub struct Padding {
-    /// The last observed upgrade, and its members. A new or removed member is another change in the log.
-    upgrade: Option<(EtcdVersion, Vec<Uid>)>,
-    snapshot_count: u64,
+    /// The last observed change that needs padding, and its members. A new or removed member is another change in the log.
+    change: Option<(Option<EtcdVersion>, u64, Vec<Uid>)>,
     left: u64,
 }
 
 impl Padding {
     /// Updates the count from `s`, and returns the number of entries that are left.
     pub fn left(&mut self, s: &ClusterSituation) -> u64 {
-        let upgrade = next_minor(s).map(|to| (to, s.members.iter().map(|m| m.member.uid.clone()).collect()));
-        let count = s.cluster.snapshot_count.unwrap_or(SNAPSHOT_COUNT);
-        // A smaller count brings snapshots into the replay just as the smaller default of 3.6 does.
-        if (upgrade.is_some() && upgrade != self.upgrade) || count < self.snapshot_count {
-            // The members still run with the count from before the edit.
-            self.left = count.max(self.snapshot_count).min(MAX_SNAPSHOT_COUNT) + 1;
+        let recorded = &s.cluster.recorded;
+        let Some(target) = s.target().filter(|_| recorded.drift == Some(Drift::Rolled)) else {
+            return self.left;
+        };
+        let count = |blueprint: &Blueprint| blueprint.snapshot_count.unwrap_or(SNAPSHOT_COUNT);
+        let ran_older = |m: &MemberFacts| is_older_minor(m.member.recorded.version, target.version);
+        let behind = s.members.iter().any(|m| ran_older(m) || count_falls(&m.member.blueprint, target));
+        let members = || s.members.iter().map(|m| m.member.uid.clone()).collect();
+        let change = behind.then(|| (target.version, count(target), members()));
+        if (change.is_some() && change != self.change) || replays_log(s, count(target)) {
+            // The members still run with the count from before the edit. A spec must not make the operator write without end.
+            let largest = s.members.iter().map(|m| count(&m.member.blueprint)).fold(count(target), u64::max);
+            self.left = largest.min(SNAPSHOT_COUNT_3_5) + 1;
         }
-        (self.upgrade, self.snapshot_count) = (upgrade, count);
+        self.change = change;
         self.left
     }
 
@@ -57,17 +63,35 @@ impl Padding {
     }
 }
 
-/// The version that the cluster moves to, while a member last ran an older minor.
-fn next_minor(s: &ClusterSituation) -> Option<EtcdVersion> {
-    let recorded = &s.cluster.recorded;
-    let to = recorded.target.as_ref().filter(|_| recorded.drift == Some(Drift::Rolled))?.blueprint.version?;
-    let older = |m: &MemberFacts| m.member.recorded.version.is_some_and(|ran| ran.minor < to.minor);
-    s.members.iter().any(older).then_some(to)
+/// Whether a learner may take a raft snapshot while it replays the log.
+fn replays_log(s: &ClusterSituation, count: u64) -> bool {
+    let index = s.members.iter().filter_map(|m| Some(m.probe.status()?.raft_index)).max().unwrap_or(0);
+    (count..LONGEST_REPLAY).contains(&index)
+        && s.list.list().is_some_and(|list| list.learners().next().is_some())
+}
+
+fn is_older_minor(has: Option<EtcdVersion>, wants: Option<EtcdVersion>) -> bool {
+    has.zip(wants).is_some_and(|(has, wants)| has.minor < wants.minor)
+}
+
+/// The `--snapshot-count` that etcd runs with.
+pub(super) fn snapshot_count(blueprint: &Blueprint) -> u64 {
+    let is_3_5 = blueprint.version.is_some_and(|version| version.minor <= 5);
+    blueprint.snapshot_count.unwrap_or(if is_3_5 { SNAPSHOT_COUNT_3_5 } else { SNAPSHOT_COUNT })
+}
+
+/// Whether `wants` has a lower `--snapshot-count`. etcd's defaults differ only between minors.
+pub(super) fn count_falls(has: &Blueprint, wants: &Blueprint) -> bool {
+    has.snapshot_count != wants.snapshot_count && snapshot_count(wants) < snapshot_count(has)
+}
+
+/// Whether a member with the settings `has` needs a padded log to start with `wants`.
+pub(super) fn is_needed(has: &Blueprint, wants: &Blueprint) -> bool {
+    is_older_minor(has.version, wants.version) || count_falls(has, wants)
 }
 
 /// Writes the next batch. Padding comes before a rollout and before a new member, which gets the new version. No removal
-/// waits for it. It also fixes a member that got the new version earlier, as a paused member does, unless that member has
-/// restarted again.
+/// waits for it.
 pub(crate) fn pad(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_healthy = |m: &MemberFacts| s.is_voter(m) && m.probe.serves() && lost(s, m).is_none();
     let due = s.padding > 0 && s.serving() > 0 && s.staying().all(is_healthy) && !s.is_leaving();

@@ -1,9 +1,17 @@
-//! How a changed spec reaches running members: rolling updates and restarts, version changes and larger or new volumes.
+//! How a changed spec reaches running members.
+//!
+//! [`super::target`] decides what members are to have, with the help of [`upgrade`], [`budget`], [`volume_replacement`] and
+//! [`rollback`]. [`drift`] says how a member differs from that target. [`plan`] gives each member its next step, and
+//! [`checks`] may hold that step back.
 
+pub(crate) mod budget;
+mod checks;
 pub mod downgrade;
+pub(crate) mod drift;
 pub mod log_padding;
-pub(crate) mod rolling_restart;
-pub mod rolling_update;
+pub(crate) mod plan;
+pub(crate) mod rollback;
+mod step;
 pub mod upgrade;
 pub(crate) mod volume_expansion;
 pub(crate) mod volume_replacement;

@@ -1,19 +1,18 @@
-//! Whether etcd supports a version change, and whether a snapshot must be taken first.
-//!
-//! A refused change does not become the target: the cluster keeps its version, and the status says why. While a change waits
-//! for its snapshot, the rest of the spec is applied, and replaced members get the version of the others.
+//! Which version members are to run: whether etcd supports a change, whether all members can follow it, and whether a snapshot
+//! must be taken first. While a change is held back, replaced members get the version of the others.
 
 use std::time::Duration;
 
 use crate::{
+    condition::ReasonMessage,
     reason::Reason,
-    running::is_up_to_date,
+    running::{all_serve, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
-    spec::Drift,
+    spec::{Blueprint, Drift},
     time::Time,
     topics::rollout::downgrade,
     version::EtcdVersion,
-    view::{PreUpgradeSnapshot, SnapshotState},
+    view::{PodFailure, PodView, PreUpgradeSnapshot, SnapshotState},
 };
 
 /// The first 3.5 release that keeps the membership the same in its v2 and v3 stores (etcd 3.5.26). 3.6 reads the v3 store,
@@ -31,6 +30,58 @@ fn min_patch(version: EtcdVersion) -> Option<EtcdVersion> {
 /// The version that a member last reported, or else the version in its spec.
 fn running(m: &MemberFacts) -> Option<EtcdVersion> {
     m.member.recorded.version.or(m.member.blueprint.version)
+}
+
+/// Gives `next` its version. Returns why that differs from the spec.
+pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
+    let recorded = s.target()?.version;
+    if let Some((good, _)) = s.rollback() {
+        next.version = if can_go_back(s, good) { good.version } else { recorded };
+        return None;
+    }
+    let (version, why) = match (refused(s), awaits_voters(s)) {
+        (Some(refusal), _) => (recorded, refusal),
+        (None, Some((has, wait))) => (Some(has), wait),
+        (None, None) => (recorded, progress(s)?),
+    };
+    next.version = version;
+    Some(why)
+}
+
+/// Whether the minor of `good` can still start. etcd raises its cluster version once every member has run the newer minor.
+fn can_go_back(s: &ClusterSituation, good: &Blueprint) -> bool {
+    let is_good = |version: Option<EtcdVersion>| {
+        version.map(EtcdVersion::minor_release) == good.version.map(EtcdVersion::minor_release)
+    };
+    let never_ran = |pod: &PodView| {
+        !pod.started
+            && !pod.runs_again
+            && pod.restarts == 0
+            && pod.trouble.as_ref().is_some_and(PodFailure::precedes_start)
+    };
+    let holds_it_down = |m: &MemberFacts| {
+        is_good(running(m)) && (is_good(m.member.blueprint.version) || m.pod.present().is_none_or(never_ran))
+    };
+    s.voters().any(holds_it_down)
+}
+
+/// The version that members keep, if the step to another minor has not begun and a voter does not serve. Its log could be
+/// neither padded nor migrated, and the rest of the spec may be its cure.
+fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
+    let (wanted, recorded) = (s.cluster.blueprint.version?, s.target()?.version?);
+    let versions = || {
+        s.members.iter().filter(|m| !s.is_replaced(&m.member.name)).filter_map(|m| m.member.blueprint.version)
+    };
+    let has_begun =
+        versions().chain(s.members.iter().filter_map(running)).any(|has| has.minor == wanted.minor);
+    let accepted = all_serve(s).unwrap_or(recorded.minor == wanted.minor);
+    let has = if recorded.minor == wanted.minor { versions().max()? } else { recorded };
+    let message = || {
+        format!(
+            "etcd stays at {has}. The change to {wanted} begins when all voters serve. Other changes continue"
+        )
+    };
+    (!has_begun && !accepted && s.is_formed()).then(|| (has, (Reason::UpgradeHeldBack, message())))
 }
 
 /// Why the spec's version is refused. None if it is allowed or unchanged.
@@ -113,7 +164,12 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
     let (from, to) = (recorded.target.as_ref()?.blueprint.version?, s.cluster.blueprint.version?);
     // Mixed versions that another operator has left are no change under way.
     let under_way = recorded.drift == Some(Drift::Rolled) && s.staying().any(|m| is_upgrading(m, from));
-    let waits = from != to && recorded.cluster_id.is_some() && !under_way && refused(s).is_none();
+    let is_held = || {
+        s.rollback().is_some()
+            || refused(s).is_some()
+            || (all_serve(s) == Some(false) && awaits_voters(s).is_some())
+    };
+    let waits = from != to && recorded.cluster_id.is_some() && !under_way && !is_held();
     waits.then_some((save, from, to))
 }
 

@@ -1,4 +1,4 @@
-//! Where the expansion of the members' volumes stands. [`super::rolling_update`] starts it, one volume at a time.
+//! Where the expansion of the members' volumes stands. [`super::plan`] starts it, one volume at a time.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Part},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    spec::Target,
+    spec::Blueprint,
 };
 
 /// Whether the member's volume is to grow.
-pub(super) fn is_smaller(target: &Target, m: &MemberFacts) -> bool {
-    !m.member.memory && m.member.blueprint.size < target.blueprint.size
+pub(super) fn is_smaller(target: &Blueprint, m: &MemberFacts) -> bool {
+    !m.member.memory && m.member.blueprint.size < target.size
 }
 
 /// Whether the member's volume is being expanded.

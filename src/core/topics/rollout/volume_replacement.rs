@@ -1,7 +1,9 @@
 //! How members move to another StorageClass, to smaller volumes, or to a tmpfs of another size.
 //!
 //! The edit becomes part of the target only when the data is known to fit, so that a lost member never gets a volume that is
-//! too small. Then the cluster gets one extra member, the successor, and an old member is deleted once the successor votes.
+//! too small. If the data outgrows the edit, the target gets the old volumes back. The quota stays until the last is replaced.
+//!
+//! The cluster gets one extra member, the successor, and an old member is deleted once the successor votes.
 //! The deletion comes last because it cannot be undone: a StorageClass that never binds costs only the successor.
 
 use std::time::Duration;
@@ -13,10 +15,10 @@ use crate::{
     evidence::volume_drift::{is_to_be_replaced, needs_another_volume, needs_larger_tmpfs},
     reason::Reason,
     record::VolumeReplacement,
-    running::ready,
+    running::{largest_database, ready},
     situation::{ClusterSituation, MemberFacts},
-    spec::{Blueprint, Target},
-    topics::rollout::rolling_update,
+    spec::Blueprint,
+    topics::rollout::{drift, plan},
     view::{PodFailure, PodView, Presence},
 };
 
@@ -32,80 +34,89 @@ fn affected<'a>(s: &'a ClusterSituation, wanted: &'a Blueprint) -> impl Iterator
 /// free pages too.
 fn does_not_fit(s: &ClusterSituation, wanted: &Blueprint) -> Option<String> {
     affected(s, wanted).find(|m| !needs_larger_tmpfs(m, wanted))?;
-    let files = s.members.iter().filter_map(|m| Some((m, m.probe.status()?.db_size)));
-    let (m, file) = files.max_by_key(|(_, file)| *file)?;
+    let (m, file) = largest_database(s)?;
     // A tenth stays free, or the next writes would raise the alarm NOSPACE.
-    let quota = file.div_ceil(9).saturating_mul(10);
-    let (needed, size) = (disk::needed_mib(quota, wanted.wal), wanted.size? / MIB);
-    let (short, raise) = if size < needed {
-        let message = format!(
-            "With room for a defragmentation and etcd's WAL it needs volumes of {needed}Mi, not {size}Mi"
-        );
-        (message, "storage.size")
-    } else if wanted.quota < quota && wanted.quota < m.member.blueprint.quota {
-        let message =
-            format!("It needs a quota of {} MiB, not {} MiB", quota.div_ceil(MIB), wanted.quota / MIB);
-        (message, "options.quotaBackendBytes")
-    } else {
-        return None;
+    let (needed, size) =
+        (disk::needed_mib(file.div_ceil(9).saturating_mul(10), wanted.wal), wanted.size? / MIB);
+    (size < needed).then(|| {
+        format!(
+            "no volume is replaced: the database of member {} takes {} MiB. With room for a defragmentation and etcd's WAL it needs volumes of {needed}Mi, not {size}Mi. Raise storage.size, or set storage back. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits",
+            m.member.name,
+            file.div_ceil(MIB),
+        )
+    })
+}
+
+fn differ(one: &Blueprint, other: &Blueprint) -> bool {
+    (one.size, &one.class) != (other.size, &other.class)
+}
+
+/// Whether the volumes of `had` cannot become those of `wanted` in place.
+fn is_edit(s: &ClusterSituation, had: &Blueprint, wanted: &Blueprint) -> bool {
+    let memory = s.members.iter().any(|m| m.member.memory);
+    had.class != wanted.class || wanted.size < had.size || (memory && wanted.size != had.size)
+}
+
+/// The settings of the old member with the largest volume.
+fn old_volumes<'a>(s: &'a ClusterSituation, wanted: &'a Blueprint) -> Option<&'a Blueprint> {
+    affected(s, wanted).map(|m| &m.member.blueprint).max_by_key(|has| has.size)
+}
+
+/// The storage before the edit. Adopted members have no recorded target yet.
+fn before(s: &ClusterSituation) -> Option<&Blueprint> {
+    s.target().or_else(|| old_volumes(s, &s.cluster.blueprint))
+}
+
+/// Gives `next` its size and StorageClass. Returns why they differ from the spec. An edit that replaces no voter needs no answer
+/// from etcd.
+pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
+    let (had, wanted) = (before(s)?, next.clone());
+    let begins = is_edit(s, had, &wanted);
+    let old = old_volumes(s, &wanted).filter(|_| begins || under_way(s).is_some())?;
+    let (kept, why) = match does_not_fit(s, &wanted) {
+        Some(message) => {
+            let still_fits = begins && (under_way(s).is_none() || does_not_fit(s, had).is_none());
+            (if still_fits { had } else { old }, (Reason::StorageChangeRefused, message))
+        }
+        None if begins && ready(s).is_none_or(|serving| serving == 0) => {
+            let message = "the change of storage waits until a voter serves, because the size of the data must be checked first";
+            (had, (Reason::StorageChanged, message.into()))
+        }
+        None => return None,
     };
-    Some(format!(
-        "no volume is replaced: the database of member {} takes {} MiB. {short}. Raise {raise}, or set storage and any lowered quota back. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits",
-        m.member.name,
-        file.div_ceil(MIB),
-    ))
-}
-
-/// The pending edit of `storage`, if it can be accepted beside `target`. An edit that replaces no voter needs no answer from
-/// etcd.
-fn acceptable(s: &ClusterSituation, target: Option<&Target>) -> Option<VolumeReplacement> {
-    // While something else holds the spec back, the size check would go stale.
-    target.filter(|target| target.template == s.cluster.template)?;
-    let wanted = s.cluster.storage_edit.as_deref()?;
-    let replaces = affected(s, wanted).next().is_some();
-    if replaces && (ready(s).is_none_or(|serving| serving == 0) || does_not_fit(s, wanted).is_some()) {
-        return None;
-    }
-    // A refused expansion leaves a volume smaller than its member's spec.
-    let size = |m: &MemberFacts| m.pvc.present().and_then(|pvc| pvc.requested).or(m.member.blueprint.size);
-    let smaller = affected(s, wanted).any(|m| size(m) > wanted.size);
-    Some(VolumeReplacement { size: wanted.size?, class: wanted.class.clone(), smaller })
-}
-
-/// Whether an edit was accepted, and the next status makes it the target.
-fn is_about_to_begin(s: &ClusterSituation) -> bool {
-    let recorded = &s.cluster.recorded;
-    let both = recorded.volume_replacement.as_ref().zip(recorded.target.as_ref());
-    both.is_some_and(|(r, target)| r.is_for(&s.cluster.blueprint) && !r.is_for(&target.blueprint))
+    (next.size, next.class) = (kept.size, kept.class.clone());
+    Some(why)
 }
 
 /// Whether the target is about to get other volumes, so that nothing should be done for the current target.
 fn target_changes(s: &ClusterSituation) -> bool {
-    is_about_to_begin(s) || acceptable(s, s.cluster.recorded.target.as_ref()).is_some()
+    let mut next = s.cluster.blueprint.clone();
+    apply(s, &mut next);
+    s.target().is_some_and(|target| differ(target, &next))
 }
 
-/// What the next status records beside `target`: the accepted edit, until no member is left to replace.
-pub(crate) fn record(s: &ClusterSituation, target: Option<&Target>) -> Option<VolumeReplacement> {
-    let (recorded, target) = match (acceptable(s, target), &s.cluster.recorded.volume_replacement) {
-        (Some(accepted), _) => return Some(accepted),
-        (None, recorded) => (recorded.clone()?, &target?.blueprint),
-    };
-    if is_about_to_begin(s) {
-        return Some(recorded);
+/// What the next status records beside the target `next`: the accepted edit, until no member is left to replace.
+pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<VolumeReplacement> {
+    let recorded = s.cluster.recorded.volume_replacement.as_ref();
+    if recorded.is_none() && !is_edit(s, before(s)?, next) {
+        return None;
     }
-    // Follow a size that has grown since, so that going back to the accepted size is checked again.
-    let size = target.size?;
-    s.members.iter().any(|m| is_to_be_replaced(s, m)).then_some(VolumeReplacement { size, ..recorded })
+    let left = || s.members.iter().filter(|m| needs_another_volume(s, m, next));
+    if let Some(unchanged) = recorded.filter(|recorded| recorded.is_for(next)) {
+        // The end of a shrink lowers the quota, so it waits until the size of the data is known.
+        let is_measured = !unchanged.smaller || largest_database(s).is_some();
+        return (left().next().is_some() || !is_measured).then(|| unchanged.clone());
+    }
+    // A refused expansion leaves a volume smaller than its member's spec.
+    let size = |m: &MemberFacts| m.pvc.present().and_then(|pvc| pvc.requested).or(m.member.blueprint.size);
+    let smaller = left().any(|m| size(m) > next.size);
+    left().next().and(Some(VolumeReplacement { size: next.size?, class: next.class.clone(), smaller }))
 }
 
-/// The message while the data does not fit or cannot be measured. The data may also have grown since the edit was accepted.
-pub(crate) fn refused(s: &ClusterSituation) -> Option<ReasonMessage> {
-    if s.cluster.storage_edit.is_some() && ready(s) == Some(0) {
-        let message = "the change of storage waits until a voter serves, because the size of the data must be checked first";
-        return Some((Reason::StorageChanged, message.into()));
-    }
-    let wanted = s.cluster.storage_edit.as_deref().or_else(|| under_way(s))?;
-    Some((Reason::StorageChangeRefused, does_not_fit(s, wanted)?))
+/// Whether the last volume of a shrink has been replaced. `record` is the result of [`record`] for `next`.
+pub(crate) fn has_shrunk(s: &ClusterSituation, next: &Blueprint, record: Option<&VolumeReplacement>) -> bool {
+    record.is_none()
+        && s.cluster.recorded.volume_replacement.as_ref().is_some_and(|r| r.smaller && r.is_for(next))
 }
 
 fn under_way(s: &ClusterSituation) -> Option<&Blueprint> {
@@ -144,7 +155,7 @@ pub(crate) fn discard_successor(s: &ClusterSituation) -> Option<ClusterDecision>
     let surplus = s.staying().count() > target.replicas;
     // A cluster that lacks a voter keeps a running learner, whatever its volume.
     let outdated = |m: &MemberFacts| match (surplus, m.is_down()) {
-        (true, true) => is_to_be_replaced(s, m) || rolling_update::differs(s, target, m),
+        (true, true) => is_to_be_replaced(s, m) || drift::differs(s, &target.blueprint, m),
         (false, false) => false,
         _ => is_to_be_replaced(s, m),
     };
@@ -166,7 +177,7 @@ pub(crate) fn retire(s: &ClusterSituation) -> Option<ClusterDecision> {
         // A restart may bring new certificates, or remove the anti-affinity by which the old Pods keep the successor out.
         let unplaced = |pod: &PodView| pod.node.is_none() && s.now.since(pod.created) >= SCHEDULING_TIMEOUT;
         let rolls = successor.pod.present().is_some_and(unplaced) && all_serve(s) && !s.is_leaving();
-        return rolls.then(|| rolling_update::roll(s)).flatten().or(wait(Wait::MemberJoining));
+        return rolls.then(|| plan::routine(s)).flatten().or(wait(Wait::MemberJoining));
     }
     // As in every scale-down, a member that is down goes before one that serves.
     if s.staying().any(MemberFacts::is_down) {
@@ -189,7 +200,7 @@ pub(crate) fn add_successor(s: &ClusterSituation) -> Option<ClusterDecision> {
     if target_changes(s) {
         return Some(ClusterDecision::Wait(Wait::InProgress));
     }
-    let wanted = next(s).and(under_way(s)).filter(|_| s.cluster.storage_edit.is_none())?;
+    let wanted = next(s).and(under_way(s)).filter(|target| !differ(target, &s.cluster.blueprint))?;
     let steps =
         recorded.tls_pass.is_some() || s.staying().any(|m| m.member.blueprint.version != wanted.version);
     if steps || s.restarting().is_some() || s.staged.is_some() {

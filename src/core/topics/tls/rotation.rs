@@ -23,7 +23,7 @@ use crate::{
     time::Time,
     topics::{
         membership::pause,
-        rollout::rolling_update,
+        rollout::drift,
         tls::{cert_manager, client_ca_grace, repair, self_signed, transition},
     },
     view::{PodView, Presence},
@@ -299,14 +299,14 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
         safe.then_some((from, step))
     });
     let (other, there) = view.other(name)?;
-    Some(match step.filter(|(_, step)| !is_like(copy, step, s.now) && rolling_update::is_over(s)) {
+    Some(match step.filter(|(_, step)| !is_like(copy, step, s.now) && drift::is_over(s)) {
         // Do not compare the dates: those of a chain depend on which of its CAs a Secret trusts.
         Some((_, step)) if there.is_some_and(|has| has.id == step.id && has.trusts == step.trusts) => {
             RotationStep::Read(other.clone())
         }
         Some((from, step)) => write(other, from, &step, step.trusts.clone()),
         // Overwrite an expired unused copy, so that no Pod is ever suspected of mounting it.
-        None if there.is_some_and(|unused| unused.has_expired(s.now)) && rolling_update::is_over(s) => {
+        None if there.is_some_and(|unused| unused.has_expired(s.now)) && drift::is_over(s) => {
             write(other, name, copy, copy.trusts.clone())
         }
         None => RotationStep::Read(name.clone()),

@@ -11,14 +11,14 @@ use crate::{
     action::{ClusterDecision, MemberDecision, delete},
     certificates::{MemberTls, Port},
     condition::ReasonMessage,
-    etcd::quorum,
     guard::Change,
+    health,
     reason::Reason,
     record::Pass,
     situation::{ClusterSituation, MemberFacts, MemberSituation},
     stage::Stage,
     time::timeouts,
-    topics::rollout::{downgrade, rolling_update},
+    topics::rollout::drift,
 };
 
 /// Minimum length of a pass. A reversed pass may look finished while a write to an EtcdMember is still in flight: one call
@@ -51,8 +51,11 @@ fn present(s: &ClusterSituation, port: Port) -> Option<Stage> {
 }
 
 /// The stage that the spec asks for. Members that have not finished leaving `--peer-auto-tls` fall back to that, not to
-/// plain.
+/// plain. After a rollback, the peer port stays on the last stage that worked.
 fn asked(s: &ClusterSituation, port: Port) -> Stage {
+    if let Some((good, _)) = s.rollback().filter(|_| port == Port::Peer) {
+        return good.tls.stage(port);
+    }
     if s.cluster.tls.port(port).is_some() {
         return Stage::Tls;
     }
@@ -105,7 +108,8 @@ fn is_over(s: &ClusterSituation) -> bool {
         && !s.cluster.recorded.tls_pass.as_ref().is_some_and(recent)
         && [s.wanted(), listed] == [Some(s.members.len()); 2]
         && s.members.iter().all(there)
-        && rolling_update::is_over(s)
+        && drift::is_over(s)
+        && !health::is_on_trial(s)
 }
 
 /// The pass to record beside a target with these certificates.
@@ -150,13 +154,6 @@ fn held(s: &ClusterSituation, port: Port) -> Option<ReasonMessage> {
         );
         return Some((Reason::AwaitingClients, message));
     }
-    if let Some(name) = s.cluster.tls.peer_lacks.as_ref().filter(|_| port == Port::Peer && now != asked) {
-        let secret = &s.cluster.tls.peer.as_ref()?.secret;
-        let message = format!(
-            "tls.crt in Secret {secret} is not valid for {name}, so members may refuse each other. The operator does not turn peer TLS on yet. Correct the certificate, or the operator's --cluster-domain"
-        );
-        return Some((Reason::TlsChangeHeldBack, message));
-    }
     if now.has_certificates() || asked != Stage::Tls {
         return None;
     }
@@ -170,31 +167,6 @@ fn held(s: &ClusterSituation, port: Port) -> Option<ReasonMessage> {
         "member {name} has a DNS name from before its migration, which certificates may not cover. The operator does not turn TLS on yet. Replace the member with kubectl delete etcdmember {name}. Its volume is deleted when the replacement has the data"
     );
     Some((Reason::TlsChangeHeldBack, message))
-}
-
-/// Restarts a member that a pass or a rejected certificate has cut off from the leader, or that still waits for the restart
-/// of a reversed pass. The usual rollout would wait for ever for all members to serve. The guard judges this restart like
-/// any other.
-pub(crate) fn roll_back(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let (passes, rejected) = (s.cluster.recorded.tls_pass.is_some(), &s.cluster.recorded.rejected);
-    let wants = target(s).filter(|_| s.cluster.rolls && (passes || !rejected.is_empty()))?;
-    if s.serving() < quorum(s.list.list()?.voters().count()) {
-        return None;
-    }
-    let stuck = |m: &&MemberFacts| {
-        let has = &m.member.blueprint.tls;
-        let differs = if passes {
-            m.probe.status().is_some() && has.stages() != wants.stages()
-        } else {
-            rejected
-                .iter()
-                .any(|one| one.member == m.member.name && has.port(one.port) != wants.port(one.port))
-        };
-        let waits = m.member.permit.is_some() || !m.probe.serves();
-        s.is_voter(m) && waits && !m.member.memory && differs
-    };
-    let why = if passes { Reason::TlsChanging } else { Reason::CertificatesChanged };
-    s.staying().filter(stuck).filter(|m| !downgrade::holds(s, m)).find_map(|m| rolling_update::renew(m, why))
 }
 
 /// Updates a voter's peer URLs in etcd to those of its spec. Its Pod may be one stage behind, but listens on one of these

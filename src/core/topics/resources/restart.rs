@@ -1,0 +1,67 @@
+//! How a member carries out its restart permit.
+
+use crate::{
+    action::{MemberAction, MemberDecision, delete_pod, wait},
+    guard::Change,
+    reason::Reason,
+    running::{fails, is_out, predates_spec, runs_elsewhere},
+    situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
+    topics::resources::pdb,
+};
+
+/// How this member's Pod is replaced.
+pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
+    let Some((pod, permit)) = m.pod.present().zip(m.member.permit.as_ref()) else {
+        return RestartMethod::Later;
+    };
+    // The old spec may be what blocks the restart, while the permit keeps the correction from the other members. The Pod's
+    // generation still shows that it is due.
+    let edited = (1..m.member.pod_generation).contains(&permit.generation) && predates_spec(m, pod);
+    if edited && m.probe.serves() && !pod.deleting {
+        return RestartMethod::Withdraw;
+    }
+    // A Pod that has served will probably serve again. The quorum may need it, and the next Pod may not start.
+    let served = m.last_up.as_ref().is_some_and(|up: &LastUp| up.served && up.pod_uid == pod.uid);
+    let is_needed = || served && s.is_voter(m) && !s.has_quorum() && !fails(s, m) && !runs_elsewhere(s, m);
+    if is_out(s, m) && !m.receiving && !is_needed() {
+        return RestartMethod::Unguarded;
+    }
+    let cures = s.has_alarm("NOSPACE") && m.quota() < m.member.blueprint.quota;
+    let voters = s.list.list().map_or(0, |list| list.voters().count());
+    if s.grows_first() && m.probe.serves() && !cures {
+        RestartMethod::Later
+    } else if pdb::blocks_every_eviction(voters) || !s.cluster.recorded.broken_links.is_empty() {
+        RestartMethod::Delete
+    } else if !pdb::refuses_eviction(s, m) {
+        RestartMethod::Evict
+    } else if cures {
+        RestartMethod::Delete
+    } else {
+        RestartMethod::AwaitPdb
+    }
+}
+
+/// Replaces the Pod that the permit names, and clears the permit once a new Pod serves.
+pub(crate) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
+    let (pod, permit) = (s.facts.pod.present()?, s.facts.member.permit.as_ref()?);
+    if pod.fulfils(permit) {
+        return s.facts.probe.serves().then_some(MemberDecision::Act(MemberAction::ClearPermit));
+    }
+    Some(match s.restart {
+        RestartMethod::Withdraw => MemberDecision::Act(MemberAction::ClearPermit),
+        RestartMethod::Later => return None,
+        // A grant costs a member list and a probe of every member, and would expire unused. The PDB watch triggers the next
+        // reconcile.
+        RestartMethod::AwaitPdb => wait(Reason::RollingUpdate),
+        RestartMethod::Evict | RestartMethod::Delete if !s.granted => MemberDecision::Ask(Change::Restart {
+            peer_url: s.facts.member.peer_url.clone(),
+            pod_uid: pod.uid.clone(),
+        }),
+        RestartMethod::Evict => {
+            MemberDecision::Act(MemberAction::EvictPod { pod_uid: pod.uid.clone(), why: permit.reason })
+        }
+        RestartMethod::Unguarded | RestartMethod::Delete => {
+            MemberDecision::Act(delete_pod(pod, permit.reason))
+        }
+    })
+}

@@ -1,0 +1,194 @@
+//! The one quota and the one `--snapshot-count` of all members.
+//!
+//! etcd's quota is per member, but its alarm stops the writes of the whole cluster. So the quota falls only while the data is
+//! known to fit, and goes up again if the data outgrows it before the last member has it. A new cluster derives both settings
+//! from its volumes. An existing cluster without them is not restarted, and gets a warning.
+
+use super::log_padding;
+use crate::{
+    condition::ReasonMessage,
+    disk::{self, DEFAULT_QUOTA, MIB, UNPURGED},
+    reason::Reason,
+    record::Derived,
+    running::{all_serve, largest_database},
+    situation::{ClusterSituation, MemberFacts},
+    spec::Blueprint,
+};
+
+/// The size in bytes up to which a database has room. A tenth of the quota stays free, or the next writes would raise NOSPACE.
+pub(crate) fn room(quota: u64) -> u64 {
+    quota / 10 * 9
+}
+
+/// Whether a database takes more than 80 % of the quota.
+pub(crate) fn is_near(size: u64, quota: u64) -> bool {
+    size / 4 > quota / 5
+}
+
+/// The size of the member's volume in bytes. None while the PVC is unbound.
+pub(crate) fn volume(m: &MemberFacts) -> Option<u64> {
+    if m.member.memory { m.member.blueprint.size } else { m.pvc.present()?.capacity }
+}
+
+fn quota_for(size: Option<u64>, wal: u64) -> Option<u64> {
+    disk::quota_for(size?, wal)
+}
+
+fn snapshot_count_for(b: &Blueprint) -> Option<u64> {
+    Some(disk::snapshot_count_for(b.size?, b.quota, b.wal, b.max_request))
+}
+
+/// The derived settings of a cluster that has not formed.
+pub(crate) fn of_new_cluster(s: &ClusterSituation) -> Derived {
+    let (spec, had) = (&s.cluster.blueprint, s.cluster.recorded.derived);
+    // Another operator, or an earlier build, has begun the cluster with other settings.
+    if s.target().is_some() && had.snapshot_count.is_none() {
+        return had;
+    }
+    // The size of a snapshot is not known before it is restored.
+    let quota = quota_for(spec.size, spec.wal).filter(|quota| *quota < DEFAULT_QUOTA && !s.cluster.restores);
+    let with_quota = Blueprint { quota: asked_quota(s, quota), ..spec.clone() };
+    Derived { quota, snapshot_count: snapshot_count_for(&with_quota) }
+}
+
+/// The derived settings of a cluster that adopts its members. It takes their largest quota, because a database may have grown
+/// to it.
+pub(crate) fn of_members(s: &ClusterSituation) -> Derived {
+    let (spec, members) = (&s.cluster.blueprint, || s.members.iter().map(|m| &m.member.blueprint));
+    let quota =
+        members().map(|has| has.quota).max().filter(|quota| *quota != DEFAULT_QUOTA && !s.cluster.has_quota);
+    let count =
+        members().filter_map(|has| has.snapshot_count).max().filter(|_| spec.snapshot_count.is_none());
+    Derived { quota, snapshot_count: count }
+}
+
+/// The derived settings beside volumes of `next`. `shrunk` is whether the last larger volume has just been replaced.
+///
+/// A larger quota costs a restart, so an expanded volume is not used before a database needs the room.
+pub(crate) fn derived(s: &ClusterSituation, next: &Blueprint, shrunk: bool) -> Derived {
+    let had = s.cluster.recorded.derived;
+    let (quota, data) = (had.quota.unwrap_or(DEFAULT_QUOTA), largest_database(s).map(|(_, bytes)| bytes));
+    let quota = if shrunk {
+        quota_for(next.size, next.wal)
+            .filter(|lower| *lower < quota && data.is_some_and(|data| data <= room(*lower)))
+    } else if data.is_some_and(|data| is_near(data, quota)) {
+        // A member that is away has the size of its spec once its PVC is bound.
+        let smallest = s.staying().map(|m| m.member.blueprint.size.min(volume(m))).min().flatten();
+        quota_for(smallest.min(next.size), next.wal).filter(|higher| *higher > quota)
+    } else {
+        None
+    };
+    Derived { quota: quota.or(had.quota), ..had }
+}
+
+fn asked_quota(s: &ClusterSituation, derived: Option<u64>) -> u64 {
+    derived.filter(|_| !s.cluster.has_quota).unwrap_or(s.cluster.blueprint.quota)
+}
+
+/// Gives `next` its quota and its snapshot count. Returns why one differs from the spec.
+pub(crate) fn apply(s: &ClusterSituation, derived: Derived, next: &mut Blueprint) -> Option<ReasonMessage> {
+    let (quota, held) = quota(s, asked_quota(s, derived.quota));
+    next.quota = quota;
+    let fitted =
+        || derived.snapshot_count.map(|most| snapshot_count_for(next).map_or(most, |fits| fits.min(most)));
+    next.snapshot_count = s.cluster.blueprint.snapshot_count.or_else(fitted);
+    held.or(hold_snapshot_count(s, next))
+}
+
+/// The highest quota that a member has or runs with.
+fn highest(s: &ClusterSituation) -> u64 {
+    let members = s.members.iter().filter(|m| !s.is_left_behind(&m.member.name));
+    members.map(|m| m.member.blueprint.quota.max(m.quota())).max().unwrap_or(0)
+}
+
+/// Whether the data has outgrown the recorded quota, and members can still keep a higher one.
+pub(crate) fn is_outgrown(s: &ClusterSituation) -> bool {
+    let outgrows = |target: &Blueprint| {
+        target.quota < highest(s) && largest_database(s).is_some_and(|(_, data)| data > room(target.quota))
+    };
+    s.target().is_some_and(outgrows)
+}
+
+fn quota(s: &ClusterSituation, asked: u64) -> (u64, Option<ReasonMessage>) {
+    let highest = highest(s);
+    if !s.is_formed() || asked >= highest {
+        return (asked, None);
+    }
+    if let Some((m, data)) = largest_database(s).filter(|(_, data)| *data > room(asked)) {
+        let message = format!(
+            "members keep their quota of {} MiB: the database of member {} takes {} MiB, too much for a quota of {} MiB. Set options.quotaBackendBytes to {} or more. Or delete keys, compact (which destroys the history of all keys) and defragment: the change continues when the data fits",
+            highest / MIB,
+            m.member.name,
+            data.div_ceil(MIB),
+            asked / MIB,
+            (data.div_ceil(MIB) * 10).div_ceil(9) * MIB,
+        );
+        return (highest, Some((Reason::QuotaChangeRefused, message)));
+    }
+    let recorded = s.target().map_or(highest, |target| target.quota);
+    match s.members.iter().find(|m| s.is_listed(m) && m.probe.status().is_none()).filter(|_| asked < recorded)
+    {
+        None => (asked, None),
+        Some(m) => {
+            let message = format!(
+                "the lower quota waits until member {} answers, because the size of its database must be checked first",
+                m.member.name
+            );
+            (recorded, Some((Reason::SpecChanged, message)))
+        }
+    }
+}
+
+/// A lower count needs a padded log, and padding needs every voter. The rest of the spec must not wait for that.
+fn hold_snapshot_count(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
+    let falls = |has: &Blueprint| log_padding::count_falls(has, next);
+    let has = &s.staying().next().filter(|_| s.is_formed())?.member.blueprint;
+    let accepted = all_serve(s).unwrap_or_else(|| s.target().is_some_and(|target| !falls(target)));
+    if accepted || !s.staying().all(|m| falls(&m.member.blueprint)) {
+        return None;
+    }
+    next.snapshot_count = has.snapshot_count;
+    Some((Reason::SpecChanged, "the lower snapshotCount waits until all voters serve".into()))
+}
+
+/// The warnings about volumes that the database or the WAL can fill.
+pub(crate) fn warnings(s: &ClusterSituation, target: &Blueprint) -> Vec<ReasonMessage> {
+    // Neither advice helps a spec whose WAL never fits.
+    let reported = s.cluster.warnings.iter().any(|warning| warning.reason == Reason::QuotaExceedsStorage);
+    let Some(size) = target.size.filter(|_| !reported) else { return Vec::new() };
+    quota_exceeds(s, target, size).into_iter().chain(wal_exceeds(target, size)).collect()
+}
+
+fn quota_exceeds(s: &ClusterSituation, target: &Blueprint, size: u64) -> Option<ReasonMessage> {
+    let (quota, held) = (target.quota.div_ceil(MIB), disk::held(size, target.wal));
+    // The derived quota follows when the last volume is replaced.
+    if quota <= held / MIB || (s.cluster.recorded.volume_replacement.is_some() && !s.cluster.has_quota) {
+        return None;
+    }
+    let lower = match held {
+        0 => ", or lower options.maxWals and options.quotaBackendBytes".to_owned(),
+        _ if largest_database(s).is_some_and(|(_, data)| data > room(held)) => String::new(),
+        _ => format!(", or set options.quotaBackendBytes to {held} or less"),
+    };
+    let message = format!(
+        "storage.size {}Mi does not hold a database at its quota ({quota} MiB), the copy that a defragmentation makes, and etcd's WAL (up to {} MiB). The disks of all members may fill up, and then etcd exits. Raise storage.size to {}Mi or more{lower}",
+        size / MIB,
+        (target.wal + UNPURGED) / MIB,
+        disk::needed_mib(target.quota, target.wal),
+    );
+    Some((Reason::QuotaExceedsStorage, message))
+}
+
+fn wal_exceeds(target: &Blueprint, size: u64) -> Option<ReasonMessage> {
+    let (count, fits) = (log_padding::snapshot_count(target), snapshot_count_for(target)?);
+    let room = disk::room_for_entries(size, target.quota, target.wal);
+    let message = || {
+        format!(
+            "etcd keeps the last {count} writes in its WAL, and the volumes have {} MiB for them. Writes that average more than {} KiB fill the disks of all members, and then etcd exits. Set options.snapshotCount to {fits}, which restarts the members",
+            room / MIB,
+            room / count / 1024,
+        )
+    };
+    (count > fits && count.saturating_mul(target.max_request) > room)
+        .then(|| (Reason::WalExceedsStorage, message()))
+}

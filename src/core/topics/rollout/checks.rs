@@ -1,0 +1,175 @@
+//! What holds a member's update back. Each check is named after the problem that it finds, and returns it for the status.
+//!
+//! The guard judges each restart of a working member once more, on a fresh member list.
+
+use super::{
+    downgrade, log_padding,
+    step::{
+        Step,
+        Urgency::{self, Down, NoRestart, NoSpace, Permitted, Routine},
+        must_run,
+    },
+};
+use crate::{
+    evidence::canary,
+    health::{self, is_on_trial},
+    lost::lost_volume,
+    reason::Reason,
+    running::{fails, has_settings, is_stuck, is_up_to_date, up_with},
+    situation::{ClusterSituation, MemberFacts},
+    termination_message::{Cause, cause},
+    view::PodFailure,
+};
+
+type Check = fn(&ClusterSituation, &Step<'_>) -> Option<String>;
+
+/// The checks in their order, each with the steps that it applies to.
+const CHECKS: &[(Check, &[Urgency])] = &[
+    (downgrade_not_enabled, &[NoRestart, Permitted, Down, NoSpace, Routine]),
+    (log_not_padded, &[NoRestart, Permitted, Down, NoSpace, Routine]),
+    (members_differ, &[NoSpace, Routine]),
+    (snapshot_in_transfer, &[Down]),
+    (data_only_in_memory, &[Down]),
+    (another_restart, &[Routine]),
+    (another_cure, &[NoSpace]),
+    (certificate_not_proved, &[Permitted, Down, Routine]),
+    (spec_not_proved, &[Down]),
+    (restore_pending, &[Routine]),
+    (voter_not_healthy, &[Routine]),
+];
+
+/// The first problem that holds the step back.
+pub(super) fn holds(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    CHECKS.iter().filter(|(_, applies)| applies.contains(&step.urgency)).find_map(|(check, _)| check(s, step))
+}
+
+fn others<'a>(s: &'a ClusterSituation, step: &'a Step<'_>) -> impl Iterator<Item = &'a MemberFacts> {
+    s.members.iter().filter(|other| other.member.name != step.member.member.name && must_run(s, other))
+}
+
+fn downgrade_not_enabled(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let holds = step.reason != Reason::RestartRequested && downgrade::holds(s, step.member);
+    holds.then(|| "etcd has not prepared the downgrade yet".into())
+}
+
+/// Padding needs all members to serve. If a member has the target already, a previous operator process has padded the log.
+fn log_not_padded(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let target = s.target().filter(|_| s.padding > 0 && step.reason != Reason::RestartRequested)?;
+    let needs = |m: &MemberFacts| log_padding::is_needed(&m.member.blueprint, target);
+    (needs(step.member) && others(s, step).all(needs)).then(|| "etcd's raft log is not padded yet".into())
+}
+
+fn members_differ(s: &ClusterSituation, _: &Step<'_>) -> Option<String> {
+    s.has_alarm("CORRUPT").then(|| "etcd has raised the CORRUPT alarm".into())
+}
+
+/// A restart would make the transfer start over.
+fn snapshot_in_transfer(_: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    step.member.receiving.then(|| "it is receiving a raft snapshot from the leader".into())
+}
+
+/// Data in memory outlives a container, but not the replacement of its member.
+fn data_only_in_memory(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let m = step.member;
+    let loses_data = m.member.memory && s.is_voter(m) && m.pod.present().is_some();
+    let spare = || s.has_quorum() && (fails(s, m) || is_proved(s, m));
+    (loses_data && !spare())
+        .then(|| "a new Pod would lose its data in memory, which may still be needed".into())
+}
+
+fn another_restart(s: &ClusterSituation, _: &Step<'_>) -> Option<String> {
+    s.restarting().map(is_restarted)
+}
+
+fn is_restarted(m: &MemberFacts) -> String {
+    format!("member {} is being restarted", m.member.name)
+}
+
+/// Like [`another_restart`], but an absent member does not count, nor does a routine restart that waits for that member.
+fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let is_routine =
+        |m: &MemberFacts| !is_up_to_date(m) && m.probe.serves() && m.quota() >= m.member.blueprint.quota;
+    let counts = |m: &&MemberFacts| s.is_restarting(m) && s.is_voter(m) && !is_away(s, m) && !is_routine(m);
+    others(s, step).find(counts).map(is_restarted)
+}
+
+/// Whether the member is down for a cause that says nothing about the target, such as a lost node.
+fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let good = s.cluster.recorded.last_good.as_deref();
+    let failed_before = good.is_none_or(|good| good.failing.contains(&m.member.name));
+    let absent = match m.trouble() {
+        Some(_) if !is_up_to_date(m) => true,
+        Some(_) if fails_by_spec(m) => false,
+        Some(_) => failed_before,
+        None => is_stuck(s, m) || m.receiving,
+    };
+    lost_volume(m).is_some() || (!m.probe.serves() && absent)
+}
+
+/// Whether the Pod fails in a way that any Pod with the same spec probably would.
+fn fails_by_spec(m: &MemberFacts) -> bool {
+    match m.trouble() {
+        Some(PodFailure::ImagePull(_) | PodFailure::CannotStart(_)) => true,
+        Some(PodFailure::CrashLooping(message)) => cause(message) == Cause::Configuration,
+        _ => false,
+    }
+}
+
+/// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
+fn is_mid_restart(m: &MemberFacts) -> bool {
+    m.member.permit.as_ref().is_some_and(|permit| m.pod.present().is_none_or(|pod| pod.fulfils(permit)))
+}
+
+/// A member that fails gets new certificates with the rest of the target, which may be its cure.
+fn certificate_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let m = step.member;
+    let may_cure =
+        || is_mid_restart(m) || (fails(s, m) && s.target().is_some_and(|target| !has_settings(m, target)));
+    let canary = canary::awaited(s, m).filter(|_| !(step.urgency == Down && may_cure()))?;
+    Some(format!(
+        "member {} has a new certificate. The others get it when its handshakes succeed",
+        canary.member.name
+    ))
+}
+
+/// Whether the target works on another member. Without a quorum, a member that is up has shown all that it can.
+fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let Some(target) = s.target() else { return false };
+    let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
+    goes_back || up_with(s, m, target).any(|other| !s.has_quorum() || health::unhealthy(s, other).is_none())
+}
+
+/// One member at a time tries a spec that has not worked yet. A member that is down may come back with the spec that it has.
+fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let (m, target) = (step.member, s.target()?);
+    if is_mid_restart(m) || is_proved(s, m) {
+        return None;
+    }
+    // The guard grants no restart while this member is down, nor before the cluster has grown.
+    let is_blocked = |other: &MemberFacts| {
+        !is_up_to_date(other) && other.probe.serves() && (fails(s, m) || s.grows_first())
+    };
+    let has_it =
+        |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
+    let mut trials =
+        others(s, step).filter(|other| has_it(other) && !is_away(s, other) && !is_blocked(other));
+    // Two members that fail in different ways say nothing about each other.
+    let may_come_back = matches!(m.trouble(), None | Some(PodFailure::Unschedulable(_)));
+    let is_hopeless = is_stuck(s, m) || m.refused.is_some() || m.trouble() == Some(&PodFailure::OutOfMemory);
+    let has_failed = |other: &MemberFacts| fails(s, other) && !(fails_by_spec(other) && may_come_back);
+    if let Some(other) = trials.find(|other| step.changes_spec() && !(is_hopeless && has_failed(other))) {
+        return Some(format!("the spec has not worked on member {} yet", other.member.name));
+    }
+    let is_needed = s.is_voter(m) && !s.has_quorum() && !fails(s, m);
+    is_needed.then(|| "the quorum needs it, and it may come back with its current spec".into())
+}
+
+/// A restore in place is about to replace the members.
+fn restore_pending(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let prepares = s.staged.is_some() && step.reason == Reason::SpecChanged;
+    prepares.then(|| "a restore in place is about to replace it".into())
+}
+
+fn voter_not_healthy(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    others(s, step).filter(|other| s.is_voter(other)).find_map(|other| health::unhealthy(s, other))
+}

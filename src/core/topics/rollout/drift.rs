@@ -1,0 +1,95 @@
+//! How a member differs from the target.
+//!
+//! The comparison is spec against spec: an EtcdMember's against the cluster's recorded target. A Pod is never compared with
+//! what this build would render, so an operator upgrade restarts nothing. Differences that existed when the cluster was
+//! taken over wait for the next edit of the spec.
+
+use crate::{
+    certificates::{MemberTls, Port, PortView},
+    reason::Reason,
+    running::has_outdated_pod,
+    situation::{ClusterSituation, MemberFacts},
+    spec::{Blueprint, Drift},
+    topics::rollout::volume_expansion::is_smaller,
+};
+
+/// The target, if existing members are to be rolled to it.
+pub(super) fn followed(s: &ClusterSituation) -> Option<&Blueprint> {
+    s.target().filter(|_| s.cluster.recorded.drift == Some(Drift::Rolled))
+}
+
+/// Whether a member that mounts `has` must be restarted to mount `wants`. Members of an earlier operator mount the spec's
+/// Secret directly, and the first copy has the same content, so they need no restart. A target without certificates was
+/// written by an earlier operator, or pruned by CRDs older than this operator. Only a member in a TLS transition follows
+/// such a target.
+pub(crate) fn certificates_differ(s: &ClusterSituation, has: &MemberTls, wants: &MemberTls) -> bool {
+    let same = |port: &Port| {
+        let (has, wants) = (has.port(*port), wants.port(*port));
+        let first = |view: &PortView| has == Some(&view.secret) && wants == view.copies.keys().next();
+        has == wants || s.cluster.tls.port(*port).is_some_and(first)
+    };
+    let speaks = |tls: &MemberTls| (tls.mutual, tls.also_plain, tls.peer_stage);
+    let follows = *wants != MemberTls::default() || has.is_transitioning();
+    follows && !(Port::ALL.iter().all(same) && speaks(has) == speaks(wants))
+}
+
+/// How the member's spec differs from the target in a way that needs a new Pod.
+pub(super) fn pod_drift(s: &ClusterSituation, wants: &Blueprint, m: &MemberFacts) -> Option<Reason> {
+    let has = &m.member.blueprint;
+    if has.version != wants.version {
+        return Some(Reason::VersionDiffers);
+    }
+    if has.settings_differ(wants) {
+        return Some(Reason::SpecChanged);
+    }
+    let why = if has.tls.stages() == wants.tls.stages() {
+        Reason::CertificatesChanged
+    } else {
+        Reason::TlsChanging
+    };
+    certificates_differ(s, &has.tls, &wants.tls).then_some(why)
+}
+
+/// Why the Pod must be replaced: the member's spec is outdated, or the Pod is older than that spec.
+fn renewal(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> Option<Reason> {
+    pod_drift(s, target, m).or_else(|| has_outdated_pod(m).then_some(Reason::SpecChanged))
+}
+
+/// Whether the member has been neither restarted nor created since the annotation `restarted-at` last changed. An EtcdMember
+/// stores the value in the same write as its permit, so no member restarts twice for one request.
+pub(super) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    s.cluster.restart.is_some() && m.member.restart != s.cluster.restart
+}
+
+/// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
+pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
+    let target = followed(s).filter(|_| s.cluster.rolls);
+    let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
+    target.and_then(|target| renewal(s, target, m)).or_else(asked)
+}
+
+/// Whether a member is being restarted or, if its data is in memory, replaced to reach the target.
+pub(crate) fn is_under_way(s: &ClusterSituation) -> bool {
+    let why = |m: &MemberFacts| match &m.member.permit {
+        Some(permit) => s.is_restarting(m).then_some(permit.reason),
+        None if m.member.memory && !m.member.stays() && s.is_listed(m) => due(s, m),
+        None => None,
+    };
+    s.members.iter().filter_map(why).any(|why| !matches!(why, Reason::VolumeGrows | Reason::RestartRequested))
+}
+
+/// Whether every member has reached the target.
+pub(crate) fn is_over(s: &ClusterSituation) -> bool {
+    let due = |target| s.restarting().is_some() || s.members.iter().any(|m| renewal(s, target, m).is_some());
+    !followed(s).is_some_and(due)
+}
+
+/// The members for which [`differs`] holds.
+pub(crate) fn outdated<'a>(s: &'a ClusterSituation, target: &Blueprint) -> Vec<&'a MemberFacts> {
+    s.staying().filter(|m| differs(s, target, m)).collect()
+}
+
+/// Whether this member needs a new Pod or a larger volume to match the target.
+pub(crate) fn differs(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> bool {
+    pod_drift(s, target, m).is_some() || is_smaller(target, m)
+}

@@ -1,0 +1,73 @@
+//! What members are to have: the spec, part by part, as far as it is safe.
+//!
+//! A part that is held back never becomes the target. So it reaches no member, volume or replacement, and holds back no other
+//! part.
+
+use crate::{
+    condition::ReasonMessage,
+    record::{Derived, VolumeReplacement},
+    situation::ClusterSituation,
+    spec::{Blueprint, Target},
+    topics::{
+        membership::bootstrap,
+        rollout::{budget, rollback, upgrade, volume_replacement},
+        tls::rotation,
+    },
+};
+
+/// The next target, and what is recorded with it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Resolution {
+    pub target: Target,
+    pub derived: Derived,
+    pub volume_replacement: Option<VolumeReplacement>,
+    /// Why the target differs from the spec.
+    pub held: Vec<ReasonMessage>,
+}
+
+impl Resolution {
+    fn new(s: &ClusterSituation, blueprint: Blueprint, derived: Derived) -> Self {
+        let target = Target { replicas: s.cluster.replicas, blueprint };
+        Self { target, derived, volume_replacement: None, held: Vec::new() }
+    }
+}
+
+/// The next target. None if there are no certificates to create a member with.
+pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
+    let tls = rotation::mounts(s)?;
+    if !s.is_formed() {
+        let (blueprint, derived) = bootstrap::blueprint(s);
+        return Some(
+            match s.cluster.recorded.target.clone().filter(|_| bootstrap::outdated_seed(s).is_some()) {
+                Some(old) => {
+                    let target = Target { blueprint: Blueprint { tls, ..old.blueprint }, ..old };
+                    Resolution { target, ..Resolution::new(s, blueprint, s.cluster.recorded.derived) }
+                }
+                None => Resolution::new(s, Blueprint { tls, ..blueprint }, derived),
+            },
+        );
+    }
+    let mut next = Blueprint { tls, ..s.cluster.blueprint.clone() };
+    let version = upgrade::apply(s, &mut next);
+    let mut rolled_back = None;
+    if let Some((good, _)) = s.rollback() {
+        (next.pod, next.wal, next.max_request) = (good.pod.clone(), good.wal, good.max_request);
+        let kept = next.version.filter(|_| next.version != good.version).map(|version| version.to_string());
+        rolled_back = rollback::message(s, kept.as_deref());
+    }
+    let storage = volume_replacement::apply(s, &mut next);
+    let volume_replacement = volume_replacement::record(s, &next);
+    let derived =
+        budget::derived(s, &next, volume_replacement::has_shrunk(s, &next, volume_replacement.as_ref()));
+    let quota = budget::apply(s, derived, &mut next);
+    let held = [rolled_back, version, storage, quota].into_iter().flatten().collect();
+    Some(Resolution { volume_replacement, held, ..Resolution::new(s, next, derived) })
+}
+
+/// The target when the staged member of a restore in place becomes the cluster. It has none of the old data, so nothing holds
+/// the spec back, and the snapshot may not fit into the derived quota.
+pub(crate) fn after_restore(s: &ClusterSituation) -> Option<Resolution> {
+    let (staged, tls) = (&s.staged.as_deref()?.member.blueprint, s.target()?.tls.clone());
+    let blueprint = Blueprint { tls, snapshot_count: staged.snapshot_count, ..s.cluster.blueprint.clone() };
+    Some(Resolution::new(s, blueprint, Derived { quota: None, ..s.cluster.recorded.derived }))
+}
