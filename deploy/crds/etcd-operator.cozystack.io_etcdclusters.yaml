@@ -948,7 +948,7 @@ spec:
                   snapshotCount:
                     description: |-
                       `--snapshot-count`: committed Raft entries that etcd keeps in memory before it writes a Raft snapshot. Unrelated
-                      to EtcdSnapshot.
+                      to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.
                     format: int64
                     minimum: 1.0
                     type: integer
@@ -1693,6 +1693,13 @@ spec:
               updateStrategy:
                 description: How spec changes are rolled out to running members. Absent means RollingUpdate.
                 properties:
+                  minReadySeconds:
+                    description: |-
+                      How long a restarted member must serve and be connected to every other voter before the next member restarts. Absent
+                      means 10. Raise it if a bad setting, such as a low memory limit, would show only under load.
+                    format: int32
+                    minimum: 0.0
+                    type: integer
                   snapshotBefore:
                     description: |-
                       Takes an EtcdSnapshot before a version change. No member gets the new version until the snapshot is stored. Absent
@@ -1888,6 +1895,22 @@ spec:
               authEnabled:
                 description: Whether authentication has been turned on in etcd. Never goes back to false.
                 type: boolean
+              brokenLinks:
+                description: The voters that serve but cannot connect to each other.
+                items:
+                  description: A voter that cannot connect to another voter.
+                  properties:
+                    from:
+                      description: The EtcdMember that dials.
+                      type: string
+                    to:
+                      description: The EtcdMember that it does not reach.
+                      type: string
+                  required:
+                  - from
+                  - to
+                  type: object
+                type: array
               brokenMembers:
                 description: Number of members that are lost or do not serve.
                 format: int32
@@ -1992,12 +2015,54 @@ spec:
                   2 GiB.
                 format: int64
                 type: integer
+              derivedSnapshotCount:
+                description: |-
+                  Largest `--snapshot-count` that the operator derived from storage.size, used if the spec sets none. Absent means etcd's
+                  default.
+                format: int64
+                type: integer
               drift:
                 description: What happens to members whose spec differs from the target.
                 enum:
                 - Accepted
                 - Rolled
                 type: string
+              lastGood:
+                description: The spec that members go back to if the current rollout fails. Absent once all members are healthy with `observed`.
+                properties:
+                  failingMembers:
+                    description: The members that fail with this template too. Their failure causes no rollback.
+                    items:
+                      type: string
+                    type: array
+                  rollback:
+                    description: Why members go back to this template. Absent while the rollout goes forward.
+                    properties:
+                      generation:
+                        description: The generation of the spec that failed.
+                        format: int64
+                        type: integer
+                      member:
+                        description: The member on which the spec failed.
+                        type: string
+                      message:
+                        description: How it failed.
+                        type: string
+                      restartedAt:
+                        description: The annotation restarted-at at that time.
+                        type: string
+                    required:
+                    - generation
+                    - member
+                    - message
+                    type: object
+                  spec:
+                    description: The template, in the form of `observed`.
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                required:
+                - spec
+                type: object
               leader:
                 description: Name of the EtcdMember that is the leader.
                 type: string
@@ -2512,7 +2577,7 @@ spec:
                       snapshotCount:
                         description: |-
                           `--snapshot-count`: committed Raft entries that etcd keeps in memory before it writes a Raft snapshot. Unrelated
-                          to EtcdSnapshot.
+                          to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.
                         format: int64
                         minimum: 1.0
                         type: integer
@@ -3053,7 +3118,7 @@ spec:
                     format: int64
                     type: integer
                   smaller:
-                    description: Whether the new volumes are smaller than the old ones, which lowers a derived quota.
+                    description: Whether the new volumes are smaller than the old ones, which lowers a derived quota once the last is replaced.
                     type: boolean
                   storageClassName:
                     description: StorageClass of the new volumes. Absent means the default class.

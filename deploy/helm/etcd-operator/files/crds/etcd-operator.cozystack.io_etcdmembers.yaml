@@ -567,7 +567,7 @@ spec:
                   snapshotCount:
                     description: |-
                       `--snapshot-count`: committed Raft entries that etcd keeps in memory before it writes a Raft snapshot. Unrelated
-                      to EtcdSnapshot.
+                      to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.
                     format: int64
                     minimum: 1.0
                     type: integer
