@@ -18,20 +18,25 @@ pub enum Cause {
     Unknown,
 }
 
-/// Messages of etcd 3.5 to 3.7 and of its WAL and database libraries, in lower case. The first pattern that matches wins.
-const PATTERNS: &[(&str, Cause)] = &[
+/// Errors of the operating system. They come first, because etcd prefixes them with the operation that failed.
+const SYSTEM_ERRORS: &[(&str, Cause)] = &[
     // The volume failed, not its data, and it may come back. If it does not, the crashes are counted.
     ("input/output error", Cause::Unknown),
     ("stale file handle", Cause::Unknown),
     ("transport endpoint is not connected", Cause::Unknown),
     ("no such device", Cause::Unknown),
-    // Errors of the operating system. They come first, because etcd prefixes them with the operation that failed.
     ("permission denied", Cause::Configuration),
+    ("operation not permitted", Cause::Configuration),
+    ("disk quota exceeded", Cause::Configuration),
     ("no space left", Cause::Configuration),
     ("read-only file system", Cause::Configuration),
     ("address already in use", Cause::Configuration),
     ("too many open files", Cause::Configuration),
     ("cannot allocate memory", Cause::Configuration),
+];
+
+/// Messages of etcd 3.5 to 3.7 and of its WAL and database libraries, in lower case. The first pattern that matches wins.
+const PATTERNS: &[(&str, Cause)] = &[
     // pkg/pbutil, of a record whose checksum is right: another version of etcd wrote it, and no member on this one reads it.
     ("unmarshal should never fail", Cause::Configuration),
     // embed/etcd.go and server/etcdserver/corrupt.go: the check before a member serves.
@@ -55,6 +60,7 @@ const PATTERNS: &[(&str, Cause)] = &[
     ("failed to find database snapshot file", Cause::Damaged),
     ("database file", Cause::Damaged),
     ("invalid database", Cause::Damaged),
+    ("file size too small", Cause::Damaged),
     ("checksum error", Cause::Damaged),
     ("freepages:", Cause::Damaged),
     ("page type", Cause::Damaged),
@@ -77,7 +83,13 @@ const PATTERNS: &[(&str, Cause)] = &[
 /// The cause that this termination message shows.
 pub fn cause(message: &str) -> Cause {
     let message = message.to_lowercase();
-    PATTERNS.iter().find(|(pattern, _)| message.contains(pattern)).map_or(Cause::Unknown, |(_, cause)| *cause)
+    let mut patterns = SYSTEM_ERRORS.iter().chain(PATTERNS);
+    patterns.find(|(pattern, _)| message.contains(pattern)).map_or(Cause::Unknown, |(_, cause)| *cause)
+}
+
+/// The error of the operating system that this output mentions.
+pub fn system_error(output: &str) -> Option<&'static str> {
+    SYSTEM_ERRORS.iter().map(|(error, _)| *error).find(|error| output.contains(error))
 }
 
 #[cfg(test)]
@@ -143,6 +155,7 @@ mod tests {
             "failed to open WAL: walpb: crc mismatch",
             "failed to read WAL, cannot be repaired: wal: crc mismatch",
             "failed to open database: invalid database",
+            "failed to open database: file size too small",
             "discovery failed: walpb: crc mismatch: expected: f4894ba9 computed: ddd27510: in file '0000000000000000-0000000000000000.wal' at position: 82152",
             "discovery failed: proto: cannot parse invalid wire-format data",
             "discovery failed: proto: wrong wireType = 7 for field Index",

@@ -1,7 +1,10 @@
 //! Reads from a Pod's status whether its containers run, and why not.
 
 use etcd_operator_api::names;
-use etcd_operator_core::view::PodFailure;
+use etcd_operator_core::{
+    termination_message::{Cause, cause, system_error},
+    view::PodFailure,
+};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 /// Whether the Pod's Ready condition is true.
@@ -105,10 +108,21 @@ const FOREIGN_ENTRY: [&str; 2] = ["pbutil.MustUnmarshal", "etcdserver/apply.Appl
 /// It begins with etcd's own panic message.
 const FOREIGN_MESSAGE: &str = "unmarshal should never fail: its log has entries of another etcd version, which this one cannot read. Set version back, and see docs/versions.md#log-padding";
 
+/// Stack frames of an etcd that dies while it opens its database. bbolt reads every page then, and panics on a bad one. For a
+/// page beyond the end of the file, Go prints all goroutines, and the last is bbolt's.
+const OPENS_DATABASE: [&str; 3] =
+    ["backend.newBackend(", "bbolt.(*DB).freepages", "etcdserver.recoverSnapshot("];
+
+const UNREADABLE_MESSAGE: &str = "etcd cannot read its database file";
+
+/// How etcd 3.7 panics on a WAL without a readable record. Older versions say "cannot use none as id".
+const EMPTY_WAL: [&str; 2] =
+    ["nil pointer dereference", "[running]:\ngo.etcd.io/etcd/server/v3/etcdserver.bootstrap("];
+
 /// etcd's own last message: `msg` and `error` of a JSON log line, without times. Only fatal and panic lines count: an
 /// "unexpected EOF" that was logged as an error before etcd was killed says nothing about its data. The first line of a
 /// panic repeats the message. That line is used if the stack has pushed the log line out of the 2048 bytes that the kubelet
-/// keeps.
+/// keeps. If the tail has an error of the operating system, a message about damaged data names it too.
 pub(crate) fn termination_message(text: Option<&str>) -> String {
     let text = text.unwrap_or_default();
     let panic = |line: &str| {
@@ -130,7 +144,51 @@ pub(crate) fn termination_message(text: Option<&str>) -> String {
     });
     let unread =
         || FOREIGN_ENTRY.iter().all(|frame| text.contains(frame)).then(|| FOREIGN_MESSAGE.to_owned());
+    let opens_database = OPENS_DATABASE.iter().any(|frame| text.contains(frame));
+    let panicked = match panicked {
+        _ if EMPTY_WAL.iter().all(|part| text.contains(part)) => {
+            Some("failed to read WAL: it has no raft state".to_owned())
+        }
+        Some(panic) if opens_database => Some(format!("{UNREADABLE_MESSAGE}: {panic}")),
+        None if opens_database => Some(UNREADABLE_MESSAGE.to_owned()),
+        other => other,
+    };
     let message =
         reported.or(panicked).or_else(unread).unwrap_or_else(|| "etcd exited. See its log".to_owned());
-    message.chars().take(300).collect()
+    let message: String = message.chars().take(300).collect();
+    match system_error(text).filter(|_| cause(&message) == Cause::Damaged) {
+        Some(error) => format!("{message}: {error}"),
+        None => message,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What the kubelet keeps of each etcd minor's output, by what was done to its data.
+    fn tails() -> Vec<(&'static str, &'static str)> {
+        let all = include_str!("pod_status/tails.txt").split("=== ").skip(1);
+        all.map(|tail| tail.split_once('\n').unwrap()).collect()
+    }
+
+    #[test]
+    fn damaged_data_is_known_at_the_first_exit_and_a_forbidden_file_is_not_damaged() {
+        for (what, tail) in tails() {
+            let message = termination_message(Some(tail));
+            let expected = if what.contains("forbidden") { Cause::Configuration } else { Cause::Damaged };
+            assert_eq!(cause(&message), expected, "{what}: {message}");
+        }
+    }
+
+    #[test]
+    fn an_error_of_the_system_in_a_line_that_is_cut_off_is_not_taken_for_damage() {
+        for (what, tail) in tails() {
+            for error in ["permission denied", "no space left on device", "input/output error"] {
+                let text = format!("db\",\"error\":\"open db: {error}\"}}\n{tail}");
+                let message = termination_message(Some(&text));
+                assert_ne!(cause(&message), Cause::Damaged, "{what}: {message}");
+            }
+        }
+    }
 }
