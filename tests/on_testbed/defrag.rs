@@ -92,7 +92,7 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     assert_eq!(alarms["alarms"].as_array().map_or(0, Vec::len), 0, "{alarms}");
     converged(&scene, "db", 3, LIMIT).await;
 
-    // Enough to give back 1Mi. A file can take twice what it holds, and a second alarm is not ended for ten minutes.
+    // Enough to give back 1Mi. A file can take twice what it holds.
     assert_eq!(fill(&scene, 13).await, 13);
     empty(&scene).await;
     counted(&scene).await;

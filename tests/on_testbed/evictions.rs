@@ -15,7 +15,7 @@ use crate::support::identity::{identities, pod};
 use crate::support::{LIMIT, Scene, membership_log};
 
 /// Tries to evict a Pod, once, and returns the code of the answer.
-async fn evict(scene: &Scene, name: &str) -> u16 {
+pub(crate) async fn evict(scene: &Scene, name: &str) -> u16 {
     match scene.api::<Pod>().evict(name, &EvictParams::default()).await {
         Ok(_) => 201,
         Err(kube::Error::Api(status)) => status.code,
@@ -24,7 +24,7 @@ async fn evict(scene: &Scene, name: &str) -> u16 {
 }
 
 /// Waits until the disruption controller has counted `expected` Pods and lets `allowed` go.
-async fn counted(scene: &Scene, floor: i32, expected: i32, allowed: i32) {
+pub(crate) async fn counted(scene: &Scene, floor: i32, expected: i32, allowed: i32) {
     let what = format!("{expected} Pods counted, {floor} kept, {allowed} allowed");
     object(scene.api::<PodDisruptionBudget>(), "db", &what, LIMIT, |budget: Option<&PodDisruptionBudget>| {
         let budget = budget.ok_or("there is no budget")?;

@@ -18,7 +18,7 @@ use crate::support::{LIMIT, Scene, data_dir, etcd, frozen, membership_log, spec}
 
 /// Fails unless the reason of this member's loss was told: by Degraded, or by the Event of its departure where the cause was
 /// gone before the next status.
-async fn assert_told(scene: &Scene, clusters: &History<EtcdCluster>, reason: &str, member: &str) {
+pub(crate) async fn assert_told(scene: &Scene, clusters: &History<EtcdCluster>, reason: &str, member: &str) {
     let status = clusters.first(|cluster| {
         let status = cluster.status_or_default();
         conditions::find(&status.conditions, conditions::DEGRADED)
@@ -31,7 +31,7 @@ async fn assert_told(scene: &Scene, clusters: &History<EtcdCluster>, reason: &st
 }
 
 /// Waits until the member of this name is gone and the cluster is whole again without it.
-async fn replaced(scene: &Scene, name: &str, n: usize, since: Instant) -> EtcdCluster {
+pub(crate) async fn replaced(scene: &Scene, name: &str, n: usize, since: Instant) -> EtcdCluster {
     eventually(&format!("{name} gone"), REPLACED, async || {
         let now = identities(scene).await;
         if now.contains_key(name) { Err(format!("{now:?}")) } else { Ok(()) }

@@ -39,6 +39,7 @@ mod member_loss;
 mod migrate;
 mod network_partition;
 mod oldest;
+mod outages;
 mod pause;
 mod placement;
 mod plugin;

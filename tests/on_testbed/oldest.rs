@@ -23,7 +23,6 @@ async fn a_member_that_crashes_on_a_known_bug_of_etcd_starts_with_a_newer_patch(
 
     let fixed = version("OLDEST_ETCD").split(' ').find(|patch| patch.starts_with("3.6."));
     scene.edit("db", json!({"spec": {"version": fixed}})).await;
-    // A member that the quorum needs keeps its Pod until it has crashed five times.
     assert_eq!(converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id, id);
     writer.finish(&scene).await;
     scene.finish().await;

@@ -13,7 +13,7 @@ mod releases;
 mod restore_in_place;
 mod snapshot_verification;
 mod tls_api_requests;
-mod tls_transition;
+pub(crate) mod tls_transition;
 mod users;
 
 use std::time::Duration;

@@ -15,8 +15,8 @@ use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, QUOTA, Scene, membership_log, quota, spec};
 
-/// Lets no Pod be made in the namespace any more, and returns when the API server acts on it.
-async fn forbid_pods(scene: &Scene, message: &str) {
+/// Lets no object of this resource be made in the namespace any more.
+pub(crate) async fn forbid(scene: &Scene, resource: &str, message: &str) {
     let name = scene.namespace.name();
     let policy: Value = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingAdmissionPolicy",
@@ -25,7 +25,7 @@ async fn forbid_pods(scene: &Scene, message: &str) {
             "matchConstraints": {
                 "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}},
                 "resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"],
-                    "resources": ["pods"]}],
+                    "resources": [resource]}],
             },
             "validations": [{"expression": "false", "message": message}],
         },
@@ -37,6 +37,11 @@ async fn forbid_pods(scene: &Scene, message: &str) {
     });
     scene.testbed.apply(&policy.to_string()).await.unwrap();
     scene.testbed.apply(&binding.to_string()).await.unwrap();
+}
+
+/// Forbids Pods, and returns when the API server acts on it.
+async fn forbid_pods(scene: &Scene, message: &str) {
+    forbid(scene, "pods", message).await;
     let pod =
         json!({"metadata": {"name": "probe"}, "spec": {"containers": [{"name": "c", "image": "busybox:1"}]}});
     let pod: Pod = serde_json::from_value(pod).unwrap();
@@ -51,7 +56,7 @@ async fn forbid_pods(scene: &Scene, message: &str) {
     .unwrap();
 }
 
-async fn allow_pods(scene: &Scene) {
+pub(crate) async fn allow(scene: &Scene) {
     let (client, name) = (scene.testbed.client(), scene.namespace.name());
     let default = DeleteParams::default();
     let bindings = Api::<ValidatingAdmissionPolicyBinding>::all(client.clone());
@@ -71,7 +76,7 @@ async fn a_pod_that_a_policy_refuses_is_told_in_its_words_and_made_as_soon_as_it
     scene.scale("db", 2).await;
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "ObjectRefused", "no more Pods today"]).await;
     wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "1 of 2"]).await;
-    allow_pods(&scene).await;
+    allow(&scene).await;
     converged(&scene, "db", 2, LIMIT).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);

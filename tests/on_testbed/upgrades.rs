@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use serde_json::json;
 
-use crate::support::converged::{converged, wait_condition};
+use crate::support::converged::{converged, rolled_back, wait_condition};
 use crate::support::history::History;
 use crate::support::identity::identities;
 use crate::support::rollout::Rollout;
@@ -196,7 +196,7 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn a_version_that_cannot_be_pulled_stops_at_the_first_member_and_an_edit_brings_it_back() {
+    async fn a_version_that_cannot_be_pulled_stops_at_the_first_member_and_is_taken_back() {
         let scene = Scene::new("nopull").await;
         scene.cluster("db", 3).await;
         let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
@@ -207,11 +207,9 @@ mod slow {
         set_version(&scene, "3.6.99").await;
         wait_condition(&scene, "db", [conditions::DEGRADED, "True", "ImagePullFailed", "3.6.99"]).await;
         wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "2 of 3"]).await;
+        rolled_back(&scene, "3.6.99", 3).await;
         tokio::time::sleep(QUIET).await;
-        wait_condition(&scene, "db", [conditions::DEGRADED, "True", "ImagePullFailed", "3.6.99"]).await;
-        assert_eq!((roll.restarted().len(), roll.made()), (1, 1), "{:?}", roll.restarted());
-        let taken_up = scene.members().await.into_iter().filter(|m| m.spec.version != version).count();
-        assert_eq!(taken_up, 1, "members that were to run 3.6.99");
+        assert!(scene.members().await.iter().all(|m| m.spec.version == version));
         set_version(&scene, &version).await;
         assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
         assert_eq!((roll.restarted().len(), roll.made()), (1, 2), "{:?}", roll.restarted());

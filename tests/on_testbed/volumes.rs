@@ -134,18 +134,17 @@ async fn a_member_keeps_its_quota_through_a_shrink_that_is_reverted() {
     let history = History::<EtcdMember>::start(scene.api()).await;
     let name = scene.members().await[0].name_any();
     scene.edit("db", json!({"spec": {"updateStrategy": {"type": "OnDelete"}}})).await;
-    for (gib, mib) in [("1Gi", 204), ("2Gi", 665)] {
+    for (gib, ops) in [("1Gi", 200), ("2Gi", 300)] {
         scene.edit("db", size(gib)).await;
-        eventually("the derived quota follows", LIMIT, async || {
-            let quota = scene.get("db").await.status_or_default().derived_quota_bytes;
-            if quota == Some(mib << 20) { Ok(()) } else { Err(format!("{quota:?}")) }
-        })
-        .await
-        .unwrap();
-        scene.edit("db", json!({"spec": {"options": {"maxTxnOps": mib}}})).await;
+        let status = eventually("the size is accepted", LIMIT, async || {
+            let status = json!(scene.get("db").await.status);
+            if status["observed"]["storage"]["size"] == gib { Ok(status) } else { Err(status.to_string()) }
+        });
+        assert_eq!(status.await.unwrap()["derivedQuotaBytes"], 665 << 20);
+        scene.edit("db", json!({"spec": {"options": {"maxTxnOps": ops}}})).await;
         eventually("another edit reaches the member", LIMIT, async || {
             let options = json!(history.of(&name).last().map(|state| &state.object.spec.options));
-            if options["maxTxnOps"] == mib { Ok(()) } else { Err(options.to_string()) }
+            if options["maxTxnOps"] == ops { Ok(()) } else { Err(options.to_string()) }
         })
         .await
         .unwrap();

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt as _};
 
-use super::{SETTLE, Scene, etcd, tls};
+use super::{LIMIT, SETTLE, Scene, etcd, tls};
 
 /// Waits until the status says that the cluster has `n` ready members and nothing more to do, and checks at that
 /// very moment that etcd agrees; then checks every other side.
@@ -57,6 +57,27 @@ pub async fn wait_condition_within(
         let right = conditions::find(&all, kind)
             .is_some_and(|c| c.status == status && c.reason == reason && c.message.contains(text));
         if right { Ok(()) } else { Err(message(cluster)) }
+    })
+    .await
+    .unwrap();
+}
+
+/// Waits until the last edit of the cluster `db` has failed with this text, and its `n` members serve again.
+pub async fn rolled_back(scene: &Scene, text: &str, n: usize) {
+    wait_condition_within(scene, "db", [conditions::PROGRESSING, "False", "RolledBack", text], LIMIT).await;
+    wait_condition(scene, "db", [conditions::STALLED, "True", "RolledBack", text]).await;
+    eventually("all members serve with the last good spec", LIMIT, async || {
+        let (cluster, members) = (scene.get("db").await, scene.members().await);
+        let status = cluster.status_or_default();
+        let good = status.last_good.as_ref().map(|good| &good.spec).ok_or("no last good spec")?;
+        let is_back = |m: &EtcdMember| {
+            let has = (&m.spec.version, &m.spec.resources, &m.spec.options);
+            has == (&good.version, &good.resources, &good.options)
+                && !m.annotations().contains_key(labels::PERMIT)
+        };
+        let serve = usize::try_from(status.ready_members) == Ok(n)
+            && !conditions::is_true(&status.conditions, conditions::DEGRADED);
+        if serve && members.iter().all(is_back) { Ok(()) } else { Err(message(&cluster)) }
     })
     .await
     .unwrap();

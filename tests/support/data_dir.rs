@@ -39,6 +39,17 @@ pub fn damage(member: &str) {
     });
 }
 
+/// Overwrites the member's database with random bytes, and ends its process. The two meta pages stay, so etcd panics with a
+/// stack that pushes its message out of what the kubelet keeps.
+pub fn scramble_database(member: &str) {
+    spoil(&[member.to_owned()], |data| {
+        let file = data.join("member/snap/db");
+        let mut bytes = std::fs::read(&file).unwrap();
+        rand::fill(&mut bytes[2 * 4096..]);
+        std::fs::write(file, bytes).unwrap();
+    });
+}
+
 /// Where the records of a write-ahead log are. Before each stand eight bytes with its length and, in the highest of
 /// them, its padding. The file is made with its full size: zeros follow the last record.
 fn records(log: &[u8]) -> impl Iterator<Item = Range<usize>> {

@@ -112,7 +112,7 @@ const ANSWER: Duration = Duration::from_secs(4);
 /// Asks the member at this client URL, and no other. In this process: tests ask ten times a second, and a process for each
 /// answer would cost more than all else that they do.
 #[expect(clippy::disallowed_methods, reason = "one address, so that nothing is balanced")]
-async fn client(endpoint: &str) -> Result<Client, String> {
+pub async fn client(endpoint: &str) -> Result<Client, String> {
     let options = ConnectOptions::new().with_timeout(ANSWER).with_connect_timeout(ANSWER);
     Client::connect([endpoint], Some(tls::options(options))).await.map_err(|e| format!("{endpoint}: {e}"))
 }

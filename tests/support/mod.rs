@@ -6,6 +6,7 @@
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses a part of it")]
 
 pub mod api_relay;
+pub mod bulk;
 pub mod cert_manager;
 pub mod certificates;
 pub mod converged;

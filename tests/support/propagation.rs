@@ -25,7 +25,7 @@ pub async fn check(scene: &Scene, name: &str, pods: bool) -> Result<(), String> 
         let (name, has) = (member.name_any(), &member.spec);
         same(&name, "version", &has.version, &spec.version)?;
         same(&name, "resources", &has.resources, &spec.resources)?;
-        same(&name, "options", &has.options, &cluster.target().options)?;
+        same(&name, "options", &has.options, &options(&cluster, has.options.as_ref()))?;
         same(&name, "additionalMetadata", &has.additional_metadata, &spec.additional_metadata)?;
         marked(&member, &cluster)?;
     }
@@ -46,6 +46,16 @@ pub async fn check(scene: &Scene, name: &str, pods: bool) -> Result<(), String> 
         marked(&budget, &cluster)?;
     }
     Ok(())
+}
+
+/// The options of the spec, and what the operator derives. The snapshot count may be lower than the derived one.
+fn options(cluster: &EtcdCluster, has: Option<&EtcdOptions>) -> Option<EtcdOptions> {
+    let (mut options, status) =
+        (cluster.spec.options.clone().unwrap_or_default(), cluster.status_or_default());
+    let fitted = has.and_then(|has| has.snapshot_count).min(status.derived_snapshot_count);
+    options.quota_backend_bytes = options.quota_backend_bytes.or(status.derived_quota_bytes);
+    options.snapshot_count = options.snapshot_count.or(fitted);
+    (cluster.spec.options.is_some() || options != EtcdOptions::default()).then_some(options)
 }
 
 async fn all<K>(scene: &Scene, cluster: &str) -> Result<Vec<K>, String>

@@ -1,6 +1,6 @@
 //! EtcdCluster specs for the tests.
 
-use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, labels};
+use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, UpdateStrategy, labels};
 use k8s_openapi::api::core::v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinityTerm,
     PodAntiAffinity,
@@ -14,7 +14,8 @@ pub fn version() -> String {
     std::env::var("ETCD_OPERATOR_TEST_ETCD").unwrap_or_else(|_| VERSION.to_owned())
 }
 
-/// A cluster with every default but for the number of replicas.
+/// A cluster with this number of replicas, whose rollouts wait one second for each member instead of ten. The CRD of an
+/// older release drops that field.
 pub fn cluster(name: &str, replicas: i32) -> EtcdCluster {
     cluster_with(name, replicas, |_| {})
 }
@@ -23,6 +24,7 @@ pub fn cluster(name: &str, replicas: i32) -> EtcdCluster {
 pub fn cluster_with(name: &str, replicas: i32, change: impl FnOnce(&mut EtcdClusterSpec)) -> EtcdCluster {
     let mut spec = EtcdClusterSpec::new(version());
     spec.replicas = replicas;
+    spec.update_strategy = Some(UpdateStrategy { min_ready_seconds: Some(1), ..UpdateStrategy::default() });
     change(&mut spec);
     EtcdCluster::new(name, spec)
 }

@@ -9,8 +9,9 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 
-use crate::support::converged::{message, settled, wait_condition, wait_condition_within};
+use crate::support::converged::{message, rolled_back, settled, wait_condition, wait_condition_within};
 use crate::support::history::History;
+use crate::support::rollout::Rollout;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, SETTLE, Scene, etcd, membership_log, spec, tls};
 
@@ -139,22 +140,79 @@ async fn peer_tls_is_taken_back_in_the_second_pass_under_a_client() {
     scene.finish().await;
 }
 
-/// Removes `verifyPeersByName` while the certificate needs it, and sets it again after `meanwhile`.
-async fn verify_peers_by_name_again(replicas: usize, meanwhile: impl AsyncFnOnce(&Scene)) {
-    let scene = begin("by-name", 0, Value::Null).await;
-    // The operator cannot know that the second name does not resolve.
+/// A cluster without members, whose peer certificate has a name that does not resolve. The operator cannot know that.
+async fn with_unresolved_name(prefix: &str) -> Scene {
+    let scene = begin(prefix, 0, Value::Null).await;
     let pair = tls::on().old.sign(&[&format!("*.db.{}.svc", scene.namespace.name()), "db-peer"]);
     let data = Patch::Merge(json!({"stringData": {"tls.crt": pair.certificate, "tls.key": pair.key}}));
     scene.api::<Secret>().patch("db-peer", &PatchParams::default(), &data).await.unwrap();
-    let by_name =
-        json!({"spec": {"replicas": replicas, "tls": peer(), "options": {"verifyPeersByName": true}}});
-    scene.edit("db", by_name.clone()).await;
+    scene
+}
+
+/// A cluster whose members accept each other only with `verifyPeersByName`.
+pub(crate) async fn verified_by_name(replicas: usize) -> Scene {
+    let scene = with_unresolved_name("by-name").await;
+    let spec = json!({"replicas": replicas, "tls": peer(), "options": {"verifyPeersByName": true}});
+    scene.edit("db", json!({ "spec": spec })).await;
     rests_with(&scene, replicas).await;
+    scene
+}
+
+#[tokio::test]
+async fn peer_tls_with_a_name_that_does_not_resolve_is_taken_back() {
+    let scene = with_unresolved_name("unresolved").await;
+    scene.scale("db", 3).await;
+    rests(&scene).await;
     let before = listed(&scene).await;
-    scene.edit("db", json!({"spec": {"options": null}})).await;
+    let (writer, statuses) = (Writer::start(&scene, "db").await, scene.history().await);
+    let start = Instant::now();
+    scene.edit("db", json!({"spec": {"tls": peer()}})).await;
+    rolled_back(&scene, "", 3).await;
+    eventually("no Pod has peer TLS", LIMIT, async || {
+        let (cluster, pods) = (scene.get("db").await, scene.pods().await);
+        let plain = pods.len() == 3 && !json!(pods).to_string().contains("--peer-client-cert-auth");
+        if plain && cluster.status_or_default().ready_members == 3 { Ok(()) } else { Err(message(&cluster)) }
+    })
+    .await
+    .unwrap();
+    println!("taken back after {:?}: {}", start.elapsed(), message(&scene.get("db").await));
+    same_members(&scene, &before, false).await;
+    finish(writer, &scene).await;
+    stayed_available(&statuses);
+    scene.edit("db", json!({"spec": {"tls": null}})).await;
+    rests(&scene).await;
+    scene.finish().await;
+}
+
+/// Removes `verifyPeersByName` from every Pod by hand, the leader's last, and sets it again after `meanwhile`.
+async fn verify_peers_by_name_again(meanwhile: impl AsyncFnOnce(&Scene)) {
+    let scene = verified_by_name(3).await;
+    let before = listed(&scene).await;
+    scene.edit("db", json!({"spec": {"options": null, "updateStrategy": {"type": "OnDelete"}}})).await;
+    eventually("every member has the edit", LIMIT, async || {
+        let members = json!(scene.members().await.iter().map(|m| &m.spec).collect::<Vec<_>>()).to_string();
+        if members.contains("verifyPeersByName") { Err(members) } else { Ok(()) }
+    })
+    .await
+    .unwrap();
+    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+    let pods = scene.api::<Pod>();
+    for name in before.iter().map(|member| &member.name).filter(|name| **name != leader) {
+        pods.delete(name, &Default::default()).await.unwrap();
+        object(pods.clone(), name, "its next Pod is ready", LIMIT, |pod: Option<&Pod>| {
+            let pod = json!(pod);
+            let is_next = !pod["spec"].to_string().contains("allowed-hostname");
+            let ready = is_next && pod["status"]["containerStatuses"][0]["ready"] == true;
+            if ready { Ok(()) } else { Err(pod["status"].to_string()) }
+        })
+        .await
+        .unwrap();
+    }
+    pods.delete(&leader, &Default::default()).await.unwrap();
     meanwhile(&scene).await;
-    println!("set again at: {}", message(&scene.edit("db", by_name).await));
-    rests_with(&scene, replicas).await;
+    let again = json!({"options": {"verifyPeersByName": true}, "updateStrategy": {"type": "RollingUpdate"}});
+    println!("set again at: {}", message(&scene.edit("db", json!({ "spec": again })).await));
+    rests(&scene).await;
     same_members(&scene, &before, true).await;
     scene.finish().await;
 }
@@ -177,13 +235,13 @@ async fn cut_off(scene: &Scene) -> Pod {
 
 #[tokio::test]
 async fn members_that_refuse_each_other_heal_when_verify_peers_by_name_is_set_again() {
-    verify_peers_by_name_again(3, async |scene| drop(cut_off(scene).await)).await;
+    verify_peers_by_name_again(async |scene| drop(cut_off(scene).await)).await;
 }
 
 /// etcd answers no client until it has reached a leader once.
 #[tokio::test]
 async fn members_that_refuse_each_other_heal_after_the_unready_pod_was_deleted() {
-    verify_peers_by_name_again(3, async |scene| {
+    verify_peers_by_name_again(async |scene| {
         let name = cut_off(scene).await.metadata.name.unwrap();
         scene.api::<Pod>().delete(&name, &Default::default()).await.unwrap();
         cut_off(scene).await;
@@ -191,19 +249,17 @@ async fn members_that_refuse_each_other_heal_after_the_unready_pod_was_deleted()
     .await;
 }
 
-/// Each follower reaches only the leader, so all serve and none can be elected.
+/// Followers that have the edit would reach only the leader, so all would serve and none could be elected.
 #[tokio::test]
-async fn five_members_that_refuse_each_other_report_the_failed_transfer_and_heal() {
-    verify_peers_by_name_again(5, async |scene| {
-        let failed = ListParams::default().fields("reason=LeaderTransferFailed");
-        eventually("a failed transfer", LIMIT, async || {
-            let mut events = scene.api::<Event>().list(&failed).await.unwrap().items;
-            events.pop().ok_or(message(&scene.get("db").await))
-        })
-        .await
-        .unwrap();
-    })
-    .await;
+async fn an_edit_with_which_five_members_refuse_each_other_never_reaches_the_leader() {
+    let scene = verified_by_name(5).await;
+    let (roll, (leader, _)) = (Rollout::watch(&scene).await, etcd::leader(&scene, "db").await.unwrap());
+    scene.edit("db", json!({"spec": {"options": null}})).await;
+    rolled_back(&scene, "cannot connect", 5).await;
+    assert!(!roll.restarted().contains(&leader), "{:?}", roll.restarted());
+    let failed = ListParams::default().fields("reason=LeaderTransferFailed");
+    assert_eq!(scene.api::<Event>().list(&failed).await.unwrap().items, []);
+    scene.finish().await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Cutting a Pod off from the other Pods, or an operator from all Pods, through nft tables of our own in the testbed's
+//! Cutting a Pod off from one or all other Pods, or an operator from all Pods, through nft tables of our own in the testbed's
 //! network namespace. Touches no interface, and no table that it did not make.
 
 use std::io::Write;
@@ -14,6 +14,7 @@ const TABLE: &str = "
 table inet testbed_partition {
   set cut { type ipv4_addr; }
   set silent { type ipv4_addr; }
+  set links { type ipv4_addr . ipv4_addr; }
   chain between { type filter hook forward priority -10; policy accept; }
   chain arriving { type filter hook prerouting priority -10; policy accept; }
 }
@@ -23,6 +24,8 @@ const RULES: &str = "
 flush chain inet testbed_partition between
 add rule inet testbed_partition between ip saddr @cut ip daddr 10.99.0.0/16 drop
 add rule inet testbed_partition between ip daddr @cut ip saddr 10.99.0.0/16 drop
+add rule inet testbed_partition between ip saddr . ip daddr @links drop
+add rule inet testbed_partition between ip daddr . ip saddr @links drop
 flush chain inet testbed_partition arriving
 add rule inet testbed_partition arriving ip saddr @silent drop
 ";
@@ -32,9 +35,9 @@ add rule inet testbed_partition arriving ip saddr @silent drop
 #[derive(Debug)]
 #[must_use = "dropping it heals the partition"]
 pub struct Partition {
-    /// The nft set that holds the address.
+    /// The nft set that holds the element.
     set: &'static str,
-    address: Ipv4Addr,
+    element: String,
     healed: bool,
 }
 
@@ -44,7 +47,7 @@ impl Partition {
     /// # Errors
     /// When this process is not inside a testbed, the address is not a Pod's, or nft fails.
     pub fn of(address: &str) -> Result<Self> {
-        Self::add("cut", address)
+        Self::add("cut", &[address])
     }
 
     /// Drops every packet that this Pod sends, also to the kubelet and the operator.
@@ -52,17 +55,28 @@ impl Partition {
     /// # Errors
     /// The same as [`Partition::of`].
     pub fn silence(address: &str) -> Result<Self> {
-        Self::add("silent", address)
+        Self::add("silent", &[address])
     }
 
-    fn add(set: &'static str, address: &str) -> Result<Self> {
+    /// Drops the packets between these two Pods, in both directions. Each still reaches all others.
+    ///
+    /// # Errors
+    /// The same as [`Partition::of`].
+    pub fn between(one: &str, other: &str) -> Result<Self> {
+        Self::add("links", &[one, other])
+    }
+
+    fn add(set: &'static str, addresses: &[&str]) -> Result<Self> {
         layout::running()?;
-        let address: Ipv4Addr = address.parse().context(format_args!("Pod address {address:?}"))?;
-        if address.octets()[..2] != [10, 99] || address.octets()[2] == 0 {
-            return Err(Error::new(format!("{address} is not the address of a Pod")));
+        for address in addresses {
+            let address: Ipv4Addr = address.parse().context(format_args!("Pod address {address:?}"))?;
+            if address.octets()[..2] != [10, 99] || address.octets()[2] == 0 {
+                return Err(Error::new(format!("{address} is not the address of a Pod")));
+            }
         }
-        nft(&format!("{TABLE}{RULES}add element inet testbed_partition {set} {{ {address} }}\n"))?;
-        Ok(Partition { set, address, healed: false })
+        let element = addresses.join(" . ");
+        nft(&format!("{TABLE}{RULES}add element inet testbed_partition {set} {{ {element} }}\n"))?;
+        Ok(Partition { set, element, healed: false })
     }
 
     /// Ends the partition.
@@ -75,7 +89,7 @@ impl Partition {
 
     fn remove(&mut self) -> Result<()> {
         if !self.healed {
-            nft(&format!("delete element inet testbed_partition {} {{ {} }}\n", self.set, self.address))?;
+            nft(&format!("delete element inet testbed_partition {} {{ {} }}\n", self.set, self.element))?;
             self.healed = true;
         }
         Ok(())
@@ -85,7 +99,7 @@ impl Partition {
 impl Drop for Partition {
     fn drop(&mut self) {
         if let Err(error) = self.remove() {
-            tracing::warn!(%error, address = %self.address, "the partition was not healed");
+            tracing::warn!(%error, address = %self.element, "the partition was not healed");
         }
     }
 }

@@ -1,0 +1,125 @@
+//! The outages that take minutes, or whose kind has a faster test.
+
+use etcd_operator_api::{EtcdMember, EtcdOptions, StorageMedium};
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::api::PostParams;
+
+use super::*;
+use crate::slow::tls_transition::verified_by_name;
+use crate::status::{allow, forbid};
+use crate::support::converged::rolled_back;
+use crate::support::identity::gone;
+
+#[tokio::test]
+async fn a_shrink_that_the_data_has_outgrown_has_no_effect_on_a_later_replacement() {
+    let mut scene = Scene::new("outgrown").await;
+    scene.expect_refusals();
+    scene.cluster("db", 3).await;
+    let derived = converged(&scene, "db", 3, LIMIT).await.status_or_default().derived_quota_bytes;
+    let (old, writer) = (identities(&scene).await, Writer::start(&scene, "db").await);
+    let roll = Rollout::watch(&scene).await;
+    // The successor gets no Pod.
+    let quotas = quota(&scene, 3).await;
+    scene.edit("db", json!({"spec": {"storage": {"size": "700Mi"}}})).await;
+    let successor = eventually("a successor", LIMIT, async || {
+        identities(&scene).await.into_keys().find(|name| !old.contains_key(name)).ok_or("none".to_owned())
+    });
+    let successor = successor.await.unwrap();
+    assert_eq!(bulk::fill(&scene, "db", 75).await, 75);
+    let refused = [conditions::PROGRESSING, "False", "StorageChangeRefused", "no volume is replaced"];
+    wait_condition(&scene, "db", refused).await;
+    gone(&scene, &successor).await;
+    quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
+
+    let victim = followers(&scene).await[0].name_any();
+    scene.api::<EtcdMember>().delete(&victim, &DeleteParams::default()).await.unwrap();
+    gone(&scene, &victim).await;
+    wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", "all 3"]).await;
+    wait_condition(&scene, "db", refused).await;
+    for member in scene.members().await {
+        assert_eq!(member.spec.storage.size, Quantity("1Gi".to_owned()));
+        assert_eq!(member.spec.options.unwrap().quota_backend_bytes, derived);
+    }
+    assert_eq!(roll.restarted(), [victim]);
+    assert_eq!(bulk::fill(&scene, "db", 1).await, 1);
+    writer.finish(&scene).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn an_edit_with_which_peers_refuse_each_other_is_taken_back_at_the_first_member() {
+    let scene = verified_by_name(3).await;
+    let (writer, roll) = (Writer::start(&scene, "db").await, Rollout::watch(&scene).await);
+    let start = Instant::now();
+    // With the default minReadySeconds.
+    scene.edit("db", json!({"spec": {"options": null, "updateStrategy": null}})).await;
+    rolled_back(&scene, "cannot connect", 3).await;
+    println!("taken back after {:?}: {}", start.elapsed(), message(&scene.get("db").await));
+    assert_eq!((roll.restarted().len(), roll.made()), (1, 2), "{:?}", roll.restarted());
+
+    counted(&scene, 2, 3, 1).await;
+    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+    assert_eq!(evict(&scene, &leader).await, 201);
+    eventually("the evicted member's next Pod", LIMIT, async || {
+        if roll.made() == 3 { Ok(()) } else { Err(format!("{} Pods were made", roll.made())) }
+    })
+    .await
+    .unwrap();
+    writable(&scene).await;
+    rolled_back(&scene, "cannot connect", 3).await;
+    assert!(scene.pods().await.iter().all(|pod| json!(pod.spec).to_string().contains("allowed-hostname")));
+    println!("the longest time without a write was {:?}", writer.finish(&scene).await);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn rewrites_of_one_key_do_not_fill_the_smallest_volume_with_the_log() {
+    let scene = Scene::new("wal").await;
+    let cluster = spec::cluster_with("db", 3, |spec| {
+        (spec.storage.size, spec.storage.medium) = (Quantity("384Mi".to_owned()), StorageMedium::Memory);
+        spec.options = Some(EtcdOptions { max_wals: Some(1), ..EtcdOptions::default() });
+    });
+    scene.create(&cluster).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    let members = identities(&scene).await;
+    let mut client = bulk::client(&scene, "db").await.unwrap();
+    // 500 MB in all. etcd purges its log every 30 s, and what is written in between must fit.
+    for n in 1..=1000 {
+        tokio::time::sleep(Duration::from_millis(150)).await;
+        let put = client.put("one", vec![b'x'; 500_000], None).await;
+        let revision = put.unwrap_or_else(|e| panic!("write {n}: {e}")).header().unwrap().revision();
+        if n % 20 == 0 {
+            client.compact(revision, None).await.unwrap();
+        }
+    }
+    converged(&scene, "db", 3, LIMIT).await;
+    assert_eq!(identities(&scene).await, members);
+    for pod in scene.pods().await {
+        assert_eq!(json!(pod.status)["containerStatuses"][0]["restartCount"], 0, "{:?}", pod.status);
+    }
+    scene.finish().await;
+}
+
+// Before 1.36, Kubernetes refuses a Service whose name begins with a digit. Here a policy does.
+#[tokio::test]
+async fn progressing_names_the_refused_service_that_the_first_member_waits_for() {
+    let mut scene = Scene::new("7up").await;
+    scene.expect_refusals();
+    let refusal = "a DNS-1035 label must start with an alphabetic character";
+    forbid(&scene, "services", refusal).await;
+    let probe = json!({"metadata": {"name": "probe"}, "spec": {"ports": [{"port": 80}]}});
+    let probe: Service = serde_json::from_value(probe).unwrap();
+    let only_ask = PostParams { dry_run: true, ..PostParams::default() };
+    eventually("the policy is in force", LIMIT, async || {
+        scene.api::<Service>().create(&only_ask, &probe).await.err().ok_or("it is not".to_owned())
+    })
+    .await
+    .unwrap();
+    scene.cluster("7up", 3).await;
+    wait_condition(&scene, "7up", [conditions::DEGRADED, "True", "ObjectRefused", refusal]).await;
+    let text = said(&scene, "7up", conditions::PROGRESSING).await;
+    assert!(text.contains(refusal), "{text}");
+    allow(&scene).await;
+    scene.finish().await;
+}

@@ -1,0 +1,53 @@
+//! Large values that fill a database, and their removal.
+
+use etcd_client::{Client, CompactionOptions, DeleteOptions};
+use etcd_operator_testbed::eventually;
+
+use super::{LIMIT, Scene, etcd};
+
+const PREFIX: &str = "bulk/";
+
+/// A client of a voter that serves.
+pub async fn client(scene: &Scene, cluster: &str) -> Result<Client, String> {
+    for endpoint in etcd::endpoints(scene, cluster, true).await.values() {
+        if let Ok(mut client) = etcd::client(endpoint).await
+            && client.get(PREFIX, None).await.is_ok()
+        {
+            return Ok(client);
+        }
+    }
+    Err(format!("no voter of {cluster} serves"))
+}
+
+/// Writes up to so many values of a megabyte, and returns how many etcd took before it reached its quota.
+pub async fn fill(scene: &Scene, cluster: &str, megabytes: usize) -> usize {
+    let mut written = 0;
+    eventually(&format!("{megabytes} MB written to {cluster}"), LIMIT, async || {
+        let mut client = client(scene, cluster).await?;
+        while written < megabytes {
+            match client.put(format!("{PREFIX}{written}"), vec![b'x'; 1_000_000], None).await {
+                Ok(_) => written += 1,
+                Err(error) if error.to_string().contains("database space exceeded") => break,
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        Ok(written)
+    })
+    .await
+    .unwrap()
+}
+
+/// Deletes those values, and the history of all keys.
+pub async fn free(scene: &Scene, cluster: &str) {
+    eventually(&format!("the large values of {cluster} deleted and compacted"), LIMIT, async || {
+        let mut client = client(scene, cluster).await?;
+        let deleted = client.delete(PREFIX, Some(DeleteOptions::new().with_prefix())).await;
+        let revision = deleted.map_err(|e| e.to_string())?.header().ok_or("no header")?.revision();
+        match client.compact(revision, Some(CompactionOptions::new().with_physical())).await {
+            Err(error) if !error.to_string().contains("has been compacted") => Err(error.to_string()),
+            _ => Ok(()),
+        }
+    })
+    .await
+    .unwrap();
+}
