@@ -14,9 +14,9 @@ use crate::connect::{MemberProbe, Observation};
 
 #[derive(Serialize, Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// Every wanted member serves.
+    /// Every wanted member serves, and no alarm is raised.
     Healthy,
-    /// A quorum serves, but not every wanted member.
+    /// A quorum serves, but a wanted member does not, or an alarm is raised.
     Degraded,
     /// etcd accepts no writes.
     NoQuorum,
@@ -152,12 +152,18 @@ fn health(cluster: &EtcdCluster, voters: usize, members: &[MemberReport]) -> Hea
         // A linearizable read succeeds only with a quorum, whatever the lists say.
         let waits = |m: &MemberReport| matches!(m.role, Role::Learner | Role::Joining | Role::Paused);
         let complete = serving >= wanted && members.iter().all(|m| m.serves == Serves::Yes || waits(m));
-        if complete { Health::Healthy } else { Health::Degraded }
+        if complete && alarm(members).is_none() { Health::Healthy } else { Health::Degraded }
     } else if unknown > 0 && unknown >= quorum(voters) {
         Health::Unknown
     } else {
         Health::NoQuorum
     }
+}
+
+/// The name of an alarm that a member reports. etcd writes `memberID:1 alarm:NOSPACE`.
+pub(crate) fn alarm(members: &[MemberReport]) -> Option<&str> {
+    let errors = members.iter().filter_map(|m| m.etcd.as_ref()).flat_map(|etcd| &etcd.errors);
+    errors.flat_map(|error| error.split_whitespace()).find_map(|word| word.strip_prefix("alarm:"))
 }
 
 fn condition(condition: &Condition) -> ConditionReport {

@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 
 use super::units::size;
 use crate::connect::Observation;
-use crate::report::{ClusterReport, Health, MemberReport, Role, Serves};
+use crate::report::{self, ClusterReport, Health, MemberReport, Role, Serves};
 
 /// How tables are drawn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -67,9 +67,11 @@ fn serves(member: &MemberReport) -> Cell {
 /// The cluster's health in one line.
 fn headline(report: &ClusterReport) -> String {
     let ClusterReport { namespace, name, serving, replicas, .. } = report;
+    let alarm =
+        report::alarm(&report.members).map(|alarm| format!("has a {alarm} alarm and accepts no writes"));
     let how = match report.health {
         Health::Healthy => "is healthy",
-        Health::Degraded => "is degraded",
+        Health::Degraded => alarm.as_deref().unwrap_or("is degraded"),
         Health::NoQuorum => "has no quorum and accepts no writes",
         Health::Paused => return format!("{namespace}/{name} is scaled to zero"),
         Health::Unknown => "is unreachable from here",

@@ -30,6 +30,19 @@ fn every_table_of_a_cluster_with_a_member_that_crashes() {
 }
 
 #[test]
+fn a_cluster_with_an_alarm_is_not_healthy_although_every_member_serves() {
+    for alarm in ["NOSPACE", "CORRUPT"] {
+        let mut observed = healthy();
+        let probe = observed.probes.get_mut(MEMBERS[1]).unwrap();
+        probe.status.as_mut().unwrap().errors = vec![format!("memberID:10 alarm:{alarm} ")];
+        let report = ClusterReport::of(&observed);
+        assert_eq!(report.health, Health::Degraded);
+        let wanted = format!("demo/db has a {alarm} alarm and accepts no writes: 3 members serve, 3 wanted");
+        assert_eq!(status(&report, Style::default()).lines().next(), Some(wanted.as_str()));
+    }
+}
+
+#[test]
 fn colours_are_there_only_when_they_are_wanted() {
     let report = ClusterReport::of(&healthy());
     assert!(!status(&report, Style::default()).contains('\x1b'));
