@@ -127,6 +127,16 @@ impl ApiFailure {
         ))
     }
 
+    /// The failure of an eviction in this namespace, with advice if several PDBs select the Pod.
+    pub(crate) fn of_eviction(self, namespace: &str) -> Self {
+        match self {
+            Self::Forbidden(message) if message.contains(SEVERAL_PDBS) => Self::Forbidden(format!(
+                "{message}. Delete the PDB that the EtcdCluster does not own, or exclude the members from its selector: kubectl describe pdb -n {namespace}"
+            )),
+            other => other,
+        }
+    }
+
     /// The delay that the API server asked for before the next attempt, or zero.
     pub fn retry_after(&self) -> Duration {
         match self {
@@ -165,9 +175,6 @@ fn advice(message: &str) -> &'static str {
     match message {
         "Unauthorized" => ". Check the token of the operator's service account",
         _ if by_rbac => ". The operator's RBAC role lacks this permission. Apply the roles of this release",
-        _ if message.contains(SEVERAL_PDBS) => {
-            ". Delete the PDB that the EtcdCluster does not own, or exclude the members from its selector: kubectl describe pdb"
-        }
         _ => "",
     }
 }
@@ -250,6 +257,17 @@ mod tests {
         {
             assert_eq!(failure(code, reason, message), ApiFailure::Forbidden(message.into()), "{code}");
         }
+    }
+
+    #[test]
+    fn the_advice_about_a_second_pdb_names_the_namespace() {
+        let message = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
+        let told = failure(500, "", message).of_eviction("ns").to_string();
+        assert!(
+            told.contains("support. Delete the PDB") && told.ends_with("kubectl describe pdb -n ns"),
+            "{told}"
+        );
+        assert_eq!(write(403, "Forbidden").of_eviction("ns"), write(403, "Forbidden"));
     }
 
     #[test]
