@@ -21,6 +21,7 @@ use etcd_operator_core::{
     record::{ClusterRecord, MemberRecord},
     situation::{
         ClusterSituation, FailedPods, MemberFacts, MemberSituation, ObservedList, Owner, RemovalCheck,
+        RestartMethod,
     },
     spec::{Blueprint, Drift, Target},
     status::report,
@@ -131,10 +132,13 @@ fn facts(n: u64) -> MemberFacts {
         last_exit: None,
         made_from: 1,
         restore: None,
+        quota: None,
     };
     MemberFacts {
         member: view,
         peers: None,
+        serving_since: Some(Time(0)),
+        receiving: false,
         pod: Presence::Present(pod),
         pvc: Presence::Present(PvcView {
             uid: pvc,
@@ -163,7 +167,7 @@ fn facts(n: u64) -> MemberFacts {
 
 fn cluster_of(voters: u64) -> ClusterSituation {
     let replicas = usize::try_from(voters).unwrap_or(usize::MAX);
-    let target = Target { replicas, template: "template".into(), blueprint: Blueprint::default() };
+    let target = Target { replicas, blueprint: Blueprint::default() };
     ClusterSituation {
         now: NOW,
         held: Default::default(),
@@ -184,9 +188,10 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             paused: false,
             refused: vec![],
             replicas,
-            template: target.template.clone(),
             blueprint: Blueprint::default(),
-            storage_edit: None,
+            has_quota: false,
+            min_ready: Duration::from_secs(10),
+            restores: false,
             rolls: true,
             recover_from: None,
             in_place: None,
@@ -194,7 +199,6 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             mtls_acknowledgement: None,
             pre_upgrade_snapshot: None,
             allowed_downgrade: None,
-            snapshot_count: None,
             warnings: vec![],
             unretained: None,
             from_snapshot: false,
@@ -205,6 +209,9 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             recorded: ClusterRecord {
                 cluster_id: Some(CLUSTER),
                 target: Some(target),
+                derived: Default::default(),
+                last_good: None,
+                broken_links: vec![],
                 progress_deadline: None,
                 drift: Some(Drift::Rolled),
                 volume_replacement: None,
@@ -245,12 +252,9 @@ fn member_of(voters: u64) -> MemberSituation {
         departure: RemovalCheck::Hold(Reason::InProgress),
         removed: false,
         pdb_covers_label: true,
-        eviction_refused: false,
-        restarts_while_down: false,
-        has_obsolete_permit: false,
-        grows_first: false,
+        restart: RestartMethod::Evict,
         from_snapshot: false,
-        needs_peers: false,
+        awaited: false,
         has_stale_certificates: false,
     }
 }

@@ -94,6 +94,8 @@ fn a_cluster_is_current_only_when_it_matches_its_spec() {
             FAILED,
         ),
         ("Progressing=False/StorageChangeRefused", FAILED),
+        ("Progressing=False/QuotaChangeRefused", FAILED),
+        ("Progressing=False/RolledBack", FAILED),
         ("Progressing=False/DeadlineExceeded", FAILED),
         ("Progressing=False/VersionStepRefused", FAILED),
         ("Progressing=False/InvalidSpec Degraded=True/InvalidSpec", FAILED),

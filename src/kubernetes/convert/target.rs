@@ -53,7 +53,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
         [Some(&spec), observed.as_ref(), good.as_ref()].into_iter().flatten().collect();
     status.observed = record.target.as_ref().map(|target| {
         let replicas = i32::try_from(target.replicas).unwrap_or(i32::MAX);
-        ObservedClusterSpec { replicas, ..spelled(&target.blueprint, &spec, &sources) }
+        ObservedClusterSpec { replicas, ..spelled(&target.blueprint, record.derived, &spec, &sources) }
     });
     status.last_good = record.last_good.as_deref().map(|last| LastGoodStatus {
         spec: good.clone().or_else(|| observed.clone()).unwrap_or_else(|| spec.clone()),
@@ -79,6 +79,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
 /// The blueprint as a spec. Core compares normalized texts, so each such part is copied from the first source that has it.
 fn spelled(
     blueprint: &Blueprint,
+    derived: Derived,
     spec: &ObservedClusterSpec,
     sources: &[&ObservedClusterSpec],
 ) -> ObservedClusterSpec {
@@ -109,7 +110,8 @@ fn spelled(
         None => Some(signed(blueprint.quota)).filter(|_| blueprint.quota != DEFAULT_QUOTA),
     };
     let options = EtcdOptions {
-        quota_backend_bytes: quota,
+        // A derived quota is named even if it equals etcd's default.
+        quota_backend_bytes: quota.or(derived.quota.filter(|quota| *quota == blueprint.quota).map(signed)),
         snapshot_count: blueprint.snapshot_count.map(signed),
         ..spelled.options.clone().unwrap_or_default()
     };
@@ -120,4 +122,254 @@ fn spelled(
 fn quantity(size: u64) -> Quantity {
     let unit = [(30, "Gi"), (20, "Mi")].into_iter().find(|(shift, _)| size.is_multiple_of(1 << shift));
     Quantity(unit.map_or_else(|| size.to_string(), |(shift, unit)| format!("{}{unit}", size >> shift)))
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_operator_core::{record::VolumeReplacement, spec::Target};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::{client::patch, convert::observed};
+
+    const MIB: u64 = 1 << 20;
+
+    fn edited(cluster: &EtcdCluster, change: &Value) -> EtcdCluster {
+        let mut object = json!(cluster);
+        json_patch::merge(&mut object, change);
+        serde_json::from_value(object).unwrap()
+    }
+
+    fn cluster(spec: Value) -> EtcdCluster {
+        let plain =
+            json!({"metadata": {"namespace": "ns", "name": "db", "uid": "u"}, "spec": {"version": "3.6.16"}});
+        edited(&serde_json::from_value(plain).unwrap(), &json!({ "spec": spec }))
+    }
+
+    /// The record of a core that accepts the whole spec and derives nothing.
+    fn accepting(cluster: &EtcdCluster) -> ClusterRecord {
+        let view = observed::cluster(cluster);
+        let target = Some(Target { replicas: view.replicas, blueprint: view.blueprint });
+        ClusterRecord { target, ..view.recorded }
+    }
+
+    fn blueprint(record: &mut ClusterRecord) -> &mut Blueprint {
+        &mut record.target.as_mut().unwrap().blueprint
+    }
+
+    /// The patch that this record needs. None if there is nothing to write.
+    fn change(cluster: &EtcdCluster, record: &ClusterRecord) -> Option<Value> {
+        let mut status = cluster.status_or_default();
+        write(cluster, record, &mut status);
+        patch::diff_of(cluster.status.as_ref(), &status).unwrap()
+    }
+
+    /// The cluster after the patch. The record must read back, and must need no second write.
+    #[track_caller]
+    fn written(cluster: &EtcdCluster, record: &ClusterRecord) -> EtcdCluster {
+        let status = change(cluster, record).unwrap_or_else(|| json!({}));
+        let after = edited(cluster, &json!({ "status": status }));
+        assert_eq!(&observed::cluster_record(&after), record);
+        assert_eq!(change(&after, record), None);
+        after
+    }
+
+    /// A cluster whose target is its spec.
+    fn settled(spec: Value) -> EtcdCluster {
+        let cluster = cluster(spec);
+        written(&cluster, &accepting(&cluster))
+    }
+
+    fn status(cluster: &EtcdCluster) -> Value {
+        json!(cluster.status)
+    }
+
+    fn old_spec() -> Value {
+        json!({"version": "3.5.26", "storage": {"size": "4096Mi", "storageClassName": "slow"},
+        "resources": {"limits": {"memory": "2048Mi"}}, "additionalMetadata": {"labels": {"team": "blue"}},
+        "options": {"quotaBackendBytes": 0, "snapshotCount": 5000, "maxWals": 3}})
+    }
+
+    /// Differs from [`old_spec`] in every part.
+    fn new_spec() -> Value {
+        json!({"replicas": 5, "version": "3.6.16", "storage": {"size": "2048Mi", "storageClassName": "fast"},
+        "resources": {"limits": {"memory": "1024Mi"}}, "additionalMetadata": {"labels": {"team": "red"}},
+        "options": {"quotaBackendBytes": 500_000_000, "snapshotCount": 100, "maxWals": 4, "maxRequestBytes": 2_000_000}})
+    }
+
+    #[test]
+    fn each_part_of_the_target_is_held_or_accepted_whatever_the_other_parts_are() {
+        let holds: [fn(&mut Blueprint, &Blueprint); 7] = [
+            |next, old| next.version = old.version,
+            |next, old| next.size = old.size,
+            |next, old| next.class.clone_from(&old.class),
+            |next, old| (next.pod, next.wal, next.max_request) = (old.pod.clone(), old.wal, old.max_request),
+            |next, old| next.metadata.clone_from(&old.metadata),
+            |next, old| next.quota = old.quota,
+            |next, old| next.snapshot_count = old.snapshot_count,
+        ];
+        let before = settled(old_spec());
+        let old = observed::cluster(&before).blueprint;
+        let cluster = edited(&before, &json!({ "spec": new_spec() }));
+        for held in 0..1 << holds.len() {
+            let mut record = accepting(&cluster);
+            let chosen = holds.iter().enumerate().filter(|(n, _)| held & (1 << n) != 0);
+            chosen.for_each(|(_, hold)| hold(blueprint(&mut record), &old));
+            written(&cluster, &record);
+        }
+    }
+
+    #[test]
+    fn an_accepted_part_has_the_spelling_of_the_spec_and_a_held_part_keeps_its_own() {
+        let before = settled(old_spec());
+        assert_eq!(status(&before)["observed"], json!(ObservedClusterSpec::from(&before.spec)));
+        let cluster = edited(&before, &json!({ "spec": new_spec() }));
+        let (old, mut record) = (observed::cluster(&before).blueprint, accepting(&cluster));
+        (blueprint(&mut record).size, blueprint(&mut record).quota) = (old.size, old.quota);
+        let target = &status(&written(&cluster, &record))["observed"];
+        assert_eq!(target["resources"]["limits"]["memory"], "1024Mi");
+        assert_eq!(target["storage"]["size"], "4096Mi");
+        assert_eq!(target["options"]["quotaBackendBytes"], 0);
+    }
+
+    #[test]
+    fn values_that_no_spec_has_named_become_the_target_too() {
+        let cluster = settled(json!({}));
+        for (size, text) in [(8 << 30, "8Gi"), (1_500 * MIB, "1500Mi"), (2_000_000_001, "2000000001")] {
+            let mut record = accepting(&cluster);
+            let next = blueprint(&mut record);
+            (next.size, next.version) = (Some(size), "3.5.26".parse().ok());
+            let target = &status(&written(&cluster, &record))["observed"];
+            assert_eq!((&target["storage"]["size"], &target["version"]), (&json!(text), &json!("3.5.26")));
+        }
+    }
+
+    #[test]
+    fn derived_settings_are_recorded_as_options_and_leave_none_behind() {
+        let cluster = settled(json!({}));
+        let plain = accepting(&cluster);
+        let mut record = ClusterRecord {
+            derived: Derived { quota: Some(204 * MIB), snapshot_count: Some(170) },
+            ..plain.clone()
+        };
+        (blueprint(&mut record).quota, blueprint(&mut record).snapshot_count) = (204 * MIB, Some(170));
+        let derived = written(&cluster, &record);
+        let said = status(&derived);
+        assert_eq!(
+            said["observed"]["options"],
+            json!({"quotaBackendBytes": 204 * MIB, "snapshotCount": 170})
+        );
+        assert_eq!(
+            (&said["derivedQuotaBytes"], &said["derivedSnapshotCount"]),
+            (&json!(204 * MIB), &json!(170))
+        );
+        assert_eq!(written(&derived, &plain).status, cluster.status);
+    }
+
+    #[test]
+    fn the_last_good_spec_outlives_further_edits_and_becomes_the_target_again() {
+        let before = settled(old_spec());
+        let (good, spelling) = (observed::cluster(&before).blueprint, status(&before)["observed"].clone());
+        let last_good = LastGood { blueprint: good.clone(), failing: Vec::new(), rollback: None };
+        let mut cluster = before;
+        for spec in [new_spec(), json!({"resources": {"limits": {"memory": "1Mi"}}})] {
+            cluster = edited(&cluster, &json!({ "spec": spec }));
+            let record =
+                ClusterRecord { last_good: Some(Box::new(last_good.clone())), ..accepting(&cluster) };
+            cluster = written(&cluster, &record);
+            assert_eq!(status(&cluster)["lastGood"], json!({ "spec": spelling }));
+        }
+
+        let rollback = Rollback {
+            generation: 7,
+            restart: Some("today".into()),
+            member: "db-a".into(),
+            why: "out of memory".into(),
+        };
+        let failed = LastGood { failing: vec!["db-b".into()], rollback: Some(rollback), ..last_good };
+        let mut record = ClusterRecord { last_good: Some(Box::new(failed)), ..accepting(&cluster) };
+        let next = blueprint(&mut record);
+        (next.pod, next.wal, next.max_request, next.version) =
+            (good.pod, good.wal, good.max_request, good.version);
+        let cluster = written(&cluster, &record);
+        let target = &status(&cluster)["observed"];
+        assert_eq!(
+            (&target["resources"], &target["version"]),
+            (&spelling["resources"], &spelling["version"])
+        );
+        assert_eq!(
+            target["options"],
+            json!({"quotaBackendBytes": 500_000_000, "snapshotCount": 100, "maxWals": 3})
+        );
+
+        let over = written(&cluster, &ClusterRecord { last_good: None, ..record });
+        assert_eq!(status(&over).get("lastGood"), None);
+    }
+
+    #[test]
+    fn broken_links_and_a_volume_replacement_are_recorded_until_they_are_over() {
+        let cluster = settled(json!({}));
+        let link = |from: &str, to: &str| BrokenLink { from: from.into(), to: to.into() };
+        let record = ClusterRecord {
+            broken_links: vec![link("db-a", "db-b"), link("db-c", "db-a")],
+            volume_replacement: Some(VolumeReplacement {
+                size: 1 << 30,
+                class: Some("fast".into()),
+                smaller: true,
+            }),
+            ..accepting(&cluster)
+        };
+        let troubled = written(&cluster, &record);
+        assert_eq!(status(&troubled)["brokenLinks"][1], json!({"from": "db-c", "to": "db-a"}));
+        assert_eq!(written(&troubled, &accepting(&cluster)).status, cluster.status);
+    }
+
+    #[test]
+    fn an_adoption_drops_the_target() {
+        let cluster = settled(old_spec());
+        assert_eq!(status(&written(&cluster, &ClusterRecord::default())).get("observed"), None);
+    }
+
+    #[test]
+    fn a_crd_that_prunes_the_new_fields_causes_no_further_write() {
+        let before = settled(old_spec());
+        let cluster = edited(&before, &json!({ "spec": new_spec() }));
+        let good =
+            LastGood { blueprint: observed::cluster(&before).blueprint, failing: Vec::new(), rollback: None };
+        let record = ClusterRecord {
+            derived: Derived { quota: Some(204 * MIB), snapshot_count: Some(170) },
+            last_good: Some(Box::new(good)),
+            broken_links: vec![BrokenLink { from: "db-a".into(), to: "db-b".into() }],
+            ..accepting(&cluster)
+        };
+        let pruning =
+            json!({"status": {"derivedSnapshotCount": null, "lastGood": null, "brokenLinks": null}});
+        let pruned = edited(&written(&cluster, &record), &pruning);
+        let read = observed::cluster_record(&pruned);
+        assert_eq!((&read.target, read.derived.quota), (&record.target, record.derived.quota));
+        assert_eq!(change(&pruned, &read), None);
+    }
+
+    #[test]
+    fn a_status_of_the_previous_release_is_not_written_again() {
+        let tls = json!({"peerSecretRef": {"name": "db-peer-copy-a"}});
+        let derived = |quota: u64| json!({"derivedQuotaBytes": quota, "observed": {"options": {"quotaBackendBytes": quota}}});
+        let cases = [
+            (json!({}), json!({})),
+            (json!({}), derived(204 * MIB)),
+            // The derived quota has risen to etcd's default.
+            (json!({"storage": {"size": "10Gi"}}), derived(DEFAULT_QUOTA)),
+            (old_spec(), json!({})),
+            (json!({"tls": {"peer": {"selfSigned": {}}}}), json!({"observed": {"tls": tls}})),
+            // A shrink that was refused.
+            (json!({}), json!({"observed": {"storage": {"size": "8192Mi"}}})),
+        ];
+        for (spec, more) in cases {
+            let cluster = cluster(spec);
+            let cluster =
+                edited(&cluster, &json!({"status": {"observed": ObservedClusterSpec::from(&cluster.spec)}}));
+            let cluster = edited(&cluster, &json!({ "status": more }));
+            assert_eq!(change(&cluster, &observed::cluster_record(&cluster)), None, "{more}");
+        }
+    }
 }

@@ -143,7 +143,12 @@ fn each_minor_starts_with_our_command_line_and_serves_both_families() {
         let [client, _, metrics] = member.ports;
         let families: &[&str] = if ipv6 { &["127.0.0.1", "::1"] } else { &["127.0.0.1"] };
         for ip in families {
-            for (port, path) in [(metrics, "/livez"), (metrics, "/readyz"), (client, "/health")] {
+            for (port, path) in [
+                (metrics, "/livez"),
+                (metrics, "/livez?exclude=serializable_read"),
+                (metrics, "/readyz"),
+                (client, "/health"),
+            ] {
                 let line = get(ip, port, path);
                 assert!(line.as_ref().is_some_and(|l| l.contains("200")), "{version} {ip} {path}: {line:?}");
             }

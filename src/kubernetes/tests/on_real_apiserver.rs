@@ -367,7 +367,7 @@ async fn a_status_comes_back_as_it_was_written_and_is_not_written_again() {
     assert_eq!(patch::diff_of(written.status.as_ref(), &status).unwrap(), None);
     let seen = observed::cluster(&written);
     let recorded = seen.recorded.target.unwrap();
-    assert_eq!((recorded.replicas, recorded.template), (seen.replicas, seen.template));
+    assert_eq!((recorded.replicas, recorded.blueprint), (seen.replicas, seen.blueprint));
     // What is gone is taken away, not left behind.
     let mut less = written.status_or_default();
     less.progress_deadline = None;

@@ -21,8 +21,12 @@ fn retains() -> Value {
 }
 
 fn member_of(cluster: &EtcdCluster, seed: bool) -> EtcdMember {
-    let mut member =
-        resources::member(cluster, &cluster.target(), NewMember { name: "db-x7k2p", seed }).unwrap();
+    let mut member = resources::member(
+        cluster,
+        &ObservedClusterSpec::from(&cluster.spec),
+        NewMember { name: "db-x7k2p", seed },
+    )
+    .unwrap();
     member.metadata.uid = Some("member".into());
     member
 }
@@ -79,8 +83,7 @@ fn a_member_is_built_again_from_its_pvc_with_its_address_its_data_and_its_quota(
             .collect::<Vec<_>>()
     );
     assert_eq!((again.spec.version.as_str(), owners_of(&again.metadata)), ("3.6.4", vec!["new"]));
-    assert_eq!(quota(&[Arc::new(again)]), Some(8_000_000_000));
-    assert_eq!(quota(&[Arc::new(member_of(&formed("old", json!({})), false))]), None, "etcd's default stays");
+    assert_eq!(again.spec.options.unwrap().quota_backend_bytes, Some(8_000_000_000));
 }
 
 #[test]
@@ -116,7 +119,11 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
         ["member", "c"],
         "it has no data yet"
     );
-    assert_eq!(retaining.target(), deletes.target(), "no member follows it");
+    assert_eq!(
+        ObservedClusterSpec::from(&retaining.spec),
+        ObservedClusterSpec::from(&deletes.spec),
+        "no member follows it"
+    );
 
     let kept = ObjectMeta { owner_references: None, ..owned };
     assert!(!owners::is_of_member(&kept, &member));
@@ -205,15 +212,13 @@ fn the_survivor_is_adopted_while_its_volume_is_still_to_be_rewritten() {
 }
 
 #[test]
-fn a_smaller_size_in_the_adopting_manifest_is_an_edit_that_waits_for_the_check() {
-    let old = formed("old", json!({"storage": {"size": "8Gi"}}));
+fn an_adopted_member_keeps_the_size_quota_and_snapshot_count_of_its_volume() {
+    let options = json!({"quotaBackendBytes": 3_000_000_000_i64, "snapshotCount": 170});
+    let old = formed("old", json!({"storage": {"size": "8Gi"}, "options": options}));
     let before = member_of(&old, false);
     let pvc = PersistentVolumeClaim { metadata: pvc_of(&before, &old), ..resources::pvc(&before).unwrap() };
     let left =
         Leftovers { pvc: Some(CacheEntry::decoded(Arc::new(pvc))), ..restored(&ObjectMeta::default()) };
-    let mut new = formed("new", json!({}));
-    let members = [Arc::new(member(&left, None, &new).unwrap())];
-    assert_eq!(former_target(&old, &members), None);
-    new.status.as_mut().unwrap().observed = former_target(&cluster("new", json!({})), &members);
-    assert_eq!((new.target().storage.size.0.as_str(), new.storage_edit().is_some()), ("8Gi", true));
+    let adopted = member(&left, None, &formed("new", json!({}))).unwrap().spec;
+    assert_eq!((adopted.storage.size.0.as_str(), json!(adopted.options)), ("8Gi", options));
 }

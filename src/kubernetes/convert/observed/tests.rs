@@ -82,11 +82,11 @@ fn decorated(count: usize) -> EtcdCluster {
 fn a_spec_that_is_larger_than_anyone_needs_is_refused_and_kept_once() {
     let generous = cluster(&decorated(200));
     assert_eq!(generous.refused, []);
-    assert!(generous.template.len() > 10_000);
+    assert!(generous.blueprint.pod.len() + generous.blueprint.metadata.len() > 10_000);
     let view = cluster(&decorated(2_000));
     assert_eq!(view.refused.iter().map(|r| r.field.as_str()).collect::<Vec<_>>(), ["spec"]);
     assert!(view.refused[0].why.contains("64 KiB"), "{}", view.refused[0].why);
-    assert_eq!((view.template, view.blueprint), (String::new(), Default::default()));
+    assert_eq!(view.blueprint, Blueprint::default());
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn the_recorded_target_equals_the_spec_that_it_was_taken_from() {
     object.status = serde_json::from_value(serde_json::to_value(status).unwrap()).unwrap();
     let view = cluster(&object);
     let target = view.recorded.target.unwrap();
-    assert_eq!((target.replicas, target.template), (view.replicas, view.template));
+    assert_eq!((target.replicas, target.blueprint), (view.replicas, view.blueprint));
 }
 
 #[test]
@@ -440,7 +440,10 @@ fn the_update_strategy_is_seen_and_no_part_of_what_members_are_made_from() {
     let of = |spec: Value| cluster(&cluster_object(json!({ "spec": spec })));
     let (plain, by_hand) = (of(json!({})), of(json!({"updateStrategy": {"type": "OnDelete"}})));
     assert!(plain.rolls && !by_hand.rolls);
-    assert_eq!(plain.template, by_hand.template);
+    assert_eq!(plain.blueprint, by_hand.blueprint);
+    let slow = of(json!({"updateStrategy": {"minReadySeconds": 120}}));
+    assert_eq!((plain.min_ready.as_secs(), slow.min_ready.as_secs()), (10, 120));
+    assert_eq!(plain.blueprint, slow.blueprint);
 }
 
 #[test]

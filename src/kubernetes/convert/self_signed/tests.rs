@@ -2,7 +2,10 @@ use etcd_operator_core::certificates::Source;
 use serde_json::json;
 
 use super::*;
-use crate::convert::tls;
+use crate::convert::{
+    peer_sans::{self, SanMatch},
+    tls,
+};
 
 const HOUR: u64 = 3600;
 
@@ -116,6 +119,14 @@ fn a_secret_that_is_not_the_clusters_is_neither_used_nor_signed_into() {
     );
 }
 
+/// Whether etcd accepts the peer certificate from members in this cluster domain.
+fn peers_match(world: &World, domain: &str) -> bool {
+    let tls = tls::view(&world.cluster, |name| world.get(name));
+    let Source::Usable(peer) = tls.peer.unwrap().source else { panic!("there is no peer certificate") };
+    let names: Vec<String> = peer.names.into_iter().collect();
+    peer_sans::check(&names, "db", "ns", Some(domain)) == SanMatch::Yes
+}
+
 #[test]
 fn another_cluster_domain_has_certificates_signed_again_by_the_same_ca() {
     let mut world = World::new();
@@ -124,7 +135,7 @@ fn another_cluster_domain_has_certificates_signed_again_by_the_same_ca() {
     assert_eq!(world.settle(9_000 * HOUR), 2, "the operator's own names no host");
     world.settings.cluster_domain = "k8s.example.org".into();
     assert_eq!(world.settle(9_000 * HOUR), 2, "etcd compares wildcards by case");
-    assert_eq!(tls::peer_lacks(&world.cluster, "k8s.example.org", |name| world.get(name)), None);
+    assert!(peers_match(&world, "k8s.example.org"));
 }
 
 #[test]
@@ -133,8 +144,7 @@ fn a_new_certificate_also_works_in_the_domain_of_the_resolver() {
     world.settings.resolver_domain = Some("cozy.local".into());
     world.settle(9_000 * HOUR);
     for (domain, works) in [("cluster.local", true), ("cozy.local", true), ("x.test", false)] {
-        let lacks = tls::peer_lacks(&world.cluster, domain, |name| world.get(name));
-        assert_eq!(lacks.is_none(), works, "{domain}");
+        assert_eq!(peers_match(&world, domain), works, "{domain}");
     }
     world.settings.resolver_domain = Some("x.test".into());
     assert_eq!(world.settle(9_001 * HOUR), 0, "new SANs would restart a member");

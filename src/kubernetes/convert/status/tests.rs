@@ -4,7 +4,7 @@ use etcd_operator_api::EtcdClusterSpec;
 use etcd_operator_core::{
     condition::ConditionStatus,
     ids::ClusterId,
-    record::{ClusterRecord, MemberRecord, VolumeReplacement},
+    record::{ClusterRecord, MemberRecord},
     situation::FailedPods,
     spec::Target,
     view::Presence,
@@ -24,7 +24,7 @@ fn object() -> EtcdCluster {
 
 fn target_of(object: &EtcdCluster) -> Target {
     let view = observed::cluster(object);
-    Target { replicas: view.replicas, template: view.template, blueprint: view.blueprint }
+    Target { replicas: view.replicas, blueprint: view.blueprint }
 }
 
 fn said(verdict: ConditionStatus, reason: Reason, message: &str) -> Condition {
@@ -44,7 +44,7 @@ fn report(object: &EtcdCluster) -> Report {
         broken_members: 1,
         leader: Some("db-x7k2p".into()),
         db_size: Some(1_000),
-        room_to_fill: None,
+        accepted: true,
         certificates: Default::default(),
         auth_enabled: false,
         users: None,
@@ -207,7 +207,7 @@ fn conditions_and_fields_of_others_stay() {
 }
 
 #[test]
-fn a_report_that_was_made_before_an_edit_does_not_make_the_new_generation_ready() {
+fn a_cluster_is_ready_only_when_its_whole_spec_is_accepted_and_its_users_are_compared() {
     let mut object = object();
     let mut settled = Report {
         progressing: said(ConditionStatus::False, Reason::Reconciled, ""),
@@ -218,10 +218,8 @@ fn a_report_that_was_made_before_an_edit_does_not_make_the_new_generation_ready(
         conditions::is_true(&cluster(object, report, Time(0)).conditions, conditions::READY)
     };
     assert!(is_ready(&object, &settled));
-    object.spec.replicas = 5;
-    assert!(!is_ready(&object, &settled));
+    assert!(!is_ready(&object, &Report { accepted: false, ..settled.clone() }));
 
-    settled.record.target = Some(target_of(&object));
     object.spec.auth = serde_json::from_value(json!({"enabled": true, "users": []})).unwrap();
     settled.users = Some(said(ConditionStatus::Unknown, Reason::NotKnownYet, ""));
     assert!(!is_ready(&object, &settled), "etcd's users have not been compared");
@@ -262,6 +260,8 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
     member.recorded = recorded;
     MemberFacts {
         peers: None,
+        serving_since: None,
+        receiving: false,
         member,
         pod: Presence::Unknown,
         pvc: Presence::Unknown,
@@ -381,159 +381,12 @@ fn while_a_snapshot_comes_first_the_rest_of_the_spec_is_taken_up_with_the_former
     object.status = Some(cluster(&object, &report(&object), Time(0)));
     (object.spec.version, object.spec.replicas) = ("3.6.16".into(), 5);
     let mut report = report(&object);
-    report.record.target = Some(spec_diff::target(&upgrade::meanwhile(&object)));
+    report.record.target.as_mut().unwrap().blueprint.version = "3.5.26".parse().ok();
     report.record.upgrade_waits_since = Some(Time(7_000));
     let status = cluster(&object, &report, Time(0));
     assert_eq!(status.upgrade_waits_since, Some(to_api(Time(7_000))));
     let observed = status.observed.unwrap();
     assert_eq!((observed.version.as_str(), observed.replicas), ("3.5.26", 5));
-}
-
-#[test]
-fn the_derived_quota_is_recorded_with_the_target_and_rises_only_when_the_volumes_have_room_that_is_needed() {
-    let mut object = object();
-    let mib = |object: &mut EtcdCluster, room_to_fill: Option<u64>| {
-        // The second write has the target that follows from the first.
-        for _ in 0..2 {
-            object.status = Some(cluster(object, &Report { room_to_fill, ..report(object) }, Time(0)));
-        }
-        observed::cluster(object).recorded.target.unwrap().blueprint.quota >> 20
-    };
-    let first = cluster(&object, &report(&object), Time(0));
-    assert_eq!(mib(&mut object, None), 204);
-    assert_eq!(object.status, Some(first), "one write is enough");
-    object.spec.storage.size.0 = "10Gi".into();
-    for (room, quota) in [(None, 204), (Some(1), 204), (Some(4), 1587), (Some(1), 1587), (Some(10), 2048)] {
-        assert_eq!(mib(&mut object, room.map(|gib: u64| gib << 30)), quota, "{room:?}");
-    }
-    // The database may have outgrown the derived quota under one of the user's.
-    object.spec.options.get_or_insert_default().quota_backend_bytes = Some(3 << 30);
-    assert_eq!(mib(&mut object, None), 3072);
-    assert_eq!(object.status.unwrap().derived_quota_bytes, None);
-}
-
-/// A cluster that has formed with this spec, and whose spec is then edited.
-fn edited(spec: serde_json::Value, edit: serde_json::Value) -> EtcdCluster {
-    let patched = |object: &EtcdCluster, spec| {
-        let mut object = json!(object);
-        json_patch::merge(&mut object, &json!({ "spec": spec }));
-        serde_json::from_value::<EtcdCluster>(object).unwrap()
-    };
-    let mut object = patched(&object(), spec);
-    object.status = Some(cluster(&object, &report(&object), Time(0)));
-    patched(&object, edit)
-}
-
-/// GiB, class and MiB of quota in the target after some statuses. `smaller` is None while the edit is refused.
-fn target_after(object: &mut EtcdCluster, smaller: Option<bool>) -> (u64, Option<String>, u64) {
-    let edit = observed::cluster(object).storage_edit.unwrap();
-    let (size, class) = (edit.size.unwrap(), edit.class);
-    let accepted = smaller.map(|smaller| VolumeReplacement { size, class, smaller });
-    for _ in 0..3 {
-        let mut report = Report { room_to_fill: smaller.map(|_| 4 << 30), ..report(object) };
-        report.record.volume_replacement.clone_from(&accepted);
-        object.status = Some(cluster(object, &report, Time(0)));
-    }
-    let view = observed::cluster(object);
-    assert_eq!(
-        (view.storage_edit.is_some(), view.recorded.volume_replacement),
-        (smaller.is_none(), accepted)
-    );
-    let target = view.recorded.target.unwrap().blueprint;
-    (target.size.unwrap() >> 30, target.class, target.quota >> 20)
-}
-
-#[test]
-fn other_volumes_and_their_quota_become_the_target_only_when_they_are_accepted() {
-    let edit = json!({"replicas": 5, "storage": {"size": "2Gi", "storageClassName": "fast"}});
-    for (size, gib, quota) in [("4Gi", 4, 1587), ("10Gi", 10, 2048)] {
-        let mut object = edited(json!({"storage": {"size": size}}), edit.clone());
-        assert_eq!(observed::cluster(&object).storage_edit.unwrap().quota >> 20, 665);
-        assert_eq!(target_after(&mut object, None), (gib, None, quota));
-        assert_eq!(observed::cluster(&object).recorded.target.unwrap().replicas, 5, "all else goes on");
-        assert_eq!(target_after(&mut object, Some(true)), (2, Some("fast".into()), 665));
-        assert_eq!(observed::cluster(&object).warnings, []);
-    }
-    // A chart that computes the quota from the size.
-    let sized = |gib: u64| json!({"storage": {"size": gib << 30}, "options": {"quotaBackendBytes": gib * (900 << 20)}});
-    let mut object = edited(sized(4), sized(2));
-    assert_eq!(target_after(&mut object, None), (4, None, 3600));
-    assert_eq!(target_after(&mut object, Some(true)), (2, None, 1800));
-}
-
-#[test]
-fn the_derived_quota_does_not_rise_for_a_size_that_is_not_accepted() {
-    let object = edited(json!({}), json!({"storage": {"size": "4Gi", "storageClassName": "fast"}}));
-    let status = cluster(&object, &Report { room_to_fill: Some(4 << 30), ..report(&object) }, Time(0));
-    assert_eq!(status.derived_quota_bytes, Some(204 << 20));
-}
-
-#[test]
-fn a_shrink_whose_size_and_class_are_corrected_together_is_checked_with_the_larger_quota() {
-    let mut object = edited(json!({"storage": {"size": "4Gi"}}), json!({"storage": {"size": "1Gi"}}));
-    assert_eq!(target_after(&mut object, Some(true)), (1, None, 204));
-    (object.spec.storage.size.0, object.spec.storage.storage_class_name) =
-        ("2Gi".into(), Some("fast".into()));
-    assert_eq!(observed::cluster(&object).storage_edit.unwrap().quota >> 20, 665);
-    assert_eq!(target_after(&mut object, Some(true)), (2, Some("fast".into()), 665));
-}
-
-#[test]
-fn a_larger_tmpfs_needs_new_volumes() {
-    let sized = |size: &str| json!({"storage": {"medium": "Memory", "size": size}});
-    assert_eq!(target_after(&mut edited(sized("1Gi"), sized("2Gi")), Some(false)).0, 2);
-}
-
-#[test]
-fn a_size_that_no_volume_ever_had_is_taken_back_without_a_lower_quota() {
-    let mut object = edited(json!({"storage": {"size": "10Gi"}}), json!({"storage": {"size": "1Gi"}}));
-    assert_eq!(target_after(&mut object, Some(false)), (1, None, 2048));
-}
-
-#[test]
-fn a_cluster_that_has_not_formed_takes_other_volumes_at_once() {
-    let edit = json!({"storage": {"size": "1Gi", "storageClassName": "fast"}});
-    let mut object = edited(json!({"storage": {"size": "10Gi"}}), edit);
-    object.status.as_mut().unwrap().cluster_id = None;
-    let view = observed::cluster(&object);
-    assert_eq!(
-        (view.storage_edit, view.blueprint.class, view.blueprint.quota >> 20),
-        (None, Some("fast".into()), 204)
-    );
-}
-
-#[test]
-fn a_cluster_that_was_begun_with_etcds_default_quota_keeps_it() {
-    let mut object = object();
-    let observed = Some(ObservedClusterSpec::from(&object.spec));
-    object.status = Some(EtcdClusterStatus { observed: observed.clone(), ..Default::default() });
-    let status = cluster(&object, &Report { room_to_fill: Some(1 << 30), ..report(&object) }, Time(0));
-    assert_eq!((status.observed, status.derived_quota_bytes), (observed, None));
-}
-
-#[test]
-fn a_restore_in_place_ends_the_derived_quota_unless_it_is_cancelled() {
-    use etcd_operator_core::record::{InPlace, RestoreStage};
-
-    let mut object = object();
-    object.status = Some(cluster(&object, &report(&object), Time(0)));
-    let after = |stage, replaced_at| {
-        let mut report = report(&object);
-        report.record.in_place = Some(Box::new(InPlace {
-            replaces: ClusterId(0xab),
-            source: String::new(),
-            member: "db-x7k2p".into(),
-            stage,
-            since: Time(0),
-            revision: 1,
-            snapshot: None,
-            replaced: Vec::new(),
-            replaced_at,
-        }));
-        cluster(&object, &report, Time(0)).derived_quota_bytes
-    };
-    assert_eq!(after(RestoreStage::Cancelled, None), Some(204 << 20));
-    assert_eq!(after(RestoreStage::Growing, Some(Time(1))), None);
 }
 
 #[test]

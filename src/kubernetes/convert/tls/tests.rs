@@ -94,14 +94,6 @@ fn only_ports_that_the_annotation_names_may_lose_tls() {
 }
 
 #[test]
-fn a_peer_certificate_is_checked_against_the_cluster_domain() {
-    let secret = present(data(&ca(), &[MEMBERS, LONG], &[]), None);
-    let lacks = |domain: &str| peer_lacks(&peers(), domain, |_| secret.clone());
-    assert_eq!(lacks("cluster.local"), None);
-    assert_eq!(lacks("example.org").as_deref(), Some("db.ns.svc or *.db.ns.svc.example.org"));
-}
-
-#[test]
 fn capitals_matter_only_in_the_wildcard_that_etcd_compares_with_a_peers_reverse_name() {
     let with = |sans: &[&str]| source(&peers(), present(data(&ca(), sans, &[]), None));
     let refused = with(&[MEMBERS, "*.db.ns.svc.Cluster.Local"]);
@@ -116,7 +108,13 @@ fn cozystacks_certificates_need_no_cluster_domain() {
     let sans = ["db", "db.ns.svc", MEMBERS, "*.db-headless.ns.svc", "localhost", "127.0.0.1"];
     let secret = present(data(&ca(), &sans, &[Usage::ServerAuth, Usage::ClientAuth]), None);
     assert!(matches!(source(&peers(), secret.clone()), Source::Usable(_)));
-    assert_eq!(peer_lacks(&peers(), "cozy.local", |_| secret.clone()), None);
+    let mut tls = view(&peers(), |name| if name == "s" { secret.clone() } else { SecretState::Absent });
+    in_domain(
+        &mut tls,
+        &peers(),
+        &PodSettings { cluster_domain: "cozy.local".into(), ..PodSettings::default() },
+    );
+    assert_eq!(tls.peer_in_dns.len(), 1);
 }
 
 #[test]
@@ -127,37 +125,6 @@ fn the_wildcard_alone_is_enough_where_etcd_checks_no_address() {
     for cluster in [by_name, alone] {
         assert!(matches!(source(&cluster, present(data(&ca(), &[MEMBERS], &[]), None)), Source::Usable(_)));
     }
-}
-
-#[test]
-fn verify_peers_by_name_cannot_be_removed_while_the_certificate_needs_it() {
-    let (ca, option) = (ca(), json!({"verifyPeersByName": true}));
-    let secret = |sans: &[&str]| present(data(&ca, sans, &[]), Some("u"));
-    let mut cluster = peers();
-    cluster.spec.options = serde_json::from_value(option.clone()).unwrap();
-    let observed = json!({"replicas": 3, "version": "3.6.16", "storage": {}, "options": option,
-        "tls": {"peerSecretRef": {"name": "db-peer-copy-a"}}});
-    cluster.status = serde_json::from_value(json!({"observed": observed})).unwrap();
-    let settings = PodSettings { resolver_domain: Some("cozy.local".into()), ..PodSettings::default() };
-    assert_eq!(needs_by_name(&cluster, &settings, |_| secret(&[MEMBERS])), None);
-    cluster.spec.options = None;
-    let refusal = |san: &str| needs_by_name(&cluster, &settings, |_| secret(&[MEMBERS, san]));
-    for san in [
-        "localhost",
-        "*.db.ns.svc.x.org",
-        "db.ns.svc.x.org",
-        "*.db-headless.ns.svc.x.org",
-        "*.db.ns.svc.Cluster.Local",
-    ] {
-        assert!(refusal(san).unwrap().why.contains("the SAN db.ns.svc"), "{san}");
-    }
-    for san in
-        [LONG, "*.db.ns.svc.cozy.local", "db-headless.ns.svc", "DB.ns.svc.Cozy.local.", "etcd.example.org"]
-    {
-        assert_eq!(refusal(san), None, "{san}");
-    }
-    let guessed = PodSettings::default();
-    assert_eq!(needs_by_name(&cluster, &guessed, |_| secret(&[MEMBERS, "*.db.ns.svc.example.org"])), None);
 }
 
 #[test]

@@ -184,7 +184,6 @@ fn specs_are_equal_exactly_if_every_field_means_the_same_however_it_is_written()
         let mut others = meanings.clone();
         others[n] = (meanings[n] + random.random_range(1..fields[n].1.len())) % fields[n].1.len();
         let other = write(&mut random, &others);
-        assert_ne!(of(&one).template, of(&other).template, "{one}\n{other}");
         assert_ne!(of(&one).blueprint, of(&other).blueprint, "{one}\n{other}");
     }
 }
@@ -193,7 +192,7 @@ fn specs_are_equal_exactly_if_every_field_means_the_same_however_it_is_written()
 fn the_number_of_members_is_no_part_of_what_they_are_made_from() {
     let (three, five) = (of(&json!({})), of(&json!({"replicas": 5})));
     assert_eq!((three.replicas, five.replicas), (3, 5));
-    assert_eq!((three.template, three.blueprint), (five.template, five.blueprint));
+    assert_eq!(three.blueprint, five.blueprint);
 }
 
 #[test]
