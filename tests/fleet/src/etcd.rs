@@ -313,6 +313,21 @@ impl Etcd {
         }
     }
 
+    /// The member's metrics of its peers. Each peer that runs is active, and passes the checks of both probers every 30 s.
+    pub(crate) fn metrics(&self, seat: Seat, now: Instant) -> String {
+        let (cluster, own) = (&self.clusters[seat.cluster], seat.id);
+        let since = cluster.at(own).and_then(|m| m.since).unwrap_or(now);
+        let checks = 2 * (now.duration_since(since).as_secs() / 30 + 1);
+        let peers = cluster.members.iter().filter(|m| m.id != own).map(|m| {
+            let (peer, active) = (m.id, u8::from(m.since.is_some()));
+            format!(
+                "etcd_network_active_peers{{Local=\"{own:x}\",Remote=\"{peer:x}\"}} {active}\n\
+                 etcd_network_peer_round_trip_time_seconds_count{{To=\"{peer:x}\"}} {checks}\n"
+            )
+        });
+        peers.chain([format!("etcd_server_id{{server_id=\"{own:x}\"}} 1\n")]).collect()
+    }
+
     /// The members as this member knows them.
     pub(crate) fn members(&self, seat: Seat) -> Vec<Member> {
         self.clusters[seat.cluster].members.clone()

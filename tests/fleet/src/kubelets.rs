@@ -34,6 +34,7 @@ use crate::{nodes, print::print, start::start};
 const PODS: &str = "10.200.0.0/14";
 const FIRST: Ipv4Addr = Ipv4Addr::new(10, 200, 0, 1);
 const CLIENT_PORT: u16 = 2379;
+const METRICS_PORT: u16 = 2381;
 /// From a scheduled Pod to an etcd that answers, with the image on the node.
 const START: Duration = Duration::from_secs(1);
 /// From a deletion until the kubelet has seen etcd end. It lists its containers once a second.
@@ -221,12 +222,15 @@ impl Kubelets {
             Err(message) => return message.to_owned(),
         };
         let _running = Running(self.0.members.clone(), seat);
-        let listener = match TcpListener::bind((ip, CLIENT_PORT)).await {
-            Ok(listener) => listener,
+        let bound =
+            tokio::try_join!(TcpListener::bind((ip, CLIENT_PORT)), TcpListener::bind((ip, METRICS_PORT)));
+        let (listener, metrics) = match bound {
+            Ok(listeners) => listeners,
             Err(error) => return format!("listening at {ip}: {error}"),
         };
         tokio::select! {
             never = self.0.members.serve(listener, tls, self.0.routes.clone(), seat) => match never {},
+            never = self.0.members.serve_metrics(metrics, seat) => match never {},
             message = self.probe(pod, ip, restarts, seat) => message,
         }
     }

@@ -11,6 +11,7 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use rustls::HandshakeKind;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -123,6 +124,17 @@ impl Members {
         }
     }
 
+    /// Answers every HTTP request with the member's metrics, until it is dropped.
+    pub(crate) async fn serve_metrics(&self, listener: TcpListener, seat: Seat) -> Infallible {
+        loop {
+            if let Ok((stream, _)) = listener.accept().await {
+                let text = self.etcd().metrics(seat, Instant::now());
+                // A failed connection is the client's to report.
+                let _ = tokio::time::timeout(PATIENCE, respond(stream, &text)).await;
+            }
+        }
+    }
+
     async fn connection(self, stream: TcpStream, tls: Option<TlsAcceptor>, routes: Routes, seat: Seat) {
         self.0.connections.fetch_add(1, Ordering::Relaxed);
         let _open = Open(self.clone());
@@ -170,6 +182,14 @@ impl Members {
             raft_term: status.term,
         })
     }
+}
+
+async fn respond(stream: TcpStream, body: &str) -> std::io::Result<()> {
+    let mut request = BufReader::new(stream).lines();
+    while request.next_line().await?.is_some_and(|header| !header.is_empty()) {}
+    let response =
+        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
+    request.get_mut().write_all(response.as_bytes()).await
 }
 
 /// In the words and with the code of etcd 3.6.

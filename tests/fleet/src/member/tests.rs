@@ -112,3 +112,21 @@ async fn the_raft_index_moves_only_with_a_leader() {
     members.etcd().stop(second);
     assert_eq!(index_after_a_tick(), index_after_a_tick());
 }
+
+#[tokio::test]
+async fn the_metrics_show_a_peer_as_active_while_it_runs() {
+    use tokio::io::AsyncReadExt as _;
+
+    let Scene { members, first, second, .. } = Scene::new().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, own) = (listener.local_addr().unwrap(), members.clone());
+    tokio::spawn(async move { own.serve_metrics(listener, first).await });
+    let peer = members.etcd().status(second).unwrap().member;
+    for active in [1, 0] {
+        let (mut stream, mut text) = (TcpStream::connect(address).await.unwrap(), String::new());
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        stream.read_to_string(&mut text).await.unwrap();
+        assert!(text.contains(&format!("Remote=\"{peer:x}\"}} {active}\n")), "{text}");
+        members.etcd().stop(second);
+    }
+}
