@@ -44,6 +44,7 @@ values:
   .heartbeatIntervalMs: [1, 200]
   .electionTimeoutMs: [500, 50000]
   .quotaBackendBytes: [100000000, 0]
+  .minReadySeconds: [30, 0]
   .passwordSecretRef.name: &secrets [a, b, missing]
   .serverSecretRef.name: *secrets
   .operatorClientSecretRef.name: *secrets

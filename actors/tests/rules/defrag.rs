@@ -2,7 +2,7 @@
 
 use etcd_operator_core::kinds::defrag::{DefragView, MemberOutcome, Phase, Progress, Rule};
 
-use crate::world::{Fault, Outcome, World, millis, secs};
+use crate::world::{Fault, Outcome, World, secs};
 
 const ALL: Rule = Rule { min_free_space: 0, percent: 100, min_reclaim: 0 };
 
@@ -30,6 +30,7 @@ fn limit(world: &World) {
         world.at(|s| {
             let uid = s.truth.members.values().find(|m| m.view.name.0 == name).map(|m| m.key.uid.clone());
             s.edit_member(now, &uid.unwrap(), |m| m.view.blueprint.quota = 10_000);
+            s.edit_pod(now, &name, |p| p.view.quota = Some(10_000));
         });
     }
 }
@@ -167,7 +168,7 @@ async fn an_outage_at_any_step_of_a_defragmentation_loses_no_member_and_is_never
 }
 
 #[tokio::test(start_paused = true)]
-async fn free_space_is_given_back_and_the_alarm_ended_once_in_ten_minutes() {
+async fn free_space_is_given_back_and_the_alarm_ended_whenever_the_databases_have_room() {
     let world = World::with_formed(3).await;
     limit(&world);
     let ended = |w: &World| w.done().iter().filter(|done| done.verb == "EndAlarm").count();
@@ -178,21 +179,24 @@ async fn free_space_is_given_back_and_the_alarm_ended_once_in_ten_minutes() {
     assert_eq!((defragmented(&world).len(), ended(&world)), (0, 0));
     assert_eq!(world.degraded("c"), "NoSpaceAlarm");
     let recounts = world.done().iter().filter(|done| done.verb == "Recount").count();
-    assert!((2..=5).contains(&recounts), "{recounts} in two minutes");
+    assert!((18..=24).contains(&recounts), "{recounts} in two minutes, not one every five seconds");
     let quota = r#"cluster_db_quota_bytes{namespace="ns",etcd_cluster="c"} 10000"#;
     assert!(world.metrics().contains(quota), "{}", world.metrics());
     // Keys were deleted and their history compacted.
     fill(&world, 10_000, 4_000);
     world.until("the alarm is over", secs(120), |w| !w.at(|s| s.etcd.no_space)).await;
     assert_eq!(defragmented(&world).len(), 3);
-    world.at(|s| s.etcd.no_space = true);
-    world.run_for(secs(500)).await;
+    world.run_for(secs(20)).await;
     assert_eq!(ended(&world), 1);
-    world.until("it is ended again", secs(200), |w| ended(w) == 2).await;
-    world.run_for(millis(1)).await;
+    fill(&world, 10_000, 4_000);
     world.at(|s| s.etcd.no_space = true);
-    world.edit_cluster("c", |c| (c.template, c.blueprint.quota) = ("a larger quota".into(), 20_000));
-    world.until("a larger quota ends the cooldown", secs(200), |w| ended(w) == 3).await;
+    world.until("it is ended again", secs(120), |w| ended(w) == 2).await;
+    fill(&world, 10_000, 9_500);
+    world.at(|s| s.etcd.no_space = true);
+    world.run_for(secs(120)).await;
+    world.edit_cluster("c", |c| c.blueprint.quota = 20_000);
+    world.until("a larger quota ends it", secs(120), |w| ended(w) == 3).await;
+    assert!(world.at(|s| s.truth.pods.values().all(|pod| pod.view.quota == Some(20_000))));
 }
 
 #[tokio::test(start_paused = true)]

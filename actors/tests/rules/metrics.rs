@@ -181,10 +181,7 @@ async fn a_rollout_shows_as_a_change_in_flight_until_it_is_over() {
     let world = World::with_formed(3).await;
     let restarting = |w: &World| value(w, r#"changes_in_flight{change="restarting"}"#);
     assert_eq!(restarting(&world), None);
-    world.edit_cluster("c", |c| {
-        c.template = "edited".into();
-        c.blueprint.pod = "edited".into();
-    });
+    world.edit_cluster("c", |c| c.blueprint.pod = "edited".into());
     world.until("a restart shows", secs(60), |w| restarting(w) == Some(1.0)).await;
     let edited = |w: &World| w.at(|s| s.truth.members.values().all(|m| m.view.blueprint.pod == "edited"));
     let over = |w: &World| edited(w) && w.is_settled("c", 3) && restarting(w).is_none();

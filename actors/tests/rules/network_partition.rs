@@ -22,10 +22,7 @@ async fn a_spec_edited_while_the_operator_is_cut_off_ends_no_pod_and_rolls_one_b
     let before = writes(&world);
     world.cut_off("c", true);
     world.run_for(secs(10)).await;
-    world.edit_cluster("c", |c| {
-        c.template = "edited".into();
-        c.blueprint.pod = "edited".into();
-    });
+    world.edit_cluster("c", |c| c.blueprint.pod = "edited".into());
     world.until("it is told", secs(120), |w| w.available("c") == "OperatorCutOff").await;
     world.run_for(secs(3_600)).await;
     assert_eq!(ended(&world), [""; 0]);

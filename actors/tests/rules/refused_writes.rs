@@ -57,7 +57,7 @@ async fn a_refused_write_of_a_growth_is_in_the_status_within_30_seconds() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_eviction_is_in_the_status_within_30_seconds() {
     let edit = |world: &World| {
-        world.edit_cluster("c", |c| (c.template, c.blueprint.pod) = ("edited".into(), "edited".into()));
+        world.edit_cluster("c", |c| c.blueprint.pod = "edited".into());
     };
     is_reported("EvictPod", 3, edit).await;
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use crate::world::{Object, PdbObj, World, millis, secs};
 
 fn edit(world: &World, cluster: &str) {
-    world.edit_cluster(cluster, |c| (c.template, c.blueprint.pod) = ("edited".into(), "edited".into()));
+    world.edit_cluster(cluster, |c| c.blueprint.pod = "edited".into());
 }
 
 fn set_pdb_refuses(world: &World, cluster: &str, refuses: bool) {

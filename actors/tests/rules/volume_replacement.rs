@@ -5,11 +5,7 @@ use std::cell::Cell;
 use crate::world::{World, millis, secs};
 
 fn edit(world: &World, class: Option<&str>) {
-    world.edit_cluster("c", |c| {
-        let mut edit = c.blueprint.clone();
-        edit.class = class.map(str::to_owned);
-        c.storage_edit = Some(Box::new(edit));
-    });
+    world.edit_cluster("c", |c| c.blueprint.class = class.map(str::to_owned));
 }
 
 async fn formed(seed: u64, replicas: usize) -> World {

@@ -3,12 +3,13 @@
 #[path = "../../../src/core/tests/sim/raft.rs"]
 mod raft;
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, ops::Range, time::Duration};
 
 use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Refusal},
     guard::Call,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
+    links::PeerMetrics,
     time::Time,
     version::EtcdVersion,
     view::JoinInstruction,
@@ -46,6 +47,13 @@ pub(crate) struct Process {
     pub(crate) mute: bool,
 }
 
+/// Two members between which packets are dropped. etcd still counts each as an active peer of the other.
+#[derive(Debug)]
+pub(crate) struct DeadLink {
+    pub(crate) ends: [MemberName; 2],
+    pub(crate) during: Range<Time>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Etcd {
     pub(crate) instances: Vec<Instance>,
@@ -60,6 +68,7 @@ pub(crate) struct Etcd {
     pub(crate) no_space: bool,
     /// The member that holds other data than the rest. The alarm CORRUPT is raised while there is one.
     pub(crate) corrupt: Option<MemberId>,
+    pub(crate) dead_links: Vec<DeadLink>,
 }
 
 /// How long a learner needs to catch up.
@@ -198,6 +207,26 @@ impl Etcd {
                 .map(|(_, alarm)| format!("memberID:1 alarm:{alarm} "))
                 .collect(),
         }
+    }
+
+    /// What the metrics of this process say about its peers.
+    pub(crate) fn peer_metrics(&self, own: &Process, now: Time) -> PeerMetrics {
+        let all = self.processes.values();
+        let peers = all.filter(|p| p.instance == own.instance && p.id != own.id && !p.mute);
+        PeerMetrics {
+            active: peers.clone().map(|p| p.id).collect(),
+            checks: peers.map(|p| (p.id, self.checks(own, p, now))).collect(),
+            ..PeerMetrics::default()
+        }
+    }
+
+    /// The checks of etcd's two probers. Each checks every 30 s, and the one that dials anew again 5 s after a failure.
+    fn checks(&self, own: &Process, peer: &Process, now: Time) -> u64 {
+        let healthy = now.since(own.since).as_secs() / 30 + 1;
+        let is_this = |link: &&DeadLink| link.ends.contains(&own.member) && link.ends.contains(&peer.member);
+        let Some(link) = self.dead_links.iter().find(is_this) else { return 2 * healthy };
+        let next = |at: &Time| Some(*at + Duration::from_secs(if link.during.contains(at) { 5 } else { 30 }));
+        healthy + std::iter::successors(Some(own.since), next).take_while(|at| *at <= now).count() as u64
     }
 
     /// A call reaches a cluster with a quorum. Returns the member that it concerns.

@@ -2,7 +2,7 @@
 //! timeout, and no call goes to an unexpected cluster or member. Each membership call is recorded from start to finish,
 //! and checked against the invariants.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use etcd_operator_actors::EtcdPorts;
 use etcd_operator_core::{
@@ -227,11 +227,7 @@ impl EtcdReads for Reads {
             let Found::Here(own) = find(&state, target) else {
                 return Err(EtcdFailure::Unreachable("nobody answers".into()));
             };
-            let all = state.etcd.processes.values();
-            Ok(all
-                .filter(|p| p.instance == own.instance && p.id != own.id && !p.mute)
-                .map(|p| p.id)
-                .collect())
+            Ok(state.etcd.peer_metrics(&own, self.0.now()))
         })
     }
 

@@ -13,6 +13,9 @@ use super::{objects::Object, shared::Shared};
 /// How long a container that ended waits for its next start.
 const CRASH_BACK_OFF: Duration = Duration::from_secs(2);
 
+/// The Pod settings with which etcd is killed at each start.
+pub(crate) const TOO_LITTLE_MEMORY: &str = "too little memory";
+
 /// From the create of a Pod to the last start of its process.
 pub(crate) async fn run(shared: Arc<Shared>, name: String, uid: Uid) {
     let schedule = shared.lock().knobs.schedule;
@@ -65,6 +68,10 @@ fn try_start(shared: &Shared, name: &str, uid: &Uid) -> Option<Duration> {
     }
     if state.held.contains(name) {
         return Some(Duration::from_millis(200));
+    }
+    if pod.settings == TOO_LITTLE_MEMORY {
+        state.edit_pod(now, name, |p| p.view.trouble = Some(PodFailure::OutOfMemory));
+        return Some(CRASH_BACK_OFF);
     }
     let ip = pod.view.ip?;
     let instruction: JoinInstruction = pod.view.instruction.clone()?;

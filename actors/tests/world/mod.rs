@@ -40,6 +40,7 @@ use self::{etcd_ports::FakeEtcd, objects::ClusterObj, shared::Shared, writes::Fa
 pub(crate) use self::{
     faults::{Fault, Rule},
     journal::{Done, MembershipCall, Outcome},
+    kubelet::TOO_LITTLE_MEMORY,
     objects::{Kind, Object, PdbObj},
     shared::State,
 };
@@ -217,9 +218,10 @@ impl World {
                 paused: false,
                 refused: vec![],
                 replicas,
-                template: "template".into(),
                 blueprint: etcd_operator_core::spec::Blueprint::default(),
-                storage_edit: None,
+                has_quota: false,
+                min_ready: secs(10),
+                restores: false,
                 rolls: true,
                 recover_from: None,
                 in_place: None,
@@ -227,7 +229,6 @@ impl World {
                 mtls_acknowledgement: None,
                 pre_upgrade_snapshot: None,
                 allowed_downgrade: None,
-                snapshot_count: None,
                 warnings: vec![],
                 unretained: None,
                 from_snapshot: false,
@@ -346,6 +347,17 @@ impl World {
     pub(crate) fn cut_off(&self, cluster: &str, cut_off: bool) {
         let uid = self.key(cluster).uid;
         self.at(|s| if cut_off { s.cut_off.insert(uid) } else { s.cut_off.remove(&uid) });
+    }
+
+    /// The packets between these two members are dropped, until [`World::mend_links`].
+    pub(crate) fn drop_packets(&self, between: [&str; 2]) {
+        let (ends, during) = (between.map(MemberName::from), self.now()..Time(u64::MAX));
+        self.at(|s| s.etcd.dead_links.push(etcd::DeadLink { ends, during }));
+    }
+
+    pub(crate) fn mend_links(&self) {
+        let now = self.now();
+        self.at(|s| s.etcd.dead_links.iter_mut().for_each(|link| link.during.end = now));
     }
 
     /// The Lease of the shard ends then.

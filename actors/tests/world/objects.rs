@@ -49,6 +49,8 @@ pub(crate) struct PodObj {
     pub(crate) rv: u64,
     pub(crate) view: PodView,
     pub(crate) pvc_uid: Uid,
+    /// The Pod settings that it was created with.
+    pub(crate) settings: String,
 }
 
 #[derive(Debug, Clone)]

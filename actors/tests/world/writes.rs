@@ -331,13 +331,6 @@ impl KubeWrites for FakeApi {
             }
             cluster.rv = state.next();
             cluster.view.recorded = new.record.clone();
-            // The real view follows the status in the same way.
-            let accepted = new.record.volume_replacement.as_ref();
-            if let Some(edit) =
-                cluster.view.storage_edit.take_if(|edit| accepted.is_some_and(|r| r.is_for(edit)))
-            {
-                cluster.view.blueprint = *edit;
-            }
             cluster.status = Some(new);
             state.put(now, Object::Cluster(uid, Some(cluster)));
             Ok(Outcome::Done)
@@ -493,7 +486,7 @@ fn merged(old: Option<&Report>, new: &Report) -> Report {
         leader: new.leader.clone().or(old.leader.clone()),
         // No write of its own, as in the real status.
         db_size: old.db_size.or(new.db_size),
-        room_to_fill: new.room_to_fill,
+        accepted: new.accepted,
         available: keep(&old.available, &new.available),
         progressing: keep(&old.progressing, &new.progressing),
         degraded: keep(&old.degraded, &new.degraded),
@@ -550,6 +543,10 @@ fn create_member(
     if state.truth.members.values().any(|m| m.view.name == name) {
         return Ok(Outcome::Outdated);
     }
+    let spec = &state.truth.clusters[&cluster.uid].view;
+    // The staged member of a restore gets the spec, which the old members may be unable to follow.
+    let target = spec.recorded.target.as_ref().filter(|_| !restores);
+    let blueprint = target.map_or(&spec.blueprint, |target| &target.blueprint).clone();
     let (rv, uid) = (state.next(), state.uid(name.as_str()));
     let peer_url = PeerUrl(format!("http://{name}.{}.{}.svc:2380", cluster.name, cluster.namespace));
     let view = MemberView {
@@ -561,12 +558,7 @@ fn create_member(
         seed,
         dormant: false,
         memory: false,
-        blueprint: state
-            .truth
-            .clusters
-            .get(&cluster.uid)
-            .map(|c| c.view.blueprint.clone())
-            .unwrap_or_default(),
+        blueprint,
         generation: 1,
         pod_generation: 0,
         restart: None,
@@ -646,7 +638,9 @@ fn create_pod(
     }
     let (rv, uid) = (state.next(), state.uid("pod"));
     let fills = state.truth.members[&member.uid].view.restores && instruction.state() == "new";
+    let blueprint = state.truth.members[&member.uid].view.blueprint.clone();
     let view = PodView {
+        quota: Some(blueprint.quota),
         uid,
         ours: true,
         created: Time(0),
@@ -671,6 +665,6 @@ fn create_pod(
         restore: fills.then_some(Restore::Running),
         made_from: state.truth.members.get(&member.uid).map_or(0, |m| m.view.generation),
     };
-    state.put(now, Object::Pod(name, Some(PodObj { member, rv, view, pvc_uid })));
+    state.put(now, Object::Pod(name, Some(PodObj { member, rv, view, pvc_uid, settings: blueprint.pod })));
     Ok(Outcome::Done)
 }

@@ -1,0 +1,85 @@
+//! A spec with which etcd does not run costs one member a restart, and is then taken back.
+
+use std::collections::BTreeSet;
+
+use crate::world::{TOO_LITTLE_MEMORY, World, millis, secs};
+
+fn edit(world: &World, settings: &str) {
+    world.edit_cluster("c", |c| (c.generation, c.blueprint.pod) = (c.generation + 1, settings.into()));
+}
+
+fn all_run_with(world: &World, settings: &str, replicas: usize) -> bool {
+    let is_done = world.at(|s| {
+        s.truth.pods.values().all(|pod| pod.settings == settings)
+            && s.truth.members.values().all(|m| m.view.permit.is_none())
+    });
+    is_done && world.standing("c").serving == replicas
+}
+
+/// The members whose Pods were ended, in their order.
+fn restarted(world: &World) -> Vec<String> {
+    let ended = world.done().into_iter().filter(|done| matches!(done.verb, "DeletePod" | "EvictPod"));
+    ended.map(|done| done.member).collect()
+}
+
+async fn until_rolled_back(world: &World, replicas: usize) {
+    let is_back = |w: &World| {
+        assert!(w.standing("c").serving + 1 >= replicas, "{:?}", w.standing("c"));
+        let said = w.status("c").unwrap().progressing.reason.as_str();
+        said == "RolledBack" && all_run_with(w, "", replicas)
+    };
+    world.until("all members run with the last good spec", secs(60), is_back).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_edit_is_rolled_back_until_the_spec_is_corrected() {
+    for replicas in [1, 3] {
+        let mut world = World::with_formed(replicas).await;
+        edit(&world, TOO_LITTLE_MEMORY);
+        until_rolled_back(&world, replicas).await;
+        world.run_for(secs(3_600)).await;
+        let ended = restarted(&world);
+        assert!(ended.len() == 2 && ended[0] == ended[1], "{ended:?}");
+        let status = world.status("c").unwrap();
+        assert!(!status.accepted && status.progressing.message.contains(&ended[0]), "{status:?}");
+        assert_eq!((world.available("c"), world.degraded("c")), ("QuorumHealthy", "Reconciled"));
+        let events =
+            world.at(|s| s.journal.told.iter().filter(|told| told.starts_with("c: RolledBack")).count());
+        assert_eq!(events, 1);
+
+        edit(&world, "corrected");
+        let is_rolled = |w: &World| all_run_with(w, "corrected", replicas) && w.is_settled("c", replicas);
+        world.until("all have the corrected spec", secs(120), is_rolled).await;
+        world
+            .until("nothing is left to go back to", secs(5), |w| {
+                w.status("c").unwrap().record.last_good.is_none()
+            })
+            .await;
+        world.kill_operator().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_edit_reaches_one_member_only_wherever_the_operator_is_killed() {
+    for nth in 1.. {
+        let mut world = World::with_formed(3).await;
+        let before = world.done().len();
+        edit(&world, TOO_LITTLE_MEMORY);
+        let reached = |w: &World| w.at(|s| s.journal.done.len()) >= before + nth;
+        let limit = world.now() + secs(30);
+        while !reached(&world) && world.now() < limit {
+            world.run_for(millis(5)).await;
+        }
+        world.kill_operator().await;
+        if !reached(&world) {
+            assert!(nth > 5, "a rollback has more effects");
+            break;
+        }
+        world.start_operator().await;
+        until_rolled_back(&world, 3).await;
+        world.run_for(secs(120)).await;
+        assert_eq!(BTreeSet::from_iter(restarted(&world)).len(), 1, "killed after {nth} effects");
+        assert!(all_run_with(&world, "", 3), "killed after {nth} effects");
+        world.kill_operator().await;
+    }
+}
