@@ -1,8 +1,11 @@
 //! Situations in few words: a healthy cluster of `n` voters `m0`, `m1`, …, to be made worse.
 
+use std::time::Duration;
+
 use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Probe, quorum},
     ids::{ClusterId, MemberId, PeerUrl},
+    links::{PeerMetrics, Peers},
     observed::{ObservedCluster, ObservedMember},
     record::*,
     situation::*,
@@ -16,14 +19,18 @@ pub(crate) const NOW: Time = Time(100_000);
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
 pub(crate) const GIB: u64 = 1 << 30;
+/// The smallest volume that holds etcd's default quota.
+pub(crate) const SIZE: u64 = 5 * GIB;
 
 /// What all members are made from unless a test is about that.
 pub(crate) fn blueprint() -> Blueprint {
     Blueprint {
         version: Some(EtcdVersion::new(3, 6, 16)),
-        size: Some(GIB),
+        size: Some(SIZE),
         class: None,
         wal: 384 << 20,
+        max_request: 1 << 10,
+        snapshot_count: None,
         pod: "p".into(),
         metadata: String::new(),
         tls: Default::default(),
@@ -137,6 +144,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         runs_again: false,
         outdated: false,
         data_dir: Some(".".to_owned()),
+        quota: None,
         restarts: 0,
         made_from: 1,
         rewrites: false,
@@ -159,8 +167,8 @@ pub(crate) fn pvc(n: u64) -> PvcView {
         left_behind: false,
         deleting: false,
         labels_correct: true,
-        requested: Some(GIB),
-        capacity: Some(GIB),
+        requested: Some(SIZE),
+        capacity: Some(SIZE),
         class: None,
         resize_pending: None,
     }
@@ -170,6 +178,8 @@ pub(crate) fn pvc(n: u64) -> PvcView {
 pub(crate) fn voter(n: u64) -> MemberFacts {
     MemberFacts {
         peers: None,
+        serving_since: Some(Time(0)),
+        receiving: false,
         member: MemberView {
             name: format!("m{n}").into(),
             uid: format!("uid{n}").into(),
@@ -265,7 +275,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             is_learner: !m.member.recorded.is_voter,
         })
         .collect();
-    let target = Target { replicas, template: "t".into(), blueprint: blueprint() };
+    let target = Target { replicas, blueprint: blueprint() };
     let floor_for = members.iter().filter(|m| m.member.recorded.is_voter).count().max(replicas);
     ClusterSituation {
         now: NOW,
@@ -277,9 +287,10 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             paused: false,
             refused: vec![],
             replicas,
-            template: "t".into(),
             blueprint: blueprint(),
-            storage_edit: None,
+            has_quota: false,
+            min_ready: Duration::from_secs(10),
+            restores: false,
             rolls: true,
             recover_from: None,
             in_place: None,
@@ -287,7 +298,6 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             mtls_acknowledgement: None,
             pre_upgrade_snapshot: None,
             allowed_downgrade: None,
-            snapshot_count: None,
             warnings: vec![],
             unretained: None,
             from_snapshot: false,
@@ -298,6 +308,9 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             recorded: ClusterRecord {
                 cluster_id: Some(CLUSTER),
                 target: Some(target),
+                derived: Derived::default(),
+                last_good: None,
+                broken_links: vec![],
                 progress_deadline: None,
                 drift: Some(Drift::Rolled),
                 volume_replacement: None,
@@ -358,18 +371,27 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         list: ObservedList::Known { at: NOW, list: list(vec![listed(0), listed(1), listed(2)]) },
         departure: RemovalCheck::Go,
         granted: false,
-        restarts_while_down: true,
-        has_obsolete_permit: false,
-        grows_first: false,
+        restart: RestartMethod::Evict,
         from_snapshot: false,
-        needs_peers: false,
+        awaited: false,
         has_stale_certificates: false,
         scales_to_zero: false,
         recovery: None,
         removed: false,
         pdb_covers_label: true,
-        eviction_refused: false,
     }
+}
+
+/// Member `n` of this cluster, which decides how its permit is carried out.
+pub(crate) fn member_in(s: &ClusterSituation, n: usize) -> MemberSituation {
+    let restart = etcd_operator_core::topics::resources::restart::method(s, &s.members[n]);
+    MemberSituation { now: s.now, list: s.list.clone(), restart, ..situation(s.members[n].clone()) }
+}
+
+/// Metrics that have shown connections to these members, and to no others, from `since` until `at`.
+pub(crate) fn connected(to: &[u64], since: Time, at: Time) -> Option<Peers> {
+    let metrics = PeerMetrics { active: to.iter().copied().map(id).collect(), ..PeerMetrics::default() };
+    Some(Peers::read(Some(&Peers::read(None, &metrics, since)), &metrics, at))
 }
 
 /// The objects of this situation, as the cache shows them.
