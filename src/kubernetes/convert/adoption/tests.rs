@@ -49,11 +49,12 @@ fn restored(meta: &ObjectMeta) -> Leftovers {
 
 #[test]
 fn the_stored_record_of_a_seed_has_the_cluster_id_that_it_will_form() {
-    let new = cluster("old", json!({}));
+    let options = json!({"quotaBackendBytes": 204 << 20, "snapshotCount": 170});
+    let new = cluster("old", json!({"spec": {"options": options}}));
     let seed = member_of(&new, true);
     let text = &pvc_of(&seed, &new).annotations.unwrap()[labels::MEMBER];
     let record = json!({"clusterID": format!("{:016x}", resources::seed_cluster_id(&seed)), "namespace": "ns", "version": "3.6.16",
-        "memberUID": "member", "quotaBackendBytes": 204 << 20});
+        "memberUID": "member", "quotaBackendBytes": 204 << 20, "snapshotCount": 170});
     assert_eq!(serde_json::from_str::<Value>(text).unwrap(), record);
 }
 

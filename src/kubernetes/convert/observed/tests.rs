@@ -447,17 +447,18 @@ fn the_update_strategy_is_seen_and_no_part_of_what_members_are_made_from() {
 }
 
 #[test]
-fn a_volume_that_is_full_before_the_quota_is_reached_is_a_warning_and_no_refusal() {
+fn a_wal_that_never_fits_its_volume_is_a_warning_and_no_refusal() {
     assert_eq!(cluster(&cluster_object(json!({}))).warnings, [], "the smallest manifest");
-    let of = |size: &str| {
-        cluster(&cluster_object(
-            json!({"spec": {"storage": {"size": size}, "options": {"quotaBackendBytes": 0}}}),
-        ))
-    };
-    let (default, roomy) = (of("1Gi"), of("5Gi"));
-    let messages: Vec<&str> = default.warnings.iter().map(|w| w.message.as_str()).collect();
-    assert!(messages.len() == 1 && messages[0].contains("storage.size 1Gi"), "{messages:?}");
-    assert_eq!((roomy.warnings, roomy.refused), (vec![], default.refused));
+    let view = cluster(&cluster_object(json!({"spec": {"options": {"maxWals": 0}}})));
+    let reasons: Vec<Reason> = view.warnings.iter().map(|warning| warning.reason).collect();
+    assert_eq!((reasons, view.refused), (vec![Reason::QuotaExceedsStorage], vec![]));
+}
+
+#[test]
+fn a_quota_of_zero_is_etcds_default_and_is_not_derived() {
+    let of = |options: Value| cluster(&cluster_object(json!({"spec": {"options": options}})));
+    let (zero, absent) = (of(json!({"quotaBackendBytes": 0})), of(json!({})));
+    assert_eq!((zero.has_quota, absent.has_quota, zero.blueprint.quota), (true, false, 2 << 30));
 }
 
 #[test]

@@ -124,7 +124,8 @@ fn peers_match(world: &World, domain: &str) -> bool {
     let tls = tls::view(&world.cluster, |name| world.get(name));
     let Source::Usable(peer) = tls.peer.unwrap().source else { panic!("there is no peer certificate") };
     let names: Vec<String> = peer.names.into_iter().collect();
-    peer_sans::check(&names, "db", "ns", Some(domain)) == SanMatch::Yes
+    peer_sans::check(&names, world.cluster.metadata.name.as_deref().unwrap(), "ns", Some(domain))
+        == SanMatch::Yes
 }
 
 #[test]
