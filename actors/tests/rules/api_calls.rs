@@ -43,7 +43,12 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
     ]);
     // ReadCluster is two requests: the EtcdCluster and the PVCs of its name.
     assert!(expected.values().sum::<usize>() + expected["ReadCluster"] <= 36);
-    assert_eq!(begun(&world), expected, "{:#?}", world.at(|s| s.journal.begun.clone()));
+    assert_eq!(
+        begun(&world),
+        expected,
+        "{:#?}",
+        world.at(|s| (s.journal.begun.clone(), s.journal.statuses.clone()))
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,7 +36,8 @@ async fn fleet(names: &[&str]) -> World {
     for name in names {
         world.until_settled(name, 3, secs(120)).await;
     }
-    world.run_for(secs(6)).await;
+    // Every member has been healthy for minReadySeconds.
+    world.run_for(secs(40)).await;
     world
 }
 

@@ -331,6 +331,7 @@ impl KubeWrites for FakeApi {
             }
             cluster.rv = state.next();
             cluster.view.recorded = new.record.clone();
+            state.journal.statuses.push(new.clone());
             cluster.status = Some(new);
             state.put(now, Object::Cluster(uid, Some(cluster)));
             Ok(Outcome::Done)
