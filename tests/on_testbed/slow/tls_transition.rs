@@ -167,20 +167,17 @@ async fn peer_tls_with_a_name_that_does_not_resolve_is_taken_back() {
     let (writer, statuses) = (Writer::start(&scene, "db").await, scene.history().await);
     let start = Instant::now();
     scene.edit("db", json!({"spec": {"tls": peer()}})).await;
-    rolled_back(&scene, "", 3).await;
-    eventually("no Pod has peer TLS", LIMIT, async || {
-        let (cluster, pods) = (scene.get("db").await, scene.pods().await);
-        let plain = pods.len() == 3 && !json!(pods).to_string().contains("--peer-client-cert-auth");
-        if plain && cluster.status_or_default().ready_members == 3 { Ok(()) } else { Err(message(&cluster)) }
-    })
-    .await
-    .unwrap();
-    println!("taken back after {:?}: {}", start.elapsed(), message(&scene.get("db").await));
+    rolled_back(&scene, "cannot connect", 3).await;
+    println!("taken back after {:?}", start.elapsed());
+    // The first pass has worked, so it stays until the spec is edited.
+    for pod in scene.pods().await {
+        assert!(json!(pod.spec).to_string().contains("--listen-peer-urls=http:"), "{:?}", pod.spec);
+    }
+    scene.edit("db", json!({"spec": {"tls": null}})).await;
+    rests(&scene).await;
     same_members(&scene, &before, false).await;
     finish(writer, &scene).await;
     stayed_available(&statuses);
-    scene.edit("db", json!({"spec": {"tls": null}})).await;
-    rests(&scene).await;
     scene.finish().await;
 }
 
