@@ -52,7 +52,7 @@ simulate: ## Print what the operator does in one simulated schedule. SEED=n sele
 chaos: ## Inject random faults into three clusters for MINUTES minutes (10). SEED=n repeats a run's faults (root)
 	@MINUTES="$(MINUTES)" SEED="$(SEED)" hack/chaos
 
-fuzz: ## Fuzz the readers of backups for MINUTES minutes each (10). Needs cargo-fuzz
+fuzz: ## Fuzz the readers of backups and certificates for MINUTES minutes each (10). Needs cargo-fuzz
 	@MINUTES="$(MINUTES)" hack/fuzz
 
 lint: ## Run rustfmt, clippy, shellcheck and, where installed, go vet and cargo-deny
