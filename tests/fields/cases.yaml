@@ -109,7 +109,7 @@ intended:
   - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md
-    says: the quota rises once a database exceeds 80% of the current quota
+    says: a derived quota rises once a database exceeds 80% of it
   - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
     lines: ["+*.conditions[SpecWarnings].*"]
     page: docs/concepts.md
