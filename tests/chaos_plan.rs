@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 use spec::{Edit, LADDER, Spec};
 
 const SEEDS: u64 = 300;
-/// About what an hour has.
-const ROUNDS: usize = 80;
+/// Enough for each theme to come three times.
+const ROUNDS: usize = 100;
 
 /// Shows each round of each seed, with the specs before it and after it.
 fn every_round(mut look: impl FnMut(u64, &Round, &[Spec; 3], &[Spec; 3])) {
@@ -234,6 +234,31 @@ fn what_a_spec_should_say_is_what_its_edits_make_of_it() {
 }
 
 #[test]
+fn a_bad_edit_changes_the_spec_and_its_revert_restores_it() {
+    every_round(|seed, round, before, after| {
+        for (_, fault) in round {
+            let Fault::Timed(TimedFault::BadlyEdited(cluster, edit), _) = fault else { continue };
+            assert_eq!(before, after, "seed {seed}: {round:?}");
+            let (spec, mut good) = (&after[*cluster], json!({}));
+            merge(&mut good, &spec.wanted());
+            let mut live = good.clone();
+            merge(&mut live, &edit.patch(spec));
+            assert_ne!(live, good, "seed {seed}: {edit:?}");
+            merge(&mut live, &edit.revert(spec));
+            assert_eq!(live, good, "seed {seed}: {edit:?}");
+        }
+    });
+}
+
+#[test]
+fn a_database_is_filled_before_anything_else_of_its_round() {
+    every_round(|seed, round, _, _| {
+        let fills = |(_, fault): &(_, Fault)| matches!(fault, Fault::Timed(TimedFault::Filled(_), _));
+        assert!(!round[1..].iter().any(fills), "seed {seed}: {round:?}");
+    });
+}
+
+#[test]
 fn what_changes_under_on_delete_waits_until_the_operator_rolls_an_edit() {
     let mut spec = Spec::first(0);
     let mut after = |edit| {
@@ -253,7 +278,7 @@ fn what_changes_under_on_delete_waits_until_the_operator_rolls_an_edit() {
 }
 
 #[test]
-fn no_run_of_twenty_five_rounds_goes_without_a_theme() {
+fn no_run_of_thirty_one_rounds_goes_without_a_theme() {
     let wanted = BTreeSet::from([
         "data directory wiped, the seed's",
         "data directory wiped",
@@ -264,11 +289,14 @@ fn no_run_of_twenty_five_rounds_goes_without_a_theme() {
         "paused and resumed",
         "operator killed or at failpoints in a roll",
         "operator cut off from the members",
+        "link between two members cut",
+        "database filled, then freed",
+        "bad edit, then reverted",
     ]);
     for seed in 0..SEEDS {
         let mut plan = Plan::new(seed);
         let mut seen = BTreeSet::new();
-        for round in (0..25).map(|_| plan.round()) {
+        for round in (0..31).map(|_| plan.round()) {
             let faults: Vec<&Fault> = round.iter().map(|(_, fault)| fault).collect();
             seen.extend(faults.iter().map(|fault| match fault {
                 Fault::Cluster(_, ClusterFault::DataWiped(Victim::Leader)) => "data directory wiped",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::spec::Edit;
+use crate::spec::{BadEdit, Edit};
 
 /// One member of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +68,12 @@ pub(crate) enum ClusterFault {
 pub(crate) enum TimedFault {
     /// No other Pod reaches this member, and it reaches none.
     CutOff(usize, Victim),
+    /// Packets between this member and the next one by name are lost. Each still reaches all others.
+    LinkCut(usize, Victim),
+    /// The database is filled to its quota. At the end the values are deleted and the history is compacted.
+    Filled(usize),
+    /// The spec gets an edit that members cannot run with. At the end it is reverted.
+    BadlyEdited(usize, BadEdit),
     /// This member's process stands still.
     Frozen(usize, Victim),
     /// A node of the three loses its power.
@@ -148,6 +154,9 @@ impl Fault {
             Fault::Timed(lasting, _) => match lasting {
                 TimedFault::CutOff(_, Victim::Leader) => "leader cut off from its peers",
                 TimedFault::CutOff(..) => "member cut off from its peers",
+                TimedFault::LinkCut(..) => "link between two members cut",
+                TimedFault::Filled(_) => "database filled, then freed",
+                TimedFault::BadlyEdited(..) => "bad edit, then reverted",
                 TimedFault::Frozen(_, Victim::Leader) => "leader stands still",
                 TimedFault::Frozen(..) => "member stands still",
                 TimedFault::NodeLost(_) => "node lost",

@@ -19,14 +19,18 @@ use crate::fault_kinds::{ClusterFault, Fault, OperatorFault, TimedFault, Victim}
 use crate::operators::Asleep;
 use crate::plan::CLUSTERS;
 use crate::report::say;
+use crate::spec::BadEdit;
 use crate::support::frozen::{self, Frozen};
-use crate::support::{Scene, etcd};
+use crate::support::{Scene, bulk, etcd};
 use crate::world::World;
 
 /// How often a node is started, if it does not stay up.
 const NODE_STARTS: usize = 20;
 /// After this long a node that was started counts as back.
 pub(crate) const NODE_STAYS: Duration = Duration::from_secs(5);
+
+/// Megabytes that exceed every quota of a run.
+const BEYOND_QUOTA: usize = 400;
 
 /// Something that has begun and is to be ended.
 pub(crate) struct Begun {
@@ -42,6 +46,8 @@ enum Undo {
     Node(Node),
     Drain(Drain),
     Pause(usize),
+    Fill(usize),
+    Edit(usize, BadEdit),
     Operator { asleep: Box<Asleep>, then: Duration },
     ApiRelay,
     Alone(CutOff),
@@ -88,6 +94,19 @@ impl Begun {
                 let replicas = world.wanted[cluster].replicas;
                 say(&format!("{} scaled to {replicas}", CLUSTERS[cluster]));
                 world.scene.scale(CLUSTERS[cluster], replicas).await;
+            }
+            Undo::Fill(cluster) => {
+                let World { scene, operators, .. } = world;
+                tokio::select! {
+                    error = operators.tend() => return Err(error),
+                    () = bulk::free(scene, CLUSTERS[cluster]) => {}
+                }
+            }
+            Undo::Edit(cluster, edit) => {
+                world
+                    .scene
+                    .edit(CLUSTERS[cluster], json!({"spec": edit.revert(&world.wanted[cluster])}))
+                    .await;
             }
             Undo::ApiRelay => world.operators.cut(false),
             Undo::Alone(cut) => cut.heal().map_err(text)?,
@@ -166,6 +185,33 @@ async fn last(world: &mut World, lasting: TimedFault, time: Duration) -> Result<
             };
             let undo = Undo::Partition(Partition::of(address).map_err(text)?);
             (format!("{role}{} cut off from its peers", named(&pod)), undo)
+        }
+        TimedFault::LinkCut(cluster, who) => {
+            let Some((one, role)) = choose(scene, CLUSTERS[cluster], who).await else {
+                return Ok(Outcome::Nothing);
+            };
+            let mut others = pods(scene, CLUSTERS[cluster]).await;
+            others.retain(|pod| pod.name_any() != one.name_any());
+            let next = others.iter().find(|pod| pod.name_any() > one.name_any()).or(others.first());
+            let address = |pod: &Pod| pod.status.as_ref()?.pod_ip.clone();
+            let (Some(other), Some(from), Some(to)) = (next, address(&one), next.and_then(address)) else {
+                return Ok(Outcome::Nothing);
+            };
+            let undo = Undo::Partition(Partition::between(&from, &to).map_err(text)?);
+            (format!("link between {role}{} and {} cut", named(&one), named(other)), undo)
+        }
+        TimedFault::Filled(cluster) => {
+            world.histories.suspend(cluster).await?;
+            let megabytes = bulk::fill(scene, CLUSTERS[cluster], BEYOND_QUOTA).await;
+            if megabytes == BEYOND_QUOTA {
+                return Err(format!("{} took {megabytes} MB without reaching its quota", CLUSTERS[cluster]));
+            }
+            (format!("{} full after {megabytes} MB", CLUSTERS[cluster]), Undo::Fill(cluster))
+        }
+        TimedFault::BadlyEdited(cluster, edit) => {
+            let patch = edit.patch(&world.wanted[cluster]);
+            scene.edit(CLUSTERS[cluster], json!({ "spec": patch })).await;
+            (format!("spec of {} edited: {patch}", CLUSTERS[cluster]), Undo::Edit(cluster, edit))
         }
         TimedFault::Frozen(cluster, who) => {
             let Some((pod, role)) = choose(scene, CLUSTERS[cluster], who).await else {

@@ -126,6 +126,7 @@ async fn rounds(
         let after = world.heal().await?;
         world.settle().await?;
         world.check().await?;
+        world.histories.resume(&world.scene);
         let members = world.wanted.each_ref().map(|wanted| (wanted.replicas, wanted.version()));
         say(&format!("whole again after {:.1} s, with {members:?}", after.as_secs_f32()));
         figures.healed(&kinds, after);
@@ -154,9 +155,15 @@ async fn rounds(
 fn target(fault: &Fault) -> Option<usize> {
     match fault {
         Fault::Cluster(n, _)
-        | Fault::Timed(TimedFault::CutOff(n, _) | TimedFault::Frozen(n, _) | TimedFault::Paused(n), _) => {
-            Some(*n)
-        }
+        | Fault::Timed(
+            TimedFault::CutOff(n, _)
+            | TimedFault::LinkCut(n, _)
+            | TimedFault::Filled(n)
+            | TimedFault::BadlyEdited(n, _)
+            | TimedFault::Frozen(n, _)
+            | TimedFault::Paused(n),
+            _,
+        ) => Some(*n),
         _ => None,
     }
 }

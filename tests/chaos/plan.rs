@@ -15,7 +15,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::fault_kinds::{ClusterFault, Fault, OperatorFault, TimedFault, Victim};
-use crate::spec::{Edit, Spec};
+use crate::spec::{BadEdit, Edit, Spec};
 
 /// The three clusters. No name begins with another: that is how their Pods and log lines are told apart.
 pub(crate) const CLUSTERS: [&str; 3] = ["red", "green", "blue"];
@@ -46,6 +46,9 @@ enum Theme {
     Rotated,
     Paused,
     Alone,
+    LinkCut,
+    Filled,
+    BadlyEdited,
 }
 
 /// The themes that come first.
@@ -54,7 +57,7 @@ const EARLY: [Theme; 3] = [Theme::Scaled, Theme::Upgraded, Theme::Rotated];
 const OPENING: usize = 2;
 
 /// All of them, and twice what is hard.
-const THEMES: [Theme; 13] = [
+const THEMES: [Theme; 16] = [
     Theme::Wiped,
     Theme::Wiped,
     Theme::VolumeDeleted,
@@ -68,6 +71,9 @@ const THEMES: [Theme; 13] = [
     Theme::Upgraded,
     Theme::Rotated,
     Theme::Paused,
+    Theme::LinkCut,
+    Theme::Filled,
+    Theme::BadlyEdited,
 ];
 
 /// Effects that get no failpoint. No cluster here has a schedule or a policy, or turns TLS on or off, and a defragmentation
@@ -204,6 +210,38 @@ impl Plan {
                 let alone = Fault::Timed(TimedFault::OperatorCutOffFromMembers, self.millis(20_000, 75_000));
                 let (cluster, edit) = (self.tolerant(), Edit::Resources(self.fresh()));
                 vec![alone, self.edited(cluster, edit)]
+            }
+            // The operator needs about a minute to notice dropped packets.
+            Theme::LinkCut => {
+                let (cluster, who) = (self.tolerant(), self.who());
+                let cut = Fault::Timed(TimedFault::LinkCut(cluster, who), self.millis(20_000, 120_000));
+                let then = match self.number(3) {
+                    0 => Fault::Cluster(cluster, ClusterFault::PodEvicted(Victim::Leader)),
+                    1 => {
+                        let edit = Edit::Resources(self.fresh());
+                        self.edited(cluster, edit)
+                    }
+                    _ => self.work(),
+                };
+                vec![cut, then]
+            }
+            // It comes first, because the cluster must take writes until it is full.
+            Theme::Filled => {
+                let mut faults = vec![Fault::Timed(TimedFault::Filled(cluster), self.millis(1_000, 45_000))];
+                if self.one_in(2) {
+                    faults.push(self.work());
+                }
+                faults
+            }
+            // Most rollbacks begin after a minute. No other edit comes in between, which the revert would undo.
+            Theme::BadlyEdited => {
+                let edit = BadEdit::ALL[self.number(BadEdit::ALL.len())];
+                let bad = Fault::Timed(TimedFault::BadlyEdited(cluster, edit), self.millis(1_000, 120_000));
+                let mut faults = vec![bad];
+                if self.one_in(2) {
+                    faults.push(Fault::Operator(self.in_the_middle()));
+                }
+                faults
             }
             Theme::Paused => {
                 let pause = Fault::Timed(TimedFault::Paused(cluster), self.millis(1_000, 60_000));
@@ -421,7 +459,7 @@ impl Plan {
     fn lasting(&mut self) -> Fault {
         let (cluster, who, node) = (self.number(3), self.who(), self.number(3));
         // Short ones end before anybody has noticed, long ones after everybody has drawn conclusions.
-        let (lasting, from, to) = match self.number(13) {
+        let (lasting, from, to) = match self.number(14) {
             0..=2 => (TimedFault::CutOff(cluster, Victim::Leader), 1_000, 30_000),
             3 => (TimedFault::CutOff(cluster, who), 1_000, 30_000),
             4 => (TimedFault::Frozen(cluster, who), 1_000, 30_000),
@@ -430,6 +468,7 @@ impl Plan {
             8 => (TimedFault::Drained(node), 1_000, 60_000),
             9 => (TimedFault::Paused(cluster), 1_000, 30_000),
             10 => (TimedFault::OperatorCutOff, 1_000, 30_000),
+            11 => (TimedFault::LinkCut(cluster, who), 1_000, 75_000),
             _ => (TimedFault::OperatorCutOffFromMembers, 1_000, 75_000),
         };
         Fault::Timed(lasting, self.millis(from, to))

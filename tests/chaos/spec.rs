@@ -68,6 +68,47 @@ impl Edit {
     }
 }
 
+/// An edit that the operator must hold back or take back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BadEdit {
+    /// A patch version that has no image.
+    Image,
+    /// A memory limit that etcd cannot start with.
+    Memory,
+    /// A nodeSelector that no node matches.
+    Nodes,
+    /// A quota that the data exceeds, or soon will.
+    Quota,
+}
+
+impl BadEdit {
+    pub(crate) const ALL: [Self; 4] = [Self::Image, Self::Memory, Self::Nodes, Self::Quota];
+
+    /// As a merge patch of this spec.
+    pub(crate) fn patch(self, spec: &Spec) -> Value {
+        match self {
+            Self::Image => json!({"version": format!("{}.99", &spec.version()[..3])}),
+            Self::Memory => {
+                json!({"resources": {"requests": {"memory": "8Mi"}, "limits": {"memory": "8Mi"}}})
+            }
+            Self::Nodes => json!({"nodeSelector": {KEY: "nowhere"}}),
+            Self::Quota => json!({"options": {"quotaBackendBytes": 1 << 20}}),
+        }
+    }
+
+    /// The merge patch that leads back to this spec.
+    pub(crate) fn revert(self, spec: &Spec) -> Value {
+        match self {
+            Self::Image => json!({"version": spec.version()}),
+            Self::Memory => {
+                json!({"resources": spec.cpu.map(|cpu| json!({"requests": resources(cpu)["requests"], "limits": null}))})
+            }
+            Self::Nodes => json!({"nodeSelector": null}),
+            Self::Quota => json!({"options": spec.files.map(|_| json!({"quotaBackendBytes": null}))}),
+        }
+    }
+}
+
 impl Spec {
     /// That of the cluster with this number, as it is created.
     pub(crate) fn first(cluster: usize) -> Self {

@@ -73,7 +73,7 @@ impl World {
             world.cluster_ids.push(world.scene.get(cluster).await.status_or_default().cluster_id);
             world.clients.push(Client::start(&world.scene, cluster));
         }
-        world.histories = Histories::start(&world.scene);
+        world.histories.resume(&world.scene);
         Ok(world)
     }
 
