@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, DeleteOptions, GetOptions};
+use etcd_operator_core::disk;
 use etcd_operator_core::etcd::{EtcdFailure, Probe};
 use etcd_operator_etcd::EtcdMaintenance;
 use etcd_operator_testbed::eventually;
@@ -106,7 +107,8 @@ fn on_disk(path: &std::path::Path) -> u64 {
 #[tokio::test]
 async fn the_derived_quota_stops_writes_while_the_default_volume_has_room_for_a_defragmentation() {
     let volume = 1 << 30;
-    let quota = format!("--quota-backend-bytes={}", etcd_operator_api::quota_for(volume, None).unwrap());
+    let quota = disk::quota_for(volume, etcd_operator_api::EtcdOptions::wal_bytes(None)).unwrap();
+    let quota = format!("--quota-backend-bytes={quota}");
     for minor in ["3.5", "3.6", "3.7"] {
         let server = Server::seed(version(minor), &[&quota]).await;
         let (mut client, mut keys) = (server.raw().await, 0);

@@ -1,6 +1,6 @@
 //! What goes wrong in an upgrade of etcd unless its log is padded first, and that padding prevents it.
 
-use etcd_operator_core::{etcd::Probe, topics::rollout::log_padding::SNAPSHOT_COUNT};
+use etcd_operator_core::{disk::SNAPSHOT_COUNT, etcd::Probe};
 use etcd_operator_etcd::EtcdMaintenance as _;
 
 use crate::server::{Server, etcd, patiently, version};
@@ -19,24 +19,64 @@ async fn voters_after_the_upgrade(padded: bool) -> usize {
     for _ in 0..3 {
         a.raw().await.put("large", vec![0; 1 << 20], None).await.unwrap();
     }
+    let _b = join(&a, "3.5", &[]).await;
+    if padded {
+        pad(&a).await;
+    }
+    voters_after_two_starts(&mut a, "3.6").await
+}
+
+/// Adds a second voter, by way of a learner.
+async fn join(a: &Server, minor: &str, flags: &[&str]) -> Server {
     let (reader, mut writer) = etcd().into_ports();
     let voters = [a.in_list(&reader.list(&[a.target()]).await.unwrap())];
-    let mut b = Server::new(version("3.5"), "b", &[]);
+    let mut b = Server::new(version(minor), "b", flags);
     let added = writer.add_learner(&voters, &b.peer_url).await.unwrap();
     b.spawn("existing", &added.list.initial_cluster(&"b".into(), &b.peer_url));
     b.until("answers", |look| look.status().is_some()).await;
     patiently(async || writer.promote(&voters, added.member_id).await, |_| true).await;
     b.until("serves", Probe::serves).await;
-    if padded {
-        pad(&a).await;
-    }
+    b
+}
+
+/// How many voters the server's raft counts after it has started twice on this minor.
+async fn voters_after_two_starts(server: &mut Server, minor: &str) -> usize {
     for _ in 0..2 {
-        a.restart_as(version("3.6"));
-        a.until("answers", |look| look.status().is_some()).await;
+        server.restart_as(version(minor));
+        server.until("answers", |look| look.status().is_some()).await;
     }
-    let log = a.log();
+    let log = server.log();
     let (_, last) = log.rsplit_once("switched to configuration voters=(").unwrap();
     last.split_once(')').unwrap().0.split(' ').count()
+}
+
+/// With its first raft snapshot the leader drops the first entry of its log, although it keeps 5,000 for slow followers. So a
+/// learner replays only a log that is too short for a snapshot of its own.
+async fn a_learner_gets_a_snapshot(minor: &str) {
+    let flags = ["--snapshot-count=170"];
+    let a = Server::seed(version(minor), &flags).await;
+    let mut client = a.raw().await;
+    for _ in 0..200 {
+        client.put("large", vec![0; 25_000], None).await.unwrap();
+    }
+    let mut b = join(&a, minor, &flags).await;
+    assert!(b.log().contains("received and saved database snapshot"), "{}", b.log());
+    assert_eq!(voters_after_two_starts(&mut b, minor).await, 2);
+}
+
+#[tokio::test]
+async fn a_learner_of_3_5_replays_no_log_beyond_the_snapshot_count_and_needs_no_padding() {
+    a_learner_gets_a_snapshot("3.5").await;
+}
+
+#[tokio::test]
+async fn a_learner_of_3_6_replays_no_log_beyond_the_snapshot_count_and_needs_no_padding() {
+    a_learner_gets_a_snapshot("3.6").await;
+}
+
+#[tokio::test]
+async fn a_learner_of_3_7_replays_no_log_beyond_the_snapshot_count_and_needs_no_padding() {
+    a_learner_gets_a_snapshot("3.7").await;
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ async fn certificates_are_read_at_each_handshake_and_authorities_at_the_start(ve
     // Its own certificate is accepted from any address, although it names none.
     serves(&server, &old, &own).await;
     assert_eq!(
-        reader(&old, &own).peers(&server.target()).await,
+        reader(&old, &own).peers(&server.target()).await.map(|peers| peers.active),
         Ok([].into()),
         "its metrics are read over TLS"
     );

@@ -161,7 +161,7 @@ async fn a_member_whose_calls_are_refused_serves_and_has_no_active_peer(version:
     let reader = etcd().into_reader();
     let until = async |server: &Server, wanted: &[_]| {
         let start = std::time::Instant::now();
-        while !reader.peers(&server.target()).await.unwrap().iter().eq(wanted) {
+        while !reader.peers(&server.target()).await.unwrap().active.iter().eq(wanted) {
             assert!(start.elapsed().as_secs() < 30, "{}", server.log());
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
