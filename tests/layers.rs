@@ -270,6 +270,47 @@ fn no_module_uses_a_higher_layer() {
     assert!(wrong.is_empty(), "these imports lead upwards, or out of the layers:\n{}", wrong.join("\n"));
 }
 
+/// Whether production code in this source builds the variant. A pattern that ends in `..` or precedes `=>` does not, nor does
+/// the definition.
+fn builds(source: &str, variant: &str) -> bool {
+    let tokens = tokens(source);
+    let mut rest = &tokens[..];
+    loop {
+        rest = match *rest {
+            [] => return false,
+            ["#", "[", "cfg", "(", "test", ..] => after_item(rest),
+            ["::", name, "{", ..] if name == variant => {
+                let after = after_item(rest);
+                let fields = &rest[..rest.len() - after.len()];
+                if !fields.ends_with(&[".", ".", "}"]) && !after.starts_with(&["=", ">"]) {
+                    return true;
+                }
+                after
+            }
+            _ => &rest[1..],
+        };
+    }
+}
+
+/// The Rust files below this directory, without tests and build output.
+fn production_files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("a directory can be read");
+    let paths = entries.map(|entry| entry.expect("an entry can be read").path());
+    let paths = paths.filter(|path| path.file_stem().is_some_and(|stem| stem != "tests" && stem != "target"));
+    let files = paths.flat_map(|path| if path.is_dir() { production_files(&path) } else { vec![path] });
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "rs")).collect()
+}
+
+#[test]
+fn only_the_rollout_plan_updates_a_member() {
+    let files = ["src", "actors"].into_iter().flat_map(|directory| production_files(&root().join(directory)));
+    let updates = |file: &PathBuf| {
+        let source = fs::read_to_string(file).expect("a file can be read");
+        source.contains("UpdateMember") && builds(&source, "UpdateMember")
+    };
+    assert_eq!(files.filter(updates).collect::<Vec<_>>(), [root().join("src/core/topics/rollout/plan.rs")]);
+}
+
 #[test]
 fn a_cycle_is_found_through_a_re_export_and_not_through_tests_comments_or_strings() {
     let directory = tempfile::tempdir().expect("a directory can be made");

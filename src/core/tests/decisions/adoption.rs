@@ -31,6 +31,7 @@ fn former(n: u64, [member, pod, pvc]: [Ownership; 3]) -> FormerMember {
         voter_label: pod != Absent,
         cluster_id: (pvc != Absent).then_some(CLUSTER),
         version: blueprint().version,
+        recovered: None,
         same_token: false,
         obstacle: None,
     }
@@ -105,6 +106,51 @@ fn ambiguous_evidence_stops_with_the_step_that_keeps_the_data_first() {
 }
 
 #[test]
+fn with_adopt_only_a_cluster_that_comes_back_first_waits_for_its_volumes() {
+    let mut s = beside(vec![]);
+    s.cluster.adopt_only = true;
+    assert!(stopped(&s).contains("remove the annotation etcd-operator.cozystack.io/adopt-only"));
+    s.former = vec![volume(0)];
+    assert_eq!(decide(&s), adopts(0));
+}
+
+/// A volume that records a recovery.
+fn recovered(n: u64) -> FormerMember {
+    FormerMember { recovered: Some(Time(7_000)), ..volume(n) }
+}
+
+#[test]
+fn volumes_from_both_sides_of_a_recovery_are_not_adopted_together_although_the_status_is_lost() {
+    let mut s = beside(vec![recovered(0), volume(1), volume(2), recovered(3)]);
+    let message = stopped(&s);
+    assert!(message.contains("data-m1 data-m2 are from before a quorum recovery"), "{message}");
+    assert!(message.contains("continued in data-m0 data-m3"), "{message}");
+    s.former[1..3].iter_mut().for_each(|f| f.obstacle = Some(AdoptionBlocker::LeftBehind));
+    assert_eq!(decide(&s), adopts(0));
+
+    s.former.retain(|f| f.obstacle.is_some());
+    s.members = vec![adopted(0)];
+    s.members[0].pvc = Presence::Present(PvcView { claimed: false, recovered: Some(Time(7_000)), ..pvc(0) });
+    assert_eq!(report(&s).record.recovered, Some(Time(7_000)));
+}
+
+#[test]
+fn a_formed_cluster_adopts_no_volume_from_the_other_side_of_a_recovery() {
+    for (own, same, other) in [(Some(Time(7_000)), recovered(7), volume(7)), (None, volume(7), recovered(7))]
+    {
+        let mut s = cluster(3, vec![voter(0), voter(1), voter(2)]);
+        (s.cluster.recorded.recovered, s.former) = (own, vec![same]);
+        assert_eq!(decide(&s), adopts(7));
+        s.former = vec![other];
+        assert_eq!(
+            (decide(&s), report(&s).degraded.reason),
+            (ClusterDecision::Settled, Reason::FormerCluster)
+        );
+        assert_eq!(report(&s).record.recovered, own);
+    }
+}
+
+#[test]
 fn a_seed_that_has_not_formed_gives_way_to_volumes_that_come_late() {
     let mut s = beside(vec![volume(1)]);
     s.members = vec![voter(0)];
@@ -135,6 +181,25 @@ fn the_cluster_id_comes_from_the_volumes_or_else_from_etcd_and_an_old_request_fo
         status.cluster_id = ClusterId(8);
     }
     assert!(stopped(&s).contains("hold different clusters"));
+}
+
+#[test]
+fn a_cluster_takes_the_largest_quota_and_snapshot_count_of_its_adopted_members_unless_its_spec_has_them() {
+    let taken = |quotas: [u64; 2], count: Option<u64>, explicit: bool| {
+        let mut s = unformed(vec![adopted(0), adopted(1)]);
+        for (m, quota) in s.members.iter_mut().zip(quotas) {
+            (m.member.blueprint.quota, m.member.blueprint.snapshot_count) = (quota, count);
+        }
+        (s.cluster.has_quota, s.cluster.blueprint.snapshot_count) = (explicit, explicit.then_some(500));
+        let derived = report(&s).record.derived;
+        s.cluster.recorded = report(&s).record;
+        let target = report(&s).record.target.unwrap().blueprint;
+        assert!(explicit || (target.quota, target.snapshot_count) == (quotas[1], count), "{target:?}");
+        (derived.quota, derived.snapshot_count)
+    };
+    assert_eq!(taken([GIB, 8 * GIB], Some(170), false), (Some(8 * GIB), Some(170)));
+    assert_eq!(taken([GIB, 2 * GIB], None, false), (None, None), "etcd's defaults stay");
+    assert_eq!(taken([GIB, GIB], Some(170), true), (None, None));
 }
 
 #[test]

@@ -4,7 +4,6 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
     certificates::*,
     cluster::decide,
-    etcd::Peers,
     reason::Reason,
     status::report,
     time::Time,
@@ -13,7 +12,7 @@ use etcd_operator_core::{
 
 use crate::{
     fixtures::*,
-    tls_rotation::{DAY, OWN_NAMES, World, by, renewed},
+    tls_rotation::{DAY, OWN_NAMES, RIGHT_DOMAIN, World, by, renewed},
 };
 
 /// A renewal by this CA whose SANs are for another cluster domain.
@@ -77,20 +76,14 @@ fn a_rejected_certificate_is_tried_again_after_a_day_or_forced() {
 fn the_others_wait_until_the_canarys_own_connections_have_stood_for_ten_seconds() {
     let mut world = World::running(
         Port::Peer,
-        Certificates { names: ["a", OWN_NAMES].map(str::to_owned).into(), ..by("o", "o") },
+        Certificates { names: ["a", OWN_NAMES, RIGHT_DOMAIN].map(str::to_owned).into(), ..by("o", "o") },
     );
     world.take(renewed(by("o", "o")));
     let canary = until_the_canary(&mut world);
-    let peers = |active: &[u64], seconds: u64| {
-        Some(Peers {
-            active: active.iter().copied().map(id).collect(),
-            since: NOW,
-            at: Time(NOW.0 + seconds * 1000),
-        })
-    };
+    let peers = |active: &[u64], seconds: u64| connected(active, NOW, Time(NOW.0 + seconds * 1000));
     for unproved in [None, peers(&[0, 1, 2], 9), peers(&[0], 59)] {
         let mut s = world.s.clone();
-        s.members[canary].peers = unproved;
+        (s.members[canary].peers, s.members[canary].serving_since) = (unproved, Some(NOW));
         assert_eq!(decide(&s), ClusterDecision::Wait(Wait::RollingUpdate));
         let said = report(&s);
         assert!(

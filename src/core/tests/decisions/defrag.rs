@@ -168,7 +168,10 @@ fn a_full_database_is_defragmented_if_that_makes_room_and_then_the_alarm_ends() 
     assert_eq!(relief(&room, &none), Some(DefragAction::EndAlarm));
     assert_eq!(relief(&three(), &none), None, "there is no alarm");
     let silent = cluster(3, vec![full(0, 1_000, 900), full(1, 1_000, 900), dead(2)]);
-    assert_eq!(relief(&silent, &none), None, "not every database is known");
+    assert_eq!(relief(&silent, &none), Some(DefragAction::EndAlarm), "a quorum has room");
+    let absent = cluster(3, vec![full(0, 1_000, 900), full(1, 2_048, 900), dead(2)]);
+    assert!(matches!(relief(&absent, &none), Some(DefragAction::Defragment { .. })));
+    assert_eq!(relief(&cluster(3, vec![full(0, 1_000, 900), dead(1), dead(2)]), &none), None, "no quorum");
     let early = cluster(3, vec![full(0, 1_000, 900), full(1, 1_000, 900), voter(2)]);
     assert_eq!(relief(&early, &none), None, "one was last seen before the alarm, when it had room");
 
@@ -182,11 +185,15 @@ fn a_full_database_is_defragmented_if_that_makes_room_and_then_the_alarm_ends() 
     );
     let mut ended = none.clone();
     ended.alarm_ended(NOW);
-    for memory in [useless, ended] {
-        let at = |seconds| ClusterSituation { now: NOW + Duration::from_secs(seconds), ..room.clone() };
-        assert_eq!(relief(&at(599), &memory), None);
-        assert_eq!(relief(&at(600), &memory), Some(DefragAction::EndAlarm));
-    }
+    let at = |s: &ClusterSituation, seconds| ClusterSituation {
+        now: NOW + Duration::from_secs(seconds),
+        ..s.clone()
+    };
+    assert_eq!(relief(&at(&full_of(900), 599), &useless), None);
+    assert!(matches!(relief(&at(&full_of(900), 600), &useless), Some(DefragAction::Defragment { .. })));
+    assert_eq!(relief(&room, &useless), Some(DefragAction::EndAlarm), "a user has made room");
+    assert_eq!(relief(&at(&room, 4), &ended), None, "the probes are from before");
+    assert_eq!(relief(&at(&room, 5), &ended), Some(DefragAction::EndAlarm));
     let mut useful = none;
     useful.ended(None, member, &change, DONE, NOW);
     assert_eq!(relief(&room, &useful), Some(DefragAction::EndAlarm));
@@ -245,15 +252,15 @@ fn a_member_that_keeps_the_file_of_each_failed_try_gets_two_for_one_alarm() {
 }
 
 #[test]
-fn a_larger_quota_counts_when_every_member_has_it() {
+fn a_larger_quota_counts_when_every_pod_runs_with_it() {
     let mut s = cluster(3, (0..3).map(|n| full(n, 2_048, 2_000)).collect());
     s.cluster.recorded.target.as_mut().unwrap().blueprint.quota = 8 * GIB;
     for m in &mut s.members {
         m.member.blueprint.quota = 8 * GIB;
     }
     assert_eq!(relief(&s, &DefragMemory::default()), Some(DefragAction::EndAlarm));
-    s.members[1].member.blueprint.quota = 2 * GIB;
-    assert_eq!(relief(&s, &DefragMemory::default()), None);
+    crate::steps::pod_of(&mut s.members[1]).quota = Some(2 * GIB);
+    assert_eq!(relief(&s, &DefragMemory::default()), Some(DefragAction::Recount));
     let message = etcd_operator_core::status::report(&s).degraded.message;
     assert!(message.contains("member m1 takes 2048 MiB of a quota of 2048 MiB"), "{message}");
 }
@@ -270,22 +277,6 @@ fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write()
     assert_eq!(takes(1_639).unwrap().reason, Reason::DatabaseNearQuota);
     assert_eq!(takes(1_639), takes(2_000));
     assert_eq!(warning(full(1, 2_048, 2_000)), None, "the alarm says more");
-}
-
-#[test]
-fn room_to_fill_is_what_every_volume_really_holds_and_only_told_near_the_quota() {
-    let room = |mib: u64, capacities: [Option<u64>; 3]| {
-        let mut s = cluster(3, (0..3).map(|n| full(n, mib, mib)).collect());
-        for (m, capacity) in s.members.iter_mut().zip(capacities) {
-            m.member.blueprint.size = Some(8 * GIB);
-            let Presence::Present(pvc) = &mut m.pvc else { panic!("a voter has a volume") };
-            pvc.capacity = capacity.map(|gib| gib * GIB);
-        }
-        etcd_operator_core::status::report(&s).room_to_fill
-    };
-    assert_eq!(room(2_000, [Some(9); 3]), Some(8 * GIB));
-    assert_eq!(room(2_000, [Some(8), Some(1), Some(8)]), Some(GIB));
-    assert_eq!((room(2_000, [Some(8), None, Some(8)]), room(100, [Some(8); 3])), (None, None));
 }
 
 #[test]

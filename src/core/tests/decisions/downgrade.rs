@@ -131,9 +131,7 @@ fn no_confirmation_allows_two_minors_or_a_patch_that_cannot_run_beside_the_newer
 #[test]
 fn the_snapshot_comes_before_the_downgrade() {
     let mut s = asked(&[0, 1, 2].map(untouched));
-    let meanwhile = s.cluster.recorded.target.clone().unwrap();
-    let save =
-        PreUpgradeSnapshot { name: Some("snapshot".into()), state: SnapshotState::Running(None), meanwhile };
+    let save = PreUpgradeSnapshot { name: Some("snapshot".into()), state: SnapshotState::Running(None) };
     s.cluster.pre_upgrade_snapshot = Some(save.clone());
     assert_eq!((target(&s), decide(&s)), (NEW, ClusterDecision::Settled));
     s.cluster.pre_upgrade_snapshot = Some(PreUpgradeSnapshot { state: SnapshotState::Stored, ..save });
@@ -168,7 +166,8 @@ fn a_member_that_is_down_keeps_its_version_and_the_downgrade_waits() {
             let s = taken_up(&[others(0), others(1), ill]);
             assert_eq!(decide(&s), ClusterDecision::Wait(Wait::MembersUnhealthy));
             let message = report(&s).progressing.message;
-            assert!(message.contains("until member m2 serves"), "{message}");
+            assert!(message.contains("3.5.35 begins when all voters serve"), "{message}");
+            assert_eq!(target(&s), NEW, "the rest of the spec may be its cure");
         }
     }
 }
@@ -256,8 +255,8 @@ fn a_paused_member_wakes_with_the_version_of_its_data() {
 #[test]
 fn a_late_downgrade_stays_overdue_when_a_volume_grows() {
     let mut s = taken_up(&[untouched(0), untouched(1), untouched(2)]);
-    s.cluster.blueprint.size = Some(2 * GIB);
-    s.cluster.recorded.target.as_mut().unwrap().blueprint.size = Some(2 * GIB);
+    s.cluster.blueprint.size = Some(2 * SIZE);
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.size = Some(2 * SIZE);
     s.cluster.recorded.progress_deadline = Some(s.now);
     assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Size, .. })));
     assert_eq!(report(&s).progressing.reason, Reason::DeadlineExceeded);

@@ -18,6 +18,8 @@ struct Case {
     probes: BTreeMap<MemberId, Probe>,
     second: Option<Probe>,
     doomed: bool,
+    raises_quota: bool,
+    broken_links: Vec<(MemberId, MemberId)>,
     restarting: Option<MemberId>,
     ambiguous_call: Option<AmbiguousCall>,
 }
@@ -37,6 +39,8 @@ fn all_well(members: Vec<ListedMember>) -> Case {
         probes,
         second: None,
         doomed: false,
+        raises_quota: false,
+        broken_links: vec![],
         restarting: None,
         ambiguous_call: None,
     }
@@ -68,6 +72,8 @@ impl Case {
             change,
             &Evidence {
                 transfer_not_before: Time(0),
+                raises_quota: self.raises_quota,
+                broken_links: self.broken_links.clone(),
                 now: NOW,
                 cluster_id: self.cluster_id,
                 list: &self.list,
@@ -473,4 +479,51 @@ fn while_a_member_is_defragmented_nothing_else_is_done_not_even_the_same() {
         all_well(three()).ambiguous_call(memory.ambiguous_call.unwrap()).reason(&defragment(1)),
         Reason::MembershipInDoubt
     );
+}
+
+/// Voters under the NOSPACE alarm, of which the last is down.
+fn full_without_one(voters: u64) -> Case {
+    let full = |case: Case, n| {
+        let errors = vec!["memberID:1 alarm:NOSPACE ".into()];
+        let status = MemberStatus { db_size: 2_000, errors, ..status(n) };
+        case.probe(n, Probe::Answered { at: NOW, status, linearizable: true })
+    };
+    (0..voters).fold(all_well((0..voters).map(listed).collect()), full).probe(voters - 1, silent())
+}
+
+fn restart_of(n: u64) -> Change {
+    Change::Restart { peer_url: url(n), pod_uid: pod(n).uid }
+}
+
+#[test]
+fn under_nospace_only_a_restart_that_raises_the_quota_goes_without_an_absent_voter() {
+    let raises = |case| Case { raises_quota: true, ..case };
+    assert_eq!(raises(full_without_one(3)).judge(&restart_of(1)), Verdict::Allow(Call::Restart(id(1))));
+    for case in [
+        full_without_one(3),
+        raises(full_without_one(3).probe(0, silent())),
+        raises(full_without_one(3).probe(0, serves(0)).probe(1, serves(1))),
+        raises(Case { restarting: Some(id(3)), ..full_without_one(5) }),
+    ] {
+        assert_eq!(case.reason(&restart_of(1)), Reason::VoterNotServing);
+    }
+}
+
+#[test]
+fn under_nospace_a_serving_member_is_defragmented_without_an_absent_voter() {
+    let defragment = |n| Change::Defragment { peer_url: url(n), threshold: THRESHOLD };
+    assert_eq!(full_without_one(3).judge(&defragment(1)), Verdict::Allow(Call::Defragment(id(1))));
+    assert_eq!(full_without_one(3).reason(&defragment(2)), Reason::VoterNotServing);
+}
+
+#[test]
+fn leadership_moves_only_to_a_voter_that_reaches_a_quorum_without_the_leader() {
+    let with = |voters, links: &[(u64, u64)]| Case {
+        broken_links: links.iter().map(|(from, to)| (id(*from), id(*to))).collect(),
+        ..all_well((0..voters).map(listed).collect())
+    };
+    let to = |n| Verdict::Allow(Call::MoveLeader { from: id(0), to: id(n) });
+    assert_eq!(with(3, &[(1, 2), (2, 1)]).reason(&restart_of(0)), Reason::PeerUnreachable);
+    assert_eq!(with(3, &[(1, 2)]).judge(&restart_of(0)), to(2), "one direction carries both");
+    assert_eq!(with(5, &[(4, 1), (1, 4), (4, 2), (2, 4)]).judge(&restart_of(0)), to(3));
 }

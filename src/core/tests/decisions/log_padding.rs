@@ -62,13 +62,32 @@ fn a_lost_member_goes_at_once_and_no_pod_gets_the_next_minor_before_the_padding(
 
 #[test]
 fn the_padding_follows_the_snapshot_count_up_to_a_limit_and_is_due_when_that_falls() {
-    let padding = &mut Padding::default();
-    let with = |count, mut s: ClusterSituation| {
-        s.cluster.snapshot_count = Some(count);
-        s
+    let entries = |has, wants, mut s: ClusterSituation| {
+        s.members.iter_mut().for_each(|m| m.member.blueprint.snapshot_count = has);
+        s.cluster.blueprint.snapshot_count = Some(wants);
+        s.cluster.recorded.target.as_mut().unwrap().blueprint.snapshot_count = Some(wants);
+        padded(&mut Padding::default(), s).0
     };
-    assert_eq!(padded(padding, with(u64::MAX, upgraded(three(), "3.7.3"))).0, 100_200);
-    assert_eq!(padded(padding, with(700, cluster(3, three()))).0, 100_200);
-    assert_eq!(padded(padding, with(700, upgraded(three(), "3.7.3"))).0, 800);
-    assert_eq!(padded(padding, with(5_000, cluster(3, three()))).0, 0);
+    assert_eq!(entries(Some(u64::MAX), u64::MAX, upgraded(three(), "3.7.3")), 100_200);
+    assert_eq!(entries(Some(u64::MAX), 700, cluster(3, three())), 100_200);
+    assert_eq!(entries(None, 700, cluster(3, three())), 10_200);
+    assert_eq!(entries(Some(700), 700, upgraded(three(), "3.7.3")), 800);
+    assert_eq!(entries(Some(700), 5_000, cluster(3, three())), 0);
+}
+
+#[test]
+fn a_log_that_a_learner_may_replay_is_padded_when_the_learner_votes() {
+    let entries = |count| {
+        let with_count = |members| {
+            let mut s = cluster(3, members);
+            s.members.iter_mut().for_each(|m| m.member.blueprint.snapshot_count = count);
+            s.cluster.blueprint.snapshot_count = count;
+            s.cluster.recorded.target.as_mut().unwrap().blueprint.snapshot_count = count;
+            s
+        };
+        let padding = &mut Padding::default();
+        assert_eq!(padded(padding, with_count(vec![voter(0), voter(1), joined(2)])).0, 0);
+        padded(padding, with_count(three())).0
+    };
+    assert_eq!((entries(Some(170)), entries(None)), (200, 0));
 }

@@ -199,7 +199,7 @@ fn who_leaves_loses_its_label_before_etcd_is_asked_and_has_it_back_if_it_stays_a
 #[test]
 fn one_or_two_voters_say_that_a_drain_waits_and_three_that_one_can_go() {
     for (n, wanted, allowed) in
-        [(1, 1, false), (2, 2, false), (2, 1, false), (1, 2, false), (3, 3, true), (1, 3, true), (3, 1, true)]
+        [(1, 1, false), (2, 2, false), (2, 1, false), (1, 2, false), (3, 3, true), (3, 1, true)]
     {
         let said = report(&cluster(wanted, voters(n))).disruptions.expect("there is a cluster");
         let expected = if allowed {
@@ -209,6 +209,7 @@ fn one_or_two_voters_say_that_a_drain_waits_and_three_that_one_can_go() {
         };
         assert_eq!((said.status, said.reason), expected, "{n} voters, {wanted} wanted");
     }
+    assert_eq!(report(&cluster(3, voters(1))).disruptions.unwrap().reason, Reason::BudgetExhausted);
     let one = with(PdbState::Absent, cluster(1, voters(1)));
     let ClusterDecision::Act(ClusterAction::PutPdb { blocks, .. }) = decide(&one) else { panic!() };
     assert!(blocks);
@@ -218,15 +219,15 @@ fn one_or_two_voters_say_that_a_drain_waits_and_three_that_one_can_go() {
 }
 
 #[test]
-fn the_condition_comes_with_the_cluster_id_and_stays_as_it_is_when_a_voter_falls_ill() {
+fn the_condition_comes_with_the_cluster_id_and_turns_false_when_a_voter_falls_ill() {
     let mut seed = voter(0);
     seed.member.recorded.member_id = None;
     let s = unformed(vec![seed]);
     let first = report(&s);
     assert!(first.record.cluster_id.is_some() && first.disruptions.is_some());
     assert_eq!(report(&unformed(vec![newcomer(0)])).disruptions, None);
-    let well = report(&cluster(3, voters(3))).disruptions;
-    assert_eq!(report(&cluster(3, vec![voter(0), voter(1), dead(2)])).disruptions, well);
+    let ill = report(&cluster(3, vec![voter(0), voter(1), dead(2)])).disruptions.unwrap();
+    assert_eq!((ill.status, ill.reason), (ConditionStatus::False, Reason::BudgetExhausted));
 }
 
 #[test]

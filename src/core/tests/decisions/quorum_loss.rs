@@ -432,6 +432,17 @@ fn a_member_that_was_adopted_after_the_request_is_left_behind_like_the_others() 
 }
 
 #[test]
+fn only_the_survivor_is_adopted_from_a_volume_that_predates_the_recovery_and_only_until_that_ends() {
+    let is_adopted = |n, phase| {
+        let mut s = under_way(phase);
+        (s.members, s.former) = (vec![], vec![crate::adoption::volume(n)]);
+        matches!(decide(&s), ClusterDecision::Act(ClusterAction::Adopt { .. }))
+    };
+    assert!(is_adopted(0, Phase::Rewriting));
+    assert!(!is_adopted(7, Phase::Rewriting) && !is_adopted(0, Phase::Recovered));
+}
+
+#[test]
 fn a_volume_from_before_an_earlier_recovery_stays_barred_during_the_next() {
     let mut s = asked("m0");
     s.former =

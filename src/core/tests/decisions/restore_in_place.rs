@@ -96,16 +96,16 @@ type Change = fn(&mut ClusterSituation);
 #[test]
 fn members_that_a_restore_is_about_to_give_up_are_not_restarted_for_a_changed_spec() {
     let restarts = |mut s: ClusterSituation| {
-        s.members[1].member.blueprint.pod = "the derived quota".into();
+        s.members[1].member.blueprint.pod = "more memory".into();
         matches!(decide(&s), ClusterDecision::Act(ClusterAction::UpdateMember { .. }))
     };
     assert!(restarts(cluster(3, vec![voter(0), voter(1), voter(2)])));
     assert!(!restarts(at(RestoreStage::Preparing)) && !restarts(at(RestoreStage::Saving)));
-    // The source was corrected, and the next restore is not recorded yet.
-    let mut corrected = at(RestoreStage::Preparing);
-    corrected.cluster.recorded.in_place.as_mut().unwrap().stage = RestoreStage::Cancelled;
-    corrected.staged = None;
-    assert!(!restarts(corrected) && !restarts(asked()));
+    assert_eq!(
+        report(&asked()).record.target,
+        asked().cluster.recorded.target,
+        "a request changes no setting"
+    );
 }
 
 #[test]
@@ -364,7 +364,6 @@ fn a_restore_undoes_an_upgrade_with_the_rest_of_the_edit_and_no_old_member_gets_
     {
         let mut s = at(stage);
         let before = s.cluster.recorded.target.clone().unwrap().blueprint;
-        s.cluster.template = "older and larger".into();
         (s.cluster.blueprint.version, s.cluster.blueprint.size) = (older, Some(1 << 40));
         if stage != RestoreStage::Starting {
             assert_eq!(next(&s), Some(RestoreStage::Cancelled), "the member has the newer version");
@@ -403,4 +402,21 @@ fn a_restore_stays_with_the_clock_and_begins_again_above_a_recovery_that_came_in
     s.cluster.recorded = report(&s).record;
     assert_eq!(s.cluster.recorded.in_place.as_ref().unwrap().revision, revision::at(s.now));
     assert_eq!(next(&s), Some(RestoreStage::Preparing));
+}
+
+#[test]
+fn a_restore_ends_the_derived_quota_when_its_member_becomes_the_cluster_and_not_before() {
+    let quotas = |mut s: ClusterSituation| {
+        s.members.iter_mut().for_each(|m| m.member.blueprint.quota = GIB);
+        s.cluster.recorded.target.as_mut().unwrap().blueprint.quota = GIB;
+        s.cluster.recorded.derived.quota = Some(GIB);
+        let record = report(&s).record;
+        (record.derived.quota, record.target.unwrap().blueprint.quota)
+    };
+    let mut cancelled = at(RestoreStage::Preparing);
+    cancelled.cluster.in_place = None;
+    for s in [asked(), at(RestoreStage::Preparing), at(RestoreStage::Fencing), cancelled] {
+        assert_eq!(quotas(s), (Some(GIB), GIB));
+    }
+    assert_eq!(quotas(at(RestoreStage::Starting)), (None, 2 * GIB));
 }

@@ -7,18 +7,13 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     etcd::Probe,
     guard::Change,
-    lost::MANY_RESTARTS,
     member::decide as decide_member,
     reason::Reason,
-    record::Pass,
     situation::*,
     spec::*,
     status::report,
     time::Time,
-    topics::rollout::{
-        rolling_update::{has_obsolete_permit, restarts_while_down},
-        upgrade,
-    },
+    topics::rollout::upgrade,
     version::EtcdVersion,
     view::*,
 };
@@ -28,10 +23,9 @@ use crate::fixtures::*;
 pub(crate) fn edited(mut s: ClusterSituation, edit: impl Fn(&mut Blueprint)) -> ClusterSituation {
     let mut wanted = blueprint();
     edit(&mut wanted);
-    s.cluster.template = "u".into();
     s.cluster.blueprint = wanted.clone();
     let replicas = s.cluster.replicas;
-    s.cluster.recorded.target = Some(Target { replicas, template: "u".into(), blueprint: wanted });
+    s.cluster.recorded.target = Some(Target { replicas, blueprint: wanted });
     s
 }
 
@@ -102,9 +96,11 @@ fn a_member_that_does_not_come_back_stops_the_roll_and_is_named() {
 }
 
 #[test]
-fn an_undone_edit_reaches_the_one_voter_that_runs_and_does_not_serve() {
-    let cut_off = MemberFacts { probe: answers(4), no_progress_since: Some(Time(0)), ..renewed(voter(4)) };
-    let s = cluster(5, vec![renewed(permitted(voter(0), 0)), voter(1), voter(2), voter(3), cut_off]);
+fn an_undone_edit_reaches_a_voter_that_runs_and_does_not_serve() {
+    let cut_off = MemberFacts { probe: answers(4), no_progress_since: Some(Time(0)), ..renewed(dead(4)) };
+    let mut s = cluster(5, vec![renewed(permitted(voter(0), 0)), voter(1), voter(2), voter(3), cut_off]);
+    assert_eq!(updated(&s), Some(("m0".into(), Part::Pod, None)), "its restart has not begun");
+    s.members[0].member.blueprint = blueprint();
     assert_eq!(updated(&s), Some(("m4".into(), Part::Pod, Some(permit(4)))));
     let waits = |why: &str, change: fn(&mut ClusterSituation)| {
         let mut s = s.clone();
@@ -113,12 +109,16 @@ fn an_undone_edit_reaches_the_one_voter_that_runs_and_does_not_serve() {
     };
     waits("up to date", |s| s.members[4].member.blueprint = blueprint());
     waits("not for long", |s| s.members[4].no_progress_since = Some(NOW));
-    waits("not alone", |s| s.members[3].probe = answers(3));
-    waits("in memory", |s| s.members[4].member.memory = true);
-    waits("an unpadded log", |s| s.padding = 1);
+    waits("its kubelet is served", |s| s.members[4].pod = voter(4).pod);
+    waits("an unpadded log", |s| {
+        s.padding = 1;
+        s.members.iter_mut().for_each(|m| m.member.blueprint.version = "3.5.35".parse().ok());
+    });
     waits("catching up", |s| {
         s.members[4].probe = Probe::Answered { at: NOW, status: status(4), linearizable: false };
     });
+    s.members[3].probe = answers(3);
+    assert_eq!(updated(&s).unwrap().0, "m4", "the quorum does not count on it");
 }
 
 #[test]
@@ -130,23 +130,22 @@ fn an_undone_edit_withdraws_a_restart_that_has_not_begun() {
     };
     let mut waiting = with_pod(renewed(permitted(voter(0), 0)), |pod| pod.made_from = 1);
     (waiting.member.generation, waiting.member.pod_generation) = (2, 2);
-    let mut s = cluster(3, vec![waiting.clone(), renewed(voter(1)), renewed(dead(2))]);
-    let own = MemberSituation {
-        has_obsolete_permit: has_obsolete_permit(&s, &waiting),
-        ..situation(waiting.clone())
-    };
-    assert_eq!(decide_member(&own), MemberDecision::Act(MemberAction::ClearPermit));
-    assert!(!has_obsolete_permit(&edited(s.clone(), resources), &waiting), "still wanted");
+    let mut s = cluster(3, vec![waiting, renewed(voter(1)), renewed(voter(2))]);
+    let is_withdrawn = |s: &ClusterSituation| member_in(s, 0).restart == RestartMethod::Withdraw;
+    assert!(!is_withdrawn(&edited(s.clone(), resources)), "still wanted");
+    assert_eq!(updated(&s), Some(("m0".into(), Part::Pod, None)), "its spec is taken back first");
+    let member = &mut s.members[0].member;
+    (member.blueprint, member.generation, member.pod_generation) = (blueprint(), 3, 3);
+    s.members[2] = renewed(dead(2));
+    assert_eq!(decide_member(&member_in(&s, 0)), MemberDecision::Act(MemberAction::ClearPermit));
+    let waiting = s.members[0].clone();
     for (why, m) in [
         ("evicted", with_pod(waiting.clone(), |pod| pod.deleting = true)),
         ("no generation", with_pod(waiting.clone(), |pod| pod.made_from = 0)),
         ("not serving", MemberFacts { probe: answers(0), ..waiting }),
     ] {
-        assert!(!has_obsolete_permit(&s, &m), "{why}");
+        assert!(!is_withdrawn(&cluster(3, vec![m, voter(1), voter(2)])), "{why}");
     }
-    let mut passing = s.clone();
-    passing.cluster.recorded.tls_pass = Some(Pass { from: blueprint().tls, since: NOW });
-    assert!(!has_obsolete_permit(&passing, &s.members[0]));
     s.members[0].member.permit = None;
     assert_eq!(updated(&s), Some(("m2".into(), Part::Pod, Some(permit(2)))));
     s.members[2] = renewed(voter(2));
@@ -155,11 +154,16 @@ fn an_undone_edit_withdraws_a_restart_that_has_not_begun() {
 
 #[test]
 fn a_voter_that_stays_down_does_not_wait_for_a_restart_that_it_blocks() {
-    let down = |since| MemberFacts { no_progress_since: Some(since), ..renewed(dead(0)) };
-    let next = |m0, m1| updated(&cluster(5, vec![m0, permitted(m1, 1), voter(2), voter(3), voter(4)]));
-    assert_eq!(next(down(Time(0)), voter(1)), Some(("m0".into(), Part::Pod, Some(permit(0)))));
-    assert_eq!(next(down(NOW), voter(1)), None, "a grant may be in flight");
-    assert_eq!(next(down(Time(0)), dead(1)), None, "the restart has begun");
+    let down = |since| MemberFacts { no_progress_since: Some(since), ..dead(0) };
+    let next = |m0, m1, m2| {
+        updated(&edited(cluster(5, vec![m0, renewed(permitted(m1, 1)), m2, voter(3), voter(4)]), resources))
+    };
+    let goes = Some(("m0".into(), Part::Pod, Some(permit(0))));
+    assert_eq!(next(down(Time(0)), voter(1), voter(2)), goes);
+    assert_eq!(next(down(NOW), voter(1), voter(2)), None, "a grant may be in flight");
+    assert_eq!(next(down(NOW), dead(1), voter(2)), None, "the restart has begun");
+    assert_eq!(next(down(Time(0)), dead(1), voter(2)), None, "the restart has begun");
+    assert_eq!(next(down(NOW), dead(1), renewed(voter(2))), goes, "the spec works on another member");
 }
 
 #[test]
@@ -170,7 +174,6 @@ fn what_was_there_when_the_cluster_was_taken_over_is_told_and_waits_for_an_edit(
     s.cluster.recorded.drift = Some(Drift::Accepted);
     assert_eq!(decide(&s), ClusterDecision::Settled);
     assert!(report(&s).progressing.message.contains("m0 m1 m2"), "{}", report(&s).progressing.message);
-    s.cluster.template = "w".into();
     s.cluster.blueprint.pod = "edited".into();
     assert_eq!(report(&s).record.drift, Some(Drift::Rolled));
     let mut fresh = unformed(vec![]);
@@ -184,7 +187,6 @@ fn at_first_sight_an_edit_that_nobody_has_taken_up_waits_like_those_before_it() 
     let first_sight = |edit: fn(&mut Blueprint)| {
         let mut s = cluster(3, three());
         s.cluster.recorded.drift = None;
-        s.cluster.template = "u".into();
         edit(&mut s.cluster.blueprint);
         let record = report(&s).record;
         assert_eq!(record.target.as_ref().map(|target| &target.blueprint), Some(&s.cluster.blueprint));
@@ -192,7 +194,7 @@ fn at_first_sight_an_edit_that_nobody_has_taken_up_waits_like_those_before_it() 
     };
     assert_eq!(first_sight(resources), Some(Drift::Accepted));
     assert_eq!(
-        first_sight(|b| b.size = Some(2 * GIB)),
+        first_sight(|b| b.size = Some(2 * SIZE)),
         Some(Drift::Accepted),
         "a volume may need another Pod to grow"
     );
@@ -215,7 +217,7 @@ fn a_cluster_that_was_taken_over_grows_and_restarts_nobody() {
 fn with_on_delete_the_spec_waits_for_the_next_pod() {
     let mut s = edited(cluster(3, three()), resources);
     s.cluster.rolls = false;
-    assert_eq!(updated(&s), Some(("m0".into(), Part::Pod, None)));
+    assert_eq!(updated(&s), Some(("m1".into(), Part::Pod, None)));
 }
 
 /// Its spec was brought up to generation 4 with OnDelete, and nobody has deleted the Pod, made from generation `from`.
@@ -321,7 +323,7 @@ fn members_that_are_there_take_up_the_spec_before_one_is_added_and_a_replacement
 }
 
 fn restart(m: MemberFacts, granted: bool) -> MemberDecision {
-    let mut s = situation(m);
+    let mut s = member_in(&cluster(3, vec![voter(0), m, voter(2)]), 1);
     s.facts.member.recorded.ready = s.facts.probe.serves();
     s.granted = granted;
     decide_member(&s)
@@ -399,19 +401,21 @@ fn who_is_needed_for_the_quorum_comes_back_with_the_spec_that_it_had_until_the_n
     }
     let starting = |now| {
         let pod = Presence::Present(PodView { ip: None, created: Time(0), ..idle_pod(0) });
-        let mut s = edited(cluster(1, vec![MemberFacts { pod, probe: unknown(), ..voter(0) }]), resources);
+        let m = MemberFacts { pod, probe: unknown(), no_progress_since: Some(Time(0)), ..voter(0) };
+        let mut s = edited(cluster(1, vec![m]), resources);
         s.now = now;
         updated(&s)
     };
-    assert_eq!(starting(Time(299_000)), None);
-    assert_eq!(starting(Time(300_000)).unwrap().0, "m0");
+    assert_eq!(starting(Time(59_000)), None);
+    assert_eq!(starting(Time(60_000)).unwrap().0, "m0");
 }
 
 // The guard refuses its restart while another voter is gone. Then its own process ends for a moment.
 #[test]
 fn a_permit_that_is_still_refused_ends_no_pod_that_the_quorum_needs() {
     let with = |m0: MemberFacts, m1: MemberFacts| {
-        restarts_while_down(&cluster(3, vec![m0, permitted(renewed(m1), 1), dead(2)]), &"m1".into())
+        member_in(&cluster(3, vec![m0, permitted(renewed(m1), 1), dead(2)]), 1).restart
+            == RestartMethod::Unguarded
     };
     assert!(!with(voter(0), dead(1)), "its kubelet starts it again with the spec that it had");
     assert!(with(renewed(voter(0)), dead(1)), "another one runs with the new spec");
@@ -422,7 +426,7 @@ fn a_permit_that_is_still_refused_ends_no_pod_that_the_quorum_needs() {
     assert!(with(voter(0), MemberFacts { pod, ..dead(1) }), "its kubelet cannot start it again");
     let mut m = permitted(dead(1), 1);
     m.member.recorded.ready = false;
-    let needed = MemberSituation { restarts_while_down: false, ..situation(m) };
+    let needed = member_in(&cluster(3, vec![voter(0), renewed(m), dead(2)]), 1);
     let ask = Change::Restart { peer_url: url(1), pod_uid: "pod1".into() };
     assert_eq!(decide_member(&needed), MemberDecision::Ask(ask));
 }
@@ -432,7 +436,7 @@ fn a_new_operator_does_not_take_a_pod_that_it_has_not_seen_for_one_that_never_se
     let pod = PodView { restarts: 1, ..idle_pod(1) };
     let m1 = MemberFacts { last_up: Some(LastUp::after(None, &pod)), pod: Presence::Present(pod), ..dead(1) };
     let s = cluster(3, vec![voter(0), permitted(renewed(m1), 1), dead(2)]);
-    assert!(!restarts_while_down(&s, &"m1".into()));
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Evict);
 }
 
 // The Pods were restored with a spec that etcd does not start with, and crashed for long before they were adopted.
@@ -442,10 +446,10 @@ fn an_adopted_pod_that_keeps_crashing_gets_the_corrected_spec_although_another_r
         let trouble = Some(PodFailure::CrashLooping(message.into()));
         PodView { started: false, trouble, restarts, ..idle_pod(n) }
     };
-    let restored = |n, crashes_since| {
+    let restored = |n| {
         let first = PodView { outdated: true, made_from: 0, ..crashing(n, "exec format error", 40) };
         let last_up = Some(LastUp::after(None, &first));
-        let pod = Presence::Present(PodView { restarts: first.restarts + crashes_since, ..first });
+        let pod = Presence::Present(first);
         let mut m = MemberFacts { pod, last_up, ..dead(n) };
         m.member.adopted = true;
         m
@@ -457,18 +461,18 @@ fn an_adopted_pod_that_keeps_crashing_gets_the_corrected_spec_although_another_r
         s.list = ObservedList::Unknown { since: Time(0) };
         updated(&s).map(|(name, ..)| name)
     };
-    for (crashes, renewed) in [(MANY_RESTARTS - 1, None), (MANY_RESTARTS, Some("m2".to_owned()))] {
-        assert_eq!(next(vec![restored(2, crashes)]), renewed, "alone");
-        assert_eq!(next(vec![emptied.clone(), dead(1), restored(2, crashes)]), renewed);
-    }
+    assert_eq!(next(vec![restored(2)]).as_deref(), Some("m2"), "alone");
+    assert_eq!(next(vec![emptied, dead(1), restored(2)]).as_deref(), Some("m2"));
 }
 
 #[test]
 fn two_voters_get_their_third_before_either_restarts() {
     let s = edited(cluster(3, vec![voter(0), voter(1)]), resources);
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
-    let m1 =
-        MemberSituation { grows_first: s.grows_first(), granted: true, ..situation(permitted(voter(1), 1)) };
+    let m1 = MemberSituation {
+        granted: true,
+        ..member_in(&cluster(3, vec![voter(0), permitted(voter(1), 1)]), 1)
+    };
     assert_eq!(decide_member(&m1), MemberDecision::Settled, "its permit is from before the loss");
     assert!(
         updated(&edited(cluster(2, vec![voter(0), voter(1)]), resources)).is_some(),
@@ -516,7 +520,6 @@ fn step(running: &[&str], wanted: &str) -> Option<String> {
     s.cluster.blueprint.version = Some(version(wanted));
     let target = s.cluster.recorded.target.as_mut().unwrap();
     target.blueprint.version = Some(version(running[0]));
-    s.cluster.template = "u".into();
     let (reason, message) = upgrade::refused(&s)?;
     assert_eq!(reason, Reason::VersionStepRefused);
     let r = report(&s);

@@ -10,6 +10,7 @@ use etcd_operator_core::{
     running::{Running, weighed},
     situation::*,
     spec::*,
+    time::Time,
     topics::membership::removal_check::departure,
     view::*,
 };
@@ -22,10 +23,9 @@ fn edited() -> Blueprint {
 
 /// Its spec was edited, and the target taken up.
 fn with_edit(mut s: ClusterSituation) -> ClusterSituation {
-    s.cluster.template = "u".into();
     s.cluster.blueprint = edited();
     let replicas = s.cluster.replicas;
-    s.cluster.recorded.target = Some(Target { replicas, template: "u".into(), blueprint: edited() });
+    s.cluster.recorded.target = Some(Target { replicas, blueprint: edited() });
     s
 }
 
@@ -105,12 +105,13 @@ fn a_spec_that_keeps_one_member_down_does_not_reach_another_that_may_come_back()
         })
     };
     let gone = || MemberFacts { pod: Presence::Absent, probe: unknown(), ..voter(2) };
-    for second in [dead(2), crashed(1), gone()] {
+    for second in [dead(2), crashed(1), crashed(5), gone()] {
         let s = with_edit(cluster(3, vec![voter(0), stuck(), second]));
         assert_eq!(rolled(&s), None, "{:?}", s.members[2].pod);
     }
     // Without the new spec these stay down as well, and it may be what mends them.
-    for second in [crashed(5), in_pod(dead(2), no_image), restarted(dead(2))] {
+    let for_long = |m| MemberFacts { no_progress_since: Some(Time(0)), ..m };
+    for second in [for_long(crashed(5)), for_long(in_pod(dead(2), no_image)), restarted(dead(2))] {
         let mut s = with_edit(cluster(3, vec![voter(0), stuck(), second]));
         s.members[2].member.blueprint = blueprint();
         assert_eq!(rolled(&s), Some("m2".into()), "{:?}", s.members[2].pod);

@@ -44,7 +44,7 @@ fn a_dead_voter_goes_before_one_that_answers_and_does_not_serve_and_that_before_
     assert_eq!(victim(&s), "m2");
     s.members.remove(2);
     s.cluster.replicas = 2;
-    s.cluster.recorded.target = Some(Target { blueprint: blueprint(), replicas: 2, template: "t".into() });
+    s.cluster.recorded.target = Some(Target { blueprint: blueprint(), replicas: 2 });
     let smaller = cluster(2, s.members.clone());
     (s.list, s.pdb) = (smaller.list, smaller.pdb);
     assert_eq!(victim(&s), "m1", "m3 is younger and shares a node, but it serves");

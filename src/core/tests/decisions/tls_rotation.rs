@@ -8,13 +8,12 @@ use etcd_operator_core::{
     certificates::*,
     cluster::decide,
     condition::ConditionStatus,
-    etcd::Peers,
     reason::Reason,
     situation::*,
     spec::RefusedField,
     status::report,
     time::Time,
-    view::{PodView, Presence},
+    view::{PdbState, PodView, Presence},
 };
 
 use crate::fixtures::*;
@@ -22,7 +21,7 @@ use crate::fixtures::*;
 pub(crate) const DAY: u64 = 24 * 3_600_000;
 pub(crate) const OWN_NAMES: &str = "*.c.ns.svc";
 /// The SAN that etcd's lookup of a caller finds.
-const RIGHT_DOMAIN: &str = "*.c.ns.svc.cozy.local";
+pub(crate) const RIGHT_DOMAIN: &str = "*.c.ns.svc.cozy.local";
 
 /// Of these, `o` is older than all Pods, and the others are younger.
 fn authorities(names: &str) -> BTreeSet<Ca> {
@@ -115,8 +114,8 @@ impl World {
         let trusts = self.now(&reads).trusts;
         // Its peers look its address up, and find it only under the right domain.
         let found = self.now(&reads).names.contains(RIGHT_DOMAIN);
-        let active = (0..3).filter(|_| found).map(id).collect();
-        self.s.members[n].peers = Some(Peers { active, since: NOW, at: Time(NOW.0 + 60_000) });
+        let active: &[u64] = if found { &[0, 1, 2] } else { &[] };
+        self.s.members[n].peers = connected(active, NOW, Time(NOW.0 + 60_000));
         self.processes[n] = Process { reads, trusts };
     }
 
@@ -157,6 +156,9 @@ impl World {
                 self.s.members[n].member.blueprint = target.blueprint;
                 self.start(n);
                 self.restarts += 1;
+            }
+            ClusterDecision::Act(ClusterAction::PutPdb { min_available, .. }) => {
+                self.s.pdb = PdbState::Present { min_available, right: true };
             }
             ClusterDecision::Act(other) => panic!("{other:?}"),
             _ => return changed,
@@ -384,7 +386,8 @@ fn of_an_earlier_operator(port: Port) -> World {
 fn a_cluster_of_an_earlier_operator_is_not_restarted_for_a_label() {
     let mut world = of_an_earlier_operator(Port::Peer);
     world.settle();
-    world.s.cluster.template.push_str(", with another label");
+    world.s.cluster.blueprint.metadata = "another label".into();
+    world.s.members.iter_mut().for_each(|m| m.member.blueprint.metadata = "another label".into());
     world.settle();
     assert_eq!((world.restarts, world.writes), (0, 1));
 }

@@ -12,9 +12,10 @@ use etcd_operator_core::{
     stage::Stage::{self, Auto, Both, ListensPlain, ListensTls, Plain, Tls, Unverified},
     status::report,
     time::Time,
+    topics::rollout::log_padding::Padding,
 };
 
-use crate::fixtures::*;
+use crate::{fixtures::*, links, steps};
 
 fn by(authority: &str) -> Certificates {
     let (from, until) = (Time(0), Time(1 << 50));
@@ -125,12 +126,72 @@ fn a_pass_is_over_only_when_every_member_has_restarted_serves_and_is_listed_so()
     assert_eq!(stages, [ListensPlain, ListensPlain, ListensTls]);
 }
 
+/// The member runs, and neither it nor its kubelet has seen a leader for a minute.
+fn isolate(s: &mut ClusterSituation, n: usize) {
+    steps::stop(s, n, None);
+    s.members[n].probe = answers(n as u64);
+    s.now = Time(s.now.0 + 60_000);
+}
+
+#[test]
+fn a_member_that_a_pass_has_cut_off_does_not_get_the_next_minor_on_an_unpadded_log() {
+    for accepted_before in [false, true] {
+        let mut s = edited(Port::Peer, ListensPlain, true);
+        assert_eq!(record(&mut s, Port::Peer), ListensTls);
+        (1..3).for_each(|n| restart(&mut s, n));
+        s.members.iter_mut().for_each(|m| m.member.recorded.version = blueprint().version);
+        s.cluster.blueprint.version = "3.7.3".parse().ok();
+        ask(&mut s, Port::Peer, false);
+        let mut padding = Padding::default();
+        if accepted_before {
+            steps::record(&mut s);
+            s.padding = padding.left(&s);
+            assert!(s.padding > 0 && steps::target(&s).version == s.cluster.blueprint.version);
+        }
+        isolate(&mut s, 2);
+        assert_eq!(steps::next(&s), None);
+        steps::record(&mut s);
+        s.padding = padding.left(&s);
+        assert_eq!(steps::restart(&mut s), 2);
+        let has = &s.members[2].member.blueprint;
+        assert_eq!((has.version, has.tls.stage(Port::Peer)), (blueprint().version, ListensPlain));
+    }
+}
+
+#[test]
+fn a_pass_that_breaks_a_link_reaches_one_member_and_is_taken_back_without_an_edit() {
+    for stage in [Plain, ListensPlain, Auto, Unverified] {
+        let mut s = edited(Port::Peer, stage, true);
+        assert_ne!(record(&mut s, Port::Peer), stage);
+        restart(&mut s, 1);
+        relist(&mut s);
+        let since = s.now;
+        s.now = Time(since.0 + 60_000);
+        links::read(&mut s, &[(1, 2)], since);
+        s.pdb = etcd_operator_core::view::PdbState::Present { min_available: 3, right: true };
+        assert_eq!(due(&s), None);
+        steps::record(&mut s);
+        assert_eq!((record(&mut s, Port::Peer), due(&s)), (stage, Some(1)));
+        assert_eq!(report(&s).progressing.reason, Reason::RolledBack);
+    }
+}
+
+#[test]
+fn a_pass_that_an_earlier_release_has_begun_continues_with_its_target() {
+    let mut s = edited(Port::Peer, ListensPlain, true);
+    assert_eq!(record(&mut s, Port::Peer), ListensTls);
+    restart(&mut s, 1);
+    s.cluster.recorded.last_good = None;
+    assert_eq!((&report(&s).record, due(&s)), (&s.cluster.recorded, Some(2)));
+    assert_eq!(passes(&mut s, Port::Peer), [ListensTls, Tls]);
+}
+
 #[test]
 fn a_pass_that_has_cut_a_member_off_is_taken_back_beginning_with_that_member() {
     let mut s = edited(Port::Peer, ListensPlain, true);
     assert_eq!(record(&mut s, Port::Peer), ListensTls);
     (1..3).for_each(|n| restart(&mut s, n));
-    s.members[2].probe = answers(2);
+    isolate(&mut s, 2);
     assert_eq!(due(&s), None);
     ask(&mut s, Port::Peer, false);
     assert_eq!((record(&mut s, Port::Peer), due(&s)), (ListensPlain, Some(2)));
@@ -213,17 +274,6 @@ fn nothing_begins_with_certificates_that_may_not_work() {
         assert_eq!(passes(&mut s, Port::Peer), [Plain]);
         let said = report(&s).progressing.message;
         assert!(said.contains(message), "{said}");
-    }
-}
-
-#[test]
-fn no_pass_begins_with_a_peer_certificate_for_another_cluster_domain() {
-    for stage in [Plain, ListensPlain, Auto, Unverified] {
-        let mut s = edited(Port::Peer, stage, true);
-        s.cluster.tls.peer_lacks = Some("*.c.ns.svc.example.org".into());
-        assert_eq!(passes(&mut s, Port::Peer), [stage]);
-        let said = report(&s).progressing.message;
-        assert!(said.contains("not valid for *.c.ns.svc.example.org"), "{said}");
     }
 }
 

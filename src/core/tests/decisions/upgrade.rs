@@ -29,12 +29,8 @@ fn upgraded(state: SnapshotState) -> ClusterSituation {
 
 fn upgraded_from(state: SnapshotState, members: Vec<MemberFacts>) -> ClusterSituation {
     let mut s = cluster(4, members);
-    let old = Target { replicas: 3, template: "old".into(), blueprint: of(OLD) };
-    s.cluster.pre_upgrade_snapshot = Some(PreUpgradeSnapshot {
-        name: Some("snapshot".into()),
-        state,
-        meanwhile: Target { replicas: 4, template: "meanwhile".into(), ..old.clone() },
-    });
+    let old = Target { replicas: 3, blueprint: of(OLD) };
+    s.cluster.pre_upgrade_snapshot = Some(PreUpgradeSnapshot { name: Some("snapshot".into()), state });
     s.cluster.recorded.target = Some(old);
     s.cluster.recorded.upgrade_waits_since = Some(SINCE);
     s
@@ -55,6 +51,16 @@ fn a_change_of_version_waits_for_its_snapshot_and_all_else_in_the_spec_does_not(
     let r = report(&upgraded(SnapshotState::Stored));
     assert_eq!(r.record.target.unwrap().blueprint.version, blueprint().version);
     assert_eq!(r.record.upgrade_waits_since, None);
+}
+
+#[test]
+fn a_minor_upgrade_waits_until_members_have_a_snapshot_count_that_padding_covers() {
+    let version = |count| {
+        let mut s = upgraded(SnapshotState::Stored);
+        s.members[1].member.blueprint.snapshot_count = Some(count);
+        report(&s).record.target.unwrap().blueprint.version
+    };
+    assert_eq!((version(100_001), version(100_000)), (Some(OLD), blueprint().version));
 }
 
 #[test]
@@ -100,7 +106,6 @@ fn the_correction_of_a_version_that_has_broken_a_member_waits_for_no_snapshot() 
     let taken_up = |members: Vec<MemberFacts>| {
         let mut s = upgraded_from(SnapshotState::Running(None), members);
         s.cluster.recorded.target.as_mut().unwrap().blueprint = of(bad);
-        s.cluster.pre_upgrade_snapshot.as_mut().unwrap().meanwhile.blueprint = of(bad);
         report(&s).record.target.unwrap().blueprint.version == blueprint().version
     };
     // Made from the new version, and it last ran the old one.

@@ -19,26 +19,27 @@ use crate::{
 
 #[test]
 fn volumes_grow_one_after_the_other_whatever_their_members_health() {
-    let larger = |b: &mut Blueprint| b.size = Some(2 * GIB);
+    let larger = |b: &mut Blueprint| b.size = Some(2 * SIZE);
     let s = edited(cluster(3, vec![dead(0), voter(1), voter(2)]), larger);
     assert_eq!(updated(&s), Some(("m0".into(), Part::Size, None)));
     let mut growing = voter(0);
-    growing.member.blueprint.size = Some(2 * GIB);
+    growing.member.blueprint.size = Some(2 * SIZE);
     let grow = MemberAction::GrowPvc { pvc_uid: "pvc0".into() };
     assert_eq!(decide_member(&situation(growing.clone())), MemberDecision::Act(grow));
-    growing.pvc = Presence::Present(PvcView { requested: Some(2 * GIB), ..pvc(0) });
+    growing.pvc = Presence::Present(PvcView { requested: Some(2 * SIZE), ..pvc(0) });
     let s = edited(cluster(3, vec![growing.clone(), voter(1), voter(2)]), larger);
     assert_eq!(updated(&s), None, "the first has not grown yet");
-    growing.pvc = Presence::Present(PvcView { requested: Some(2 * GIB), capacity: Some(2 * GIB), ..pvc(0) });
+    growing.pvc =
+        Presence::Present(PvcView { requested: Some(2 * SIZE), capacity: Some(2 * SIZE), ..pvc(0) });
     let s = edited(cluster(3, vec![growing, voter(1), voter(2)]), larger);
     assert_eq!(updated(&s), Some(("m1".into(), Part::Size, None)));
 }
 
 #[test]
 fn an_edit_is_in_progress_until_the_last_volume_has_grown_or_one_is_refused() {
-    let mut s = edited(cluster(3, three()), |b| b.size = Some(2 * GIB));
+    let mut s = edited(cluster(3, three()), |b| b.size = Some(2 * SIZE));
     s.cluster.recorded.progress_deadline = Some(s.now + std::time::Duration::from_secs(1));
-    s.members[0].member.blueprint.size = Some(2 * GIB);
+    s.members[0].member.blueprint.size = Some(2 * SIZE);
     let told = |s: &ClusterSituation| {
         let r = report(s);
         assert!(r.progressing.message.contains("PVC data-m0 has not grown"), "{}", r.progressing.message);
@@ -60,8 +61,8 @@ fn an_edit_is_in_progress_until_the_last_volume_has_grown_or_one_is_refused() {
     assert_eq!(told(&taken_over), (ConditionStatus::False, Reason::Reconciled, false));
 
     for (n, m) in (0..).zip(&mut s.members) {
-        m.member.blueprint.size = Some(2 * GIB);
-        m.pvc = Presence::Present(PvcView { requested: Some(2 * GIB), capacity: Some(2 * GIB), ..pvc(n) });
+        m.member.blueprint.size = Some(2 * SIZE);
+        m.pvc = Presence::Present(PvcView { requested: Some(2 * SIZE), capacity: Some(2 * SIZE), ..pvc(n) });
     }
     assert_eq!(report(&s).progressing.message, "the cluster matches its spec");
 }
@@ -72,24 +73,24 @@ fn an_expansion_is_not_overdue_between_two_volumes_but_another_part_of_the_edit_
         s.cluster.recorded.progress_deadline = Some(s.now);
         report(&s).progressing.reason == Reason::DeadlineExceeded
     };
-    let larger = |b: &mut Blueprint| b.size = Some(2 * GIB);
+    let larger = |b: &mut Blueprint| b.size = Some(2 * SIZE);
     assert!(!is_overdue(edited(cluster(3, three()), larger)));
     let mut members = three();
-    members[0].member.blueprint.size = Some(2 * GIB);
+    members[0].member.blueprint.size = Some(2 * SIZE);
     members[0].member.permit = Some(Permit { reason: Reason::VolumeGrows, ..permit(0) });
     assert!(!is_overdue(edited(cluster(3, members.clone()), larger)));
     assert!(is_overdue(edited(cluster(5, members.clone()), larger)));
-    assert!(is_overdue(edited(cluster(3, members), |b| (b.size, b.pod) = (Some(2 * GIB), "other".into()))));
+    assert!(is_overdue(edited(cluster(3, members), |b| (b.size, b.pod) = (Some(2 * SIZE), "other".into()))));
 }
 
 #[test]
 fn a_volume_that_may_not_grow_is_told_until_it_is_large_enough_whoever_made_it_so() {
     let mut m = voter(1);
-    m.member.blueprint.size = Some(2 * GIB);
+    m.member.blueprint.size = Some(2 * SIZE);
     m.cannot_grow = Some("its class cannot".into());
     let told = |m: &MemberFacts| report(&cluster(2, vec![voter(0), m.clone()])).degraded;
     assert_eq!((told(&m).status, told(&m).reason), (ConditionStatus::True, Reason::VolumeCannotGrow));
-    m.pvc = Presence::Present(PvcView { requested: Some(2 * GIB), ..pvc(1) });
+    m.pvc = Presence::Present(PvcView { requested: Some(2 * SIZE), ..pvc(1) });
     assert_eq!(told(&m).status, ConditionStatus::False);
 }
 

@@ -69,7 +69,7 @@ fn towards(replicas: usize, members: Vec<MemberFacts>, target: Blueprint) -> Clu
 
 /// The spec asks for `edit`, which is not accepted yet.
 fn edited(mut s: ClusterSituation, edit: Blueprint) -> ClusterSituation {
-    s.cluster.storage_edit = Some(Box::new(edit));
+    s.cluster.blueprint = edit;
     s
 }
 
@@ -168,7 +168,8 @@ fn data_that_would_not_fit_is_refused_with_numbers_that_lead_out() {
     assert_eq!(report(&enough).progressing.status, ConditionStatus::True);
 
     let quota = edit(Blueprint { quota: 950 * MIB, ..of(None, 3) });
-    assert_says(&quota, Reason::StorageChangeRefused, &["quota of 1000 MiB, not 950 MiB"]);
+    assert_says(&quota, Reason::QuotaChangeRefused, &["takes 900 MiB", "quota of 950 MiB"]);
+    assert!(accepted(&quota).is_some(), "the volumes hold the data");
     let held = holding(edited(towards(1, vec![leaving(on(voter(0), old()))], old()), of(None, 2)), 900);
     assert_eq!(accepted(&held), None, "a voter that waits for its successor has the data too");
     // The old class may not have enforced the size.
@@ -177,34 +178,26 @@ fn data_that_would_not_fit_is_refused_with_numbers_that_lead_out() {
 }
 
 fn small() -> Blueprint {
-    Blueprint { quota: 665 * MIB, ..of(None, 2) }
-}
-
-#[test]
-fn the_quota_of_the_smaller_volumes_updates_no_member_and_holds_back_no_other_edit() {
-    let updates =
-        |s: &ClusterSituation| matches!(decide(s), ClusterDecision::Act(ClusterAction::UpdateMember { .. }));
-    for m in [voter(2), dead(2), MemberFacts { pod: Presence::Absent, ..dead(2) }] {
-        let grown = |target| holding(moving(3, with(olds(2), on(m.clone(), old())), target), 900);
-        assert!(!updates(&grown(small())), "{m:?}");
-        assert!(updates(&grown(Blueprint { pod: "more memory".into(), ..small() })), "{m:?}");
-    }
-    assert!(updates(&towards(3, olds(3), Blueprint { quota: MIB, ..old() })), "no volume is replaced");
-}
-
-#[test]
-fn during_a_shrink_the_quota_may_rise_to_what_every_bound_volume_holds() {
-    let room = |successor| report(&moving(3, with(olds(3), successor), small())).room_to_fill;
-    assert_eq!(room(pending(9, small())), Some(4 * GIB));
-    assert_eq!(room(on(joined(9), small())), Some(2 * GIB));
+    of(None, 2)
 }
 
 #[test]
 fn data_that_has_outgrown_the_new_size_stops_the_replacement() {
-    let grown = |members| holding(moving(3, members, small()), 900);
+    let grown = |members| {
+        let mut s = holding(moving(3, members, small()), 900);
+        assert_eq!(decide(&s), ClusterDecision::Wait(Wait::InProgress));
+        s.cluster.recorded = report(&s).record;
+        assert_eq!(s.target(), Some(&old()));
+        s
+    };
     assert_eq!(decide(&grown(olds(3))), ClusterDecision::Settled);
     assert_says(&grown(olds(3)), Reason::StorageChangeRefused, &["2792Mi"]);
-    assert_eq!(deleted(&grown(with(olds(3), on(joined(9), small())))).as_deref(), Some("m9"));
+    for successor in [joined(9), voter(9)] {
+        let mut s = grown(with(olds(3), on(successor, small())));
+        assert_eq!(updated(&s), Some(("m9".into(), Part::Size)));
+        s.members[3].member.blueprint = old();
+        assert_eq!(deleted(&s).as_deref(), Some("m9"), "whether its volume grows or not");
+    }
 }
 
 #[test]
@@ -242,7 +235,8 @@ fn members_that_differ_from_the_spec_stay_unless_storage_is_edited() {
 #[test]
 fn the_name_of_the_default_class_and_no_name_are_the_same_class() {
     let named = || of(Some("standard"), 4);
-    assert!(accepted(&holding(edited(towards(3, olds(3), old()), named()), 2_000)).is_some());
+    let record = report(&holding(edited(towards(3, olds(3), old()), named()), 2_000)).record;
+    assert_eq!((record.target.unwrap().blueprint, record.volume_replacement), (named(), None));
     let s = moving(3, olds(3), named());
     assert_eq!((decide(&s), accepted(&s)), (ClusterDecision::Settled, None));
 

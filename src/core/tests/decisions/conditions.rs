@@ -1,0 +1,55 @@
+//! Conditions that must not hide one fact behind another.
+
+use etcd_operator_core::{
+    condition::ConditionStatus,
+    reason::Reason,
+    situation::ClusterSituation,
+    status::report,
+    view::{ObjectState, Owned, PodFailure, ServiceKind},
+};
+
+use crate::{fixtures::*, steps::*};
+
+#[test]
+fn an_alarm_comes_first_in_degraded_and_hides_no_member_that_is_down() {
+    for (alarm, reason) in [("NOSPACE", Reason::NoSpaceAlarm), ("CORRUPT", Reason::CorruptAlarm)] {
+        let mut s = healthy(3);
+        raise(&mut s, alarm);
+        assert!(!report(&s).degraded.message.contains("Also"));
+        stop(&mut s, 2, Some(PodFailure::Unschedulable("no node".into())));
+        let said = report(&s).degraded;
+        assert_eq!((said.status, said.reason), (ConditionStatus::True, reason));
+        assert_has(said.message.split_once("Also: ").unwrap().1, &["m2", "no node"]);
+    }
+}
+
+#[test]
+fn disruptions_are_allowed_only_while_a_voter_can_be_spared() {
+    let reason = |s: &ClusterSituation| report(s).disruptions.unwrap().reason;
+    for (voters, down, expected) in [
+        (3, 0, Reason::BudgetLeavesQuorum),
+        (3, 1, Reason::BudgetExhausted),
+        (3, 3, Reason::BudgetExhausted),
+        (5, 1, Reason::BudgetLeavesQuorum),
+        (5, 2, Reason::BudgetExhausted),
+    ] {
+        let mut s = healthy(voters);
+        (0..down).for_each(|n| stop(&mut s, n, None));
+        assert_eq!(reason(&s), expected, "{down} of {voters}");
+    }
+    let mut s = healthy(3);
+    s.members.iter_mut().for_each(|m| m.probe = unknown());
+    assert_eq!(reason(&s), Reason::BudgetLeavesQuorum, "the operator has restarted");
+    s.members[1].defragmenting = true;
+    assert_eq!(reason(&s), Reason::BudgetExhausted);
+}
+
+#[test]
+fn progressing_names_what_blocks_the_first_member() {
+    let mut s = unformed(vec![]);
+    assert_eq!(report(&s).progressing.message, "the first member is starting");
+    s.objects.insert(Owned::Service(ServiceKind::Headless), ObjectState::Foreign);
+    let said = report(&s).progressing;
+    assert_eq!(said.reason, Reason::WaitingForSeed);
+    assert_has(&said.message, &["Service c"]);
+}

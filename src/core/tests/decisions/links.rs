@@ -1,0 +1,96 @@
+//! Voters that serve and cannot connect to each other.
+
+use etcd_operator_core::{
+    action::{ClusterAction, ClusterDecision},
+    cluster::decide,
+    condition::ConditionStatus,
+    reason::Reason,
+    situation::*,
+    status::report,
+    time::Time,
+};
+
+use crate::{fixtures::*, steps::*, update_checks::assert_held};
+
+/// Reads all metrics. These directions have been down since `since`, and the others up.
+pub(crate) fn read(s: &mut ClusterSituation, down: &[(u64, u64)], since: Time) {
+    for (from, m) in (0..).zip(&mut s.members) {
+        let up: Vec<u64> = (0..3).filter(|to| !down.contains(&(from, *to))).collect();
+        m.peers = connected(&up, since, s.now);
+    }
+}
+
+fn broken() -> ClusterSituation {
+    let mut s = healthy(3);
+    read(&mut s, &[(1, 2), (2, 1)], Time(0));
+    s
+}
+
+#[test]
+fn a_broken_link_degrades_the_cluster_and_allows_no_eviction() {
+    let mut s = broken();
+    let r = report(&s);
+    assert_eq!((r.available.status, r.degraded.reason), (ConditionStatus::True, Reason::PeerUnreachable));
+    assert_has(&r.degraded.message, &["from m1 to m2, from m2 to m1"]);
+    let disruptions = r.disruptions.unwrap();
+    assert_eq!((disruptions.status, disruptions.reason), (ConditionStatus::False, Reason::BudgetExhausted));
+    assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, .. })));
+    settle(&mut s);
+    read(&mut s, &[], Time(0));
+    settle(&mut s);
+    assert_eq!((s.pdb, report(&s)), (healthy(3).pdb, report(&healthy(3))));
+}
+
+#[test]
+fn one_direction_may_be_down_for_a_minute_after_a_member_has_started() {
+    let is_broken = |down: &[(u64, u64)], seconds| {
+        let mut s = healthy(3);
+        s.members[2].serving_since = Some(NOW);
+        pass(&mut s, seconds);
+        read(&mut s, down, NOW);
+        !report(&s).record.broken_links.is_empty()
+    };
+    assert_eq!([59, 60].map(|seconds| is_broken(&[(1, 2)], seconds)), [false, true]);
+    assert!(is_broken(&[(1, 2), (2, 1)], 1));
+}
+
+#[test]
+fn a_recorded_link_stays_broken_until_the_prober_confirms_it_or_an_end_is_down() {
+    let mut s = broken();
+    record(&mut s);
+    let links = |s: &ClusterSituation| report(s).record.broken_links.len();
+    s.members.iter_mut().for_each(|m| (m.peers, m.serving_since, m.probe) = (None, None, unknown()));
+    assert_eq!(links(&s), 2, "the operator has restarted");
+    (0..3).for_each(|n| serve(&mut s, n));
+    read(&mut s, &[], NOW);
+    assert_eq!(links(&s), 2, "etcd calls a peer active although packets are dropped");
+    stop(&mut s, 2, None);
+    assert_eq!((links(&s), report(&s).degraded.reason), (0, Reason::MembersUnhealthy));
+}
+
+#[test]
+fn a_spec_that_breaks_a_link_reaches_one_member_and_is_taken_back() {
+    let mut s = healthy(3);
+    edit(&mut s, |b| b.pod = "other DNS settings".into());
+    step(&mut s);
+    s.members[1].serving_since = Some(NOW);
+    pass(&mut s, 59);
+    read(&mut s, &[(1, 2)], NOW);
+    assert_held(&s, "member m1 cannot connect to member m2");
+    pass(&mut s, 1);
+    read(&mut s, &[(1, 2)], NOW);
+    assert_eq!((settle(&mut s), target(&s)), (1, blueprint()));
+    assert_has(&report(&s).progressing.message, &["m1 failed", "cannot connect to member m2"]);
+}
+
+#[test]
+fn an_edit_may_cure_a_link_that_was_broken_before_it() {
+    let mut s = broken();
+    settle(&mut s);
+    edit(&mut s, |b| b.pod = "corrected DNS settings".into());
+    let mut first = s.clone();
+    let n = restart(&mut first);
+    first.members[n].pod = s.members[n].pod.clone();
+    assert_eq!(member_in(&first, n).restart, RestartMethod::Delete, "the PDB allows no eviction");
+    assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (3, None));
+}

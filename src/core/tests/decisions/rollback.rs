@@ -1,0 +1,213 @@
+//! A spec that a member fails with is taken back.
+
+use etcd_operator_core::{
+    action::{ClusterDecision, Wait},
+    cluster::decide,
+    condition::ConditionStatus,
+    etcd::Probe,
+    reason::Reason,
+    situation::*,
+    spec::Blueprint,
+    status::report,
+    version::EtcdVersion,
+    view::*,
+};
+
+use crate::{fixtures::*, steps::*};
+
+const NEXT_MINOR: Option<EtcdVersion> = Some(EtcdVersion::new(3, 7, 3));
+
+fn bad(b: &mut Blueprint) {
+    b.pod = "bad".into();
+}
+
+/// `m1` has just been restarted with the edit, and does not serve.
+fn tried(change: fn(&mut Blueprint), trouble: Option<PodFailure>) -> ClusterSituation {
+    let mut s = healthy(3);
+    edit(&mut s, change);
+    assert_eq!(restart(&mut s), 1);
+    stop(&mut s, 1, trouble);
+    s
+}
+
+fn rolled_back() -> ClusterSituation {
+    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    assert_eq!(settle(&mut s), 1);
+    s
+}
+
+/// The seconds until the rollback is recorded.
+fn takes(mut s: ClusterSituation) -> Option<u64> {
+    (0..400).find(|second| {
+        pass(&mut s, u64::from(*second > 0));
+        s.rollback().is_some()
+    })
+}
+
+#[test]
+fn each_kind_of_failure_has_its_own_time_until_the_rollback() {
+    let crash = |message: &str| Some(PodFailure::CrashLooping(message.into()));
+    let no_node = || Some(PodFailure::Unschedulable("no node".into()));
+    for (trouble, seconds) in [
+        (Some(PodFailure::OutOfMemory), 0),
+        (crash("flag provided but not defined"), 0),
+        (crash("exit 2"), 60),
+        (Some(PodFailure::ImagePull("typo".into())), 60),
+        (Some(PodFailure::CannotStart("no Secret".into())), 60),
+        (None, 60),
+        (no_node(), 300),
+    ] {
+        assert_eq!(takes(tried(bad, trouble.clone())), Some(seconds), "{trouble:?}");
+    }
+    let mut third = tried(bad, crash("exit 2"));
+    pod_of(&mut third.members[1]).restarts = 2;
+    let mut refused = tried(bad, None);
+    (refused.members[1].pod, refused.members[1].refused) = (Presence::Absent, Some("exceeded quota".into()));
+    let mut full = tried(bad, no_node());
+    raise(&mut full, "NOSPACE");
+    assert_eq!([third, refused, full].map(takes), [Some(0), Some(0), Some(60)]);
+    assert_eq!(takes(tried(bad, crash("walpb: crc mismatch"))), None, "no spec damages data");
+}
+
+#[test]
+fn a_large_database_gets_the_time_to_load() {
+    let mut s = tried(bad, None);
+    fill(&mut s, 500);
+    assert_eq!(takes(s), Some(60 + 104));
+}
+
+#[test]
+fn the_failed_member_goes_back_and_the_status_says_why_for_as_long_as_the_spec_stays() {
+    let mut s = rolled_back();
+    pass(&mut s, 3_600);
+    assert!(s.members.iter().all(|m| m.member.blueprint == blueprint()));
+    let r = report(&s);
+    assert_eq!(
+        (decide(&s), r.accepted, r.degraded.status),
+        (ClusterDecision::Settled, false, ConditionStatus::False)
+    );
+    assert_eq!((r.progressing.status, r.progressing.reason), (ConditionStatus::False, Reason::RolledBack));
+    assert_has(&r.progressing.message, &["member m1", "more memory than its limit", "kubectl etcd restart"]);
+}
+
+#[test]
+fn members_that_work_with_the_failed_spec_go_back_after_the_one_that_failed() {
+    let mut s = tried(bad, None);
+    serve(&mut s, 1);
+    assert_eq!(restart(&mut s), 2);
+    stop(&mut s, 2, Some(PodFailure::OutOfMemory));
+    record(&mut s);
+    record(&mut s);
+    assert_eq!(next(&s), Some(2));
+    assert_eq!(settle(&mut s), 2);
+    assert!(s.members.iter().all(|m| m.member.blueprint == blueprint()));
+}
+
+#[test]
+fn a_member_that_knows_the_leader_and_never_serves_goes_back_through_the_guard() {
+    let mut s = tried(bad, None);
+    s.members[1].probe = Probe::Answered { at: NOW, status: status(1), linearizable: false };
+    pass(&mut s, 60);
+    record(&mut s);
+    let mut permitted = s.clone();
+    assert_eq!((restart(&mut permitted), target(&s)), (1, blueprint()));
+    permitted.members[1].pod = s.members[1].pod.clone();
+    assert_eq!(member_in(&permitted, 1).restart, RestartMethod::Evict);
+}
+
+#[test]
+fn an_edit_or_a_requested_restart_tries_again() {
+    let again: [fn(&mut ClusterSituation); 2] =
+        [|s| s.cluster.generation += 1, |s| s.cluster.restart = Some("noon".into())];
+    for change in again {
+        let mut s = rolled_back();
+        change(&mut s);
+        assert_eq!((settle(&mut s), target(&s).pod.as_str()), (3, "bad"));
+        assert_eq!(s.cluster.recorded.last_good, None);
+    }
+}
+
+#[test]
+fn a_failed_edit_that_is_taken_back_leaves_no_trace() {
+    let mut s = rolled_back();
+    edit(&mut s, |b| *b = blueprint());
+    assert_eq!((settle(&mut s), s.cluster.recorded), (0, healthy(3).cluster.recorded));
+}
+
+#[test]
+fn a_correction_is_not_blamed_for_the_failure_before_it_and_keeps_the_last_good_spec() {
+    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    edit(&mut s, |b| b.pod = "corrected".into());
+    record(&mut s);
+    assert_eq!((restart(&mut s), target(&s).pod.as_str()), (1, "corrected"));
+    record(&mut s);
+    assert_eq!(s.rollback().unwrap().0, &blueprint());
+}
+
+#[test]
+fn the_quota_and_the_number_of_members_are_not_taken_back() {
+    let mut s = tried(|b| (b.pod, b.quota) = ("bad".into(), 3 * GIB), Some(PodFailure::OutOfMemory));
+    s.cluster.replicas = 5;
+    settle(&mut s);
+    assert_eq!((target(&s), s.members.len()), (Blueprint { quota: 3 * GIB, ..blueprint() }, 5));
+}
+
+#[test]
+fn a_minor_is_taken_back_only_while_a_member_has_never_run_it() {
+    let mut first = tried(|b| b.version = NEXT_MINOR, Some(PodFailure::OutOfMemory));
+    assert_eq!((settle(&mut first), target(&first)), (1, blueprint()));
+    for (trouble, version) in
+        [(PodFailure::OutOfMemory, NEXT_MINOR), (PodFailure::ImagePull("no".into()), blueprint().version)]
+    {
+        let mut s = healthy(1);
+        s.members[0].member.recorded.version = blueprint().version;
+        edit(&mut s, |b| b.version = NEXT_MINOR);
+        restart(&mut s);
+        stop(&mut s, 0, Some(trouble));
+        pass(&mut s, 60);
+        record(&mut s);
+        assert_eq!(target(&s).version, version);
+        assert_eq!(report(&s).progressing.message.contains("stay at etcd 3.7.3"), version == NEXT_MINOR);
+    }
+}
+
+#[test]
+fn a_member_that_failed_before_the_edit_or_fails_after_the_rollback_is_not_blamed() {
+    let mut before = healthy(3);
+    stop(&mut before, 1, Some(PodFailure::OutOfMemory));
+    edit(&mut before, bad);
+    assert_eq!(restart(&mut before), 1);
+    assert_eq!(takes(before), None);
+
+    let mut after = rolled_back();
+    stop(&mut after, 1, Some(PodFailure::OutOfMemory));
+    record(&mut after);
+    record(&mut after);
+    assert_eq!(target(&after).pod, "bad");
+}
+
+#[test]
+fn nothing_is_taken_back_with_on_delete() {
+    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    s.cluster.rolls = false;
+    assert_eq!(takes(s), None);
+}
+
+#[test]
+fn a_rollout_can_be_taken_back_until_its_last_member_has_been_healthy() {
+    let mut s = healthy(3);
+    edit(&mut s, bad);
+    for _ in 0..3 {
+        step(&mut s);
+    }
+    s.members[0].serving_since = Some(s.now);
+    record(&mut s);
+    assert_eq!(decide(&s), ClusterDecision::Wait(Wait::RollingUpdate));
+    assert_has(&report(&s).progressing.message, &["member m0 has not been healthy"]);
+    let mut proved = s.clone();
+    pass(&mut proved, 60);
+    for (mut s, seconds) in [(s, Some(0)), (proved, None)] {
+        stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+        assert_eq!(takes(s), seconds);
+    }
+}
