@@ -221,6 +221,8 @@ impl Reconcile {
             .map(|change| AmbiguousCall { change: change.clone(), until: first + timeouts::AMBIGUOUS_CALL });
         let evidence = Evidence {
             transfer_not_before: Time(0),
+            raises_quota: false,
+            broken_links: vec![],
             now: first,
             cluster_id: Some(ClusterId(7)),
             list: &list,

@@ -14,7 +14,7 @@ mod sim;
 use std::{fs, path::Path};
 
 use sim::{
-    coverage, defrags::DEFRAGS, disasters::DISASTERS, mutants::Mutant, restores::RESTORES,
+    coverage, defrags::DEFRAGS, disasters::DISASTERS, edits::EDITS, mutants::Mutant, restores::RESTORES,
     rotations::ROTATIONS, run, scenarios, schedule, tls_transitions,
 };
 
@@ -94,6 +94,30 @@ fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
         count,
         &[("defrag", &ends), ("defrag", &others), ("judge waits", &["Defragmenting"])],
     );
+}
+
+#[test]
+fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
+    let count = run::setting("SIM_EDITS")
+        .unwrap_or((run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 20).max(500));
+    let cures = ["NOSPACE", "no quorum", "while a member is away"];
+    let reports =
+        ["RolledBack", "QuotaChangeRefused", "StorageChangeRefused", "UpgradeHeldBack", "PeerUnreachable"];
+    let edits = ["taken back", "a drain", "a dead link"];
+    let load = ["out of memory", "NOSPACE", "large values"];
+    passes(EDITS.start, count, &[("cure", &cures), ("report", &reports), ("edit", &edits), ("load", &load)]);
+}
+
+#[test]
+fn planted_faults_that_harm_or_hold_back_the_cure_are_caught() {
+    for (mutant, words) in [
+        (Mutant::QuotaBelowData, "gets a quota"),
+        (Mutant::OneReadProves, "takes no writes"),
+        (Mutant::CureWaitsForAll, "not back after NOSPACE"),
+    ] {
+        let mut found = EDITS.take(500).filter_map(|seed| schedule::run(seed, Some(mutant)).violation);
+        assert!(found.any(|message| message.contains(words)), "{mutant:?} is not caught");
+    }
 }
 
 /// Schedules that only `make test-slow` reaches. A change of the simulation may make them ordinary.

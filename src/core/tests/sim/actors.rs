@@ -13,17 +13,21 @@ use etcd_operator_core::{
     endpoint::endpoint,
     etcd::Probe,
     ids::Uid,
+    links::IDLE_INTERVAL,
     member::Intent,
     memory::ClusterMemory,
     observed::ObservedCluster,
     situation::{ClusterSituation, MemberSituation, RemovalCheck},
+    spec::Blueprint,
     status::Report,
     time::Time,
+    topics::rollout::log_padding::BATCH,
 };
 
 use super::{
     cache::{Cache, catch_up},
     calls::ApiCall,
+    conditions,
     defrags::Maintenance,
     guard::Guard,
     kube::{M, Server, member_of, name_of},
@@ -47,6 +51,9 @@ enum NextStep<A> {
 struct MemberActor {
     uid: Uid,
     next: Option<NextStep<Intent>>,
+    /// Whether the last decision waited for the metrics, and when they were last read.
+    awaited: bool,
+    read: Time,
 }
 
 /// One life of the operator.
@@ -162,6 +169,21 @@ impl Operator {
         supervisor.into_iter().chain(self.actors.values().filter_map(|a| write(&a.next))).collect()
     }
 
+    /// The conditions Progressing and Degraded, and the last good spec.
+    pub(crate) fn status(&mut self, now: Time) -> Option<String> {
+        let seen = self.seen();
+        let report = etcd_operator_core::status::report(&*self.memory.situation(&seen, now)?);
+        Some(format!(
+            "{}. {}. {:?}",
+            report.progressing.message, report.degraded.message, report.record.last_good
+        ))
+    }
+
+    /// Whether the supervisor has decided on an action that is not carried out yet.
+    pub(crate) fn is_acting(&self) -> bool {
+        self.next.is_some()
+    }
+
     /// What the stores show, with what a decision rests on as it is.
     fn live(&mut self, w: &World, basis: &Basis) -> Arc<ObservedCluster> {
         let mut cache = self.cache.clone();
@@ -265,6 +287,13 @@ impl Operator {
         if let ClusterAction::RepairMetadata(object) = action {
             self.memory.repaired(None, object, &s.metadata_drift, w.now);
         }
+        if let (ClusterAction::PadLog { .. }, Some(index)) = (&action, w.main_instance())
+            && w.etcd.has_quorum(index)
+        {
+            w.etcd.commit(index, BATCH);
+            w.load.iter_mut().for_each(|load| load.padded += BATCH);
+            self.memory.padded();
+        }
         self.next = match action.basis() {
             Basis::Cached => self.write_for(&action).map(NextStep::Write),
             _ => Some(NextStep::Confirm(action)),
@@ -279,6 +308,9 @@ impl Operator {
             w.coverage.hit("report", c.reason.as_str());
         }
         w.check_taken_up(s, &report.record);
+        if let Some(what) = conditions::contradiction(s, &report) {
+            w.violated(|| format!("{what}: {:?}", (three, &report.disruptions)));
+        }
         let conditions = digest(&report);
         if report.record == s.cluster.recorded && conditions == object.conditions {
             return None;
@@ -309,9 +341,15 @@ impl Operator {
                 let m = member_of(name.as_str())?;
                 let (cluster, member) = (self.cache.cluster.as_ref()?.as_ref()?, self.cache.member(m)?);
                 let restarts = permit.is_some() || *part == Part::Restart;
+                let (has, target) =
+                    (member.view.blueprint.clone(), cluster.view.recorded.target.as_ref()?.blueprint.clone());
                 let blueprint = match part {
-                    Part::Restart => member.view.blueprint.clone(),
-                    _ => cluster.view.recorded.target.as_ref()?.blueprint.clone(),
+                    Part::Restart => has,
+                    Part::Metadata => Blueprint { metadata: target.metadata, ..has },
+                    Part::Size => Blueprint { size: target.size, ..has },
+                    Part::Pod => {
+                        Blueprint { size: has.size, class: has.class, metadata: has.metadata, ..target }
+                    }
                 };
                 let restart = cluster.view.restart.clone().filter(|_| restarts);
                 Some(ApiCall::Update { m, rv: member.rv, blueprint, permit: permit.clone(), restart })
@@ -327,7 +365,7 @@ impl Operator {
                 self.cache.cluster.as_ref()?.as_ref()?.view.tls.port(copy.port)?,
                 copy,
             ),
-            // No cluster of the simulation asks for authentication, has the operator sign certificates, or changes its minor.
+            // No cluster of the simulation asks for authentication, has the operator sign certificates, or is downgraded.
             ClusterAction::KeepPasswords(_)
             | ClusterAction::SetPassword(_)
             | ClusterAction::CloseService { .. }
@@ -349,7 +387,12 @@ impl Operator {
         let all: Vec<_> = self.cache.members.iter().flatten().filter(|o| o.owned).collect();
         self.actors.retain(|m, a| all.iter().any(|o| o.m == *m && o.view.uid == a.uid));
         for o in all {
-            self.actors.entry(o.m).or_insert_with(|| MemberActor { uid: o.view.uid.clone(), next: None });
+            self.actors.entry(o.m).or_insert_with(|| MemberActor {
+                uid: o.view.uid.clone(),
+                next: None,
+                awaited: false,
+                read: Time(0),
+            });
         }
         self.actors.keys().copied().collect()
     }
@@ -360,18 +403,18 @@ impl Operator {
         let Some(shown) = seen.members.iter().find(|s| s.member.name == name_of(m)) else { return false };
         let Some(endpoint) = endpoint(shown, None) else { return false };
         let process = w.answers_at(endpoint.address.ip());
-        let probe = process.map_or(Probe::Silent { at: w.now }, |p| w.etcd.probe(p, w.now));
+        let probe = process.map_or(Probe::Silent { at: w.now }, |p| w.probe(p));
         let uid = &shown.member.uid;
         let news = self.memory.probed(uid, endpoint.pod_uid.clone(), probe);
-        let tls = shown.member.blueprint.tls.peer.is_some();
-        let asked =
-            process.filter(|_| tls && self.memory.member(&seen, uid, w.now).is_some_and(|s| s.needs_peers));
-        if let Some(p) = asked {
-            let all = || w.etcd.processes.iter().map(|p| p.id).collect();
-            let active = if w.mutant == Some(Mutant::ServingIsProof) { all() } else { w.active_peers(p) };
-            self.memory.read_peers(uid, endpoint.pod_uid, active, w.now);
+        let is_due =
+            |actor: &&mut MemberActor| news || actor.awaited || w.now.since(actor.read) >= IDLE_INTERVAL;
+        let Some((p, actor)) = process.zip(self.actors.get_mut(&m).filter(is_due)) else { return news };
+        actor.read = w.now;
+        let mut metrics = w.metrics(p);
+        if w.mutant == Some(Mutant::ServingIsProof) {
+            metrics.active = w.etcd.processes.iter().map(|p| p.id).collect();
         }
-        news || asked.is_some()
+        self.memory.read_peers(uid, endpoint.pod_uid, &metrics, w.now) || news
     }
 
     fn member_situation(
@@ -426,6 +469,7 @@ impl Operator {
     fn decide_member(&mut self, w: &mut World, m: M, uid: &Uid) -> Result<Intent, bool> {
         let seen = self.seen();
         let s = self.member_situation(w, &seen, uid).ok_or(false)?;
+        self.actors.entry(m).and_modify(|actor| actor.awaited = s.awaited);
         let decision = mutants::decide_member(w.mutant, &s);
         w.log(|| format!("m{m}: {}", story::member(&decision)));
         if let RemovalCheck::Hold(reason) = s.departure
@@ -515,8 +559,7 @@ impl Operator {
             MemberAction::EvictPod { pod_uid, .. } => ApiCall::EvictPod { m, uid: pod_uid },
             MemberAction::ClearPermit => ApiCall::ClearPermit { m, rv },
             MemberAction::RecordRestore => ApiCall::RecordRestore { m, rv },
-            // Here sizes do not change.
-            MemberAction::GrowPvc { .. } => return None,
+            MemberAction::GrowPvc { .. } => ApiCall::GrowPvc { m, size: o.view.blueprint.size },
             MemberAction::PatchPvc { pvc_uid } => ApiCall::PatchPvc { m, uid: pvc_uid },
             MemberAction::ClaimPvc { pvc_uid } => ApiCall::ClaimPvc { m, uid: pvc_uid },
             MemberAction::LeavePvcBehind { pvc_uid } => ApiCall::LeavePvcBehind { m, uid: pvc_uid },

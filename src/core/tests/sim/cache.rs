@@ -6,7 +6,6 @@ use etcd_operator_core::{
     former::{AdoptionBlocker, FormerMember, Ownership},
     ids::Uid,
     observed::{ObservedCluster, ObservedMember},
-    record::Phase,
     view::{MetadataDrift, ObjectState, Owned, PdbState, PodView, Presence, PvcView},
 };
 
@@ -122,6 +121,7 @@ impl Cache {
             ApiCall::CreatePvc { m }
             | ApiCall::ClaimPvc { m, .. }
             | ApiCall::LeavePvcBehind { m, .. }
+            | ApiCall::GrowPvc { m, .. }
             | ApiCall::PatchPvc { m, .. }
             | ApiCall::DeletePvc { m, .. }
             | ApiCall::RepairMetadata { object: Owned::Pvc, m } => {
@@ -188,18 +188,14 @@ impl Cache {
             let free = owner.is_none_or(|uid| member.is_some_and(|o| o.view.uid == *uid && o.view.stays()));
             if free && !deleting { Ownership::Orphan } else { Ownership::Taken }
         };
-        let recovery = self.cluster.iter().flatten().find_map(|c| c.view.recorded.recovery.as_ref());
-        let recovery = recovery.filter(|r| !matches!(r.phase, Phase::Fencing | Phase::Cancelled));
-        let predates = |v: &PvcObj| {
-            recovery.is_some_and(|r| v.recovery.as_ref() != Some(&r.request) && r.survivor != name_of(m))
-        };
         FormerMember {
             pod: pod.map_or(Ownership::Absent, |p| ownership(p.view.deleting, p.of.as_ref())),
             pvc: pvc.map_or(Ownership::Absent, |v| ownership(v.view.deleting, v.by_member.then_some(&v.of))),
             memory: pod.is_some_and(|p| p.memory.is_some()),
             voter_label: pod.is_some_and(|p| p.view.voter_label),
             cluster_id: pvc.and_then(|v| v.view.cluster_id),
-            obstacle: pvc.filter(|v| v.view.left_behind || predates(v)).map(|_| AdoptionBlocker::LeftBehind),
+            recovered: pvc.and_then(|v| v.view.recovered),
+            obstacle: pvc.filter(|v| v.view.left_behind).map(|_| AdoptionBlocker::LeftBehind),
             ..former_member(
                 name_of(m),
                 member.map_or(Ownership::Absent, |o| ownership(!o.view.stays(), None)),
@@ -233,6 +229,11 @@ impl Cache {
         let marked = pvc.present().filter(|v| bound(v) && v.view.left_behind != mark && !v.view.deleting);
         let marked =
             marked.map(|_| MetadataDrift { object: Owned::Pvc, entry: format!("left-behind={mark}") });
+        let lacks_recovery = |v: &PvcObj| {
+            !mark
+                && v.of == member.uid
+                && cluster.is_some_and(|c| c.view.recorded.last_recovered() != v.view.recovered)
+        };
         let metadata_drift = [
             (
                 Owned::Pod,
@@ -242,7 +243,9 @@ impl Cache {
             ),
             (
                 Owned::Pvc,
-                pvc.present().is_some_and(|v| v.metadata_drift && pvc_view(v).ours && !v.view.deleting),
+                pvc.present().is_some_and(|v| {
+                    (v.metadata_drift || lacks_recovery(v)) && pvc_view(v).ours && !v.view.deleting
+                }),
             ),
         ];
         let metadata_drift =

@@ -102,6 +102,10 @@ pub(crate) enum ApiCall {
     CreatePvc {
         m: M,
     },
+    GrowPvc {
+        m: M,
+        size: Option<u64>,
+    },
     PatchPvc {
         m: M,
         uid: Uid,
@@ -171,6 +175,7 @@ impl ApiCall {
             ApiCall::Record { .. } => "MemberStatus",
             ApiCall::Release { .. } => "ReleaseMember",
             ApiCall::CreatePvc { .. } => "CreatePvc",
+            ApiCall::GrowPvc { .. } => "GrowPvc",
             ApiCall::PatchPvc { .. } => "PatchPvc",
             ApiCall::DeletePvc { .. } => "DeletePvc",
             ApiCall::CreatePod { .. } => "CreatePod",

@@ -2,8 +2,8 @@
 //! neither answers nor counts for the quorum while it is defragmented, and goes on if the operator gives up or crashes.
 //!
 //! Properties:
-//! - A defragmentation begins only if all voters served when the guard probed them, and never on a leader with followers.
-//! - Defragmentations and granted restarts together stop one voter at most.
+//! - A defragmentation begins only if all voters served when the guard probed them or etcd takes no writes, and never on a leader with followers.
+//! - Defragmentations and granted restarts together stop one voter at most, while etcd takes writes.
 //! - Every EtcdDefrag ends, and so does the alarm.
 
 use std::{ops::Range, time::Duration};
@@ -130,7 +130,7 @@ impl Operator {
                 self.maintenance.memory.alarm_ended(w.now);
                 return true;
             }
-            // The data in use never fills a database here.
+            // Sizes are always up to date here.
             Some(DefragAction::Recount) | None => {}
         }
         written
@@ -171,7 +171,9 @@ impl Operator {
         let process = w.etcd.processes.iter().find(|p| p.pod == *pod).cloned();
         let free = process.as_ref().and_then(|p| Some(w.etcd.volumes[p.volume].as_ref()?.free));
         let outcome = match free.filter(|_| !breaks) {
-            Some(0) => MemberOutcome::Defragmented { before: QUOTA, after: Some(1) },
+            Some(0) => {
+                MemberOutcome::Defragmented { before: QUOTA, after: process.as_ref().map(|p| w.file(p)) }
+            }
             _ => MemberOutcome::Failed { before: QUOTA, why: "the connection broke".into() },
         };
         w.log(|| format!("guard: the defragmentation ends: {outcome:?}"));
@@ -187,7 +189,7 @@ impl Operator {
 impl World {
     /// The part of users and clients in a step. A defragmentation needs all members to serve, so there is more calm here.
     pub(crate) fn fragment(&mut self) {
-        let Some(defrags) = &mut self.defrags else { return };
+        let Some(defrags) = self.defrags.as_mut().filter(|_| self.load.is_none()) else { return };
         if self.operator.is_none() && !defrags.runs.is_empty() {
             self.coverage.hit("defrag", "outlives the operator");
         }
@@ -284,7 +286,8 @@ impl World {
                 self.coverage.hit("defrag", "its process ends");
                 return false;
             };
-            p.apart = (run.arrives..run.ends).contains(&now);
+            p.defragmenting = (run.arrives..run.ends).contains(&now);
+            p.apart = p.defragmenting;
             begins |= p.apart && !run.begun;
             run.begun = p.apart;
             if let Some(data) = self.etcd.volumes[p.volume].as_mut().filter(|_| now >= run.ends) {
@@ -298,17 +301,13 @@ impl World {
         }
     }
 
-    pub(crate) fn is_defragmenting(&self, p: &Process) -> bool {
-        self.defrags.is_some() && p.apart
-    }
-
     /// The judge has allowed the defragmentation of this member.
     pub(crate) fn check_defrag(&mut self, list: &MemberList, truth: &Truth, id: MemberId) {
         if self.is_rolling() {
             self.coverage.hit("defrag", "beside a rollout");
         }
         let down = list.voters().filter(|m| !truth.healthy.contains(&m.id)).count();
-        if down > 0 {
+        if down > 0 && !truth.nospace {
             self.violated(|| format!("{id} is defragmented while {down} voters do not serve"));
         }
         if truth.leader == Some(id) && list.voters().count() > 1 {
@@ -332,11 +331,11 @@ impl World {
     fn check_outages(&mut self) {
         let (Some(index), Some(defrags)) = (self.main_instance(), &self.defrags) else { return };
         let stopped = |m: &M| {
-            self.etcd.processes.iter().any(|p| p.m == *m && p.apart)
+            self.etcd.processes.iter().any(|p| p.m == *m && p.defragmenting)
                 || self.server.pod(*m).is_some_and(|pod| defrags.restarted.contains(&pod.view.uid))
         };
         let stopped: Vec<M> = self.etcd.instances[index].voters().map(|l| l.m).filter(stopped).collect();
-        if let [one, other, ..] = stopped[..] {
+        if let ([one, other, ..], false) = (&stopped[..], self.has_alarm()) {
             self.violated(|| format!("the operator has stopped m{one} and m{other} at once"));
         }
     }

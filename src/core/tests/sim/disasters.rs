@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 use etcd_operator_core::{
     ids::{ClusterId, MemberId},
     record::{ClusterRecord, MemberRecord},
+    time::Time,
     view::{ObjectState, PodView},
 };
 
@@ -329,8 +330,9 @@ impl World {
             ApiCall::Adopt { .. } if recorded.is_none() && !self.landing_late => {
                 let counts =
                     |v: &&Arc<PvcObj>| !v.view.left_behind && !v.view.deleting && self.server.is_adoptable(v);
-                let ids: BTreeSet<ClusterId> =
-                    self.server.pvcs.iter().filter(counts).filter_map(|v| v.view.cluster_id).collect();
+                let history = |v: &Arc<PvcObj>| Some((v.view.cluster_id?, v.view.recovered));
+                let ids: BTreeSet<(ClusterId, Option<Time>)> =
+                    self.server.pvcs.iter().filter(counts).filter_map(history).collect();
                 if ids.len() > 1 {
                     self.violated(|| {
                         format!("a member is adopted among the volumes of the clusters {ids:?}")
@@ -408,11 +410,9 @@ impl World {
         }
         let Some(before) = self.disasters.as_ref().and_then(|d| d.before) else { return false };
         let wanted = Some(self.etcd.instances[before].cluster_id);
-        let other = self
-            .server
-            .pvcs
-            .iter()
-            .find(|v| former(v.m) && v.view.cluster_id != wanted && !v.view.left_behind);
+        let unmarked = || self.server.pvcs.iter().filter(|v| !v.view.left_behind);
+        let wanted = (wanted, unmarked().filter_map(|v| v.view.recovered).max());
+        let other = unmarked().find(|v| former(v.m) && (v.view.cluster_id, v.view.recovered) != wanted);
         let Some(m) = other.map(|v| v.m) else { return false };
         self.log(|| format!("person: marks the PVC of m{m} as left behind"));
         self.server.edit_pvc(m, |v| v.view.left_behind = true);

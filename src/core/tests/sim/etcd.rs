@@ -59,6 +59,8 @@ pub(crate) struct Instance {
     pub(crate) source: Option<String>,
     /// The NOSPACE alarm is raised.
     pub(crate) nospace: bool,
+    /// Bytes in use in each database.
+    pub(crate) in_use: u64,
     next_id: u64,
 }
 
@@ -75,6 +77,9 @@ pub(crate) struct Process {
     pub(crate) hidden: bool,
     /// It has no connection to the members that could elect a leader, or is being defragmented.
     pub(crate) apart: bool,
+    pub(crate) defragmenting: bool,
+    /// It has not had a leader yet, so it answers no client.
+    pub(crate) starting: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -173,6 +178,7 @@ impl Etcd {
                 acknowledged: false,
                 source: None,
                 nospace: false,
+                in_use: 1,
                 next_id: 1,
             });
             self.volumes.push(Some(Data { instance: self.instances.len() - 1, id, applied: 500, free: 0 }));
@@ -257,12 +263,12 @@ impl Etcd {
             cluster_id: instance.cluster_id,
             member_id: p.id,
             is_learner: instance.by_id(p.id).is_some_and(|l| l.learner),
-            leader: instance.leader,
+            leader: instance.leader.filter(|_| !p.apart),
             term: instance.term,
             raft_index: applied,
             applied_index: applied,
-            db_size: 1 + free,
-            db_size_in_use: 1,
+            db_size: instance.in_use + free,
+            db_size_in_use: instance.in_use,
             version: None,
             storage_version: None,
             downgrade_to: None,
@@ -287,6 +293,7 @@ impl Etcd {
             acknowledged: false,
             source,
             nospace: false,
+            in_use: 1,
             next_id: 1,
         });
         Data { instance: self.instances.len() - 1, id, applied: 10, free: 0 }
@@ -316,6 +323,8 @@ impl Etcd {
                 since: now,
                 hidden: false,
                 apart: false,
+                defragmenting: false,
+                starting: false,
             });
             Boot::Runs { formed, first_data }
         };
@@ -383,6 +392,7 @@ impl Etcd {
                 acknowledged: true,
                 source: old.source.clone(),
                 nospace: old.nospace,
+                in_use: old.in_use,
                 next_id: old.next_id + 100,
             };
             // Those that went on from another member before are left behind as well.
@@ -404,6 +414,8 @@ impl Etcd {
             since: now,
             hidden: true,
             apart: false,
+            defragmenting: false,
+            starting: false,
         });
         Boot::Runs { formed: false, first_data: false }
     }

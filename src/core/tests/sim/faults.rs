@@ -12,7 +12,7 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     etcd::{Listed, NEIGHBOUR, Process},
-    kube::{CLIENT, CRASHES, M, PdbObj, PodObj, PvcObj, blueprint_of, pvc_view},
+    kube::{CLIENT, CRASHES, ClusterObj, M, PdbObj, PodObj, PvcObj, blueprint_of, pvc_view},
     mutants::Mutant,
     world::{CutOff, World},
 };
@@ -201,6 +201,8 @@ impl World {
         self.etcd.processes.retain(|p| p.instance != index);
         self.etcd.processes.push(Process {
             apart: false,
+            defragmenting: false,
+            starting: false,
             m: NEIGHBOUR,
             pod: "neighbour".into(),
             ip,
@@ -235,7 +237,6 @@ impl World {
         let rolls = !self.chance.percent(15);
         self.log(|| format!("user: template {template}, restarts allowed: {rolls}"));
         self.server.edit_cluster(|c| {
-            c.view.template = template.into();
             c.view.blueprint = blueprint_of(template);
             c.view.rolls = rolls;
         });
@@ -499,12 +500,25 @@ impl World {
         }
         let crashes = |p: &PodObj| p.made_from.pod == CRASHES;
         let left = self.server.pods.iter().any(|p| crashes(p));
-        if self.server.cluster.as_ref().is_some_and(|c| c.view.template == CRASHES || (left && !c.view.rolls))
+        if self
+            .server
+            .cluster
+            .as_ref()
+            .is_some_and(|c| c.view.blueprint.pod == CRASHES || (left && !c.view.rolls))
         {
             self.log(|| "person: corrects the spec that etcd does not start with".into());
             self.server.edit_cluster(|c| {
-                (c.view.template, c.view.blueprint, c.view.rolls) = ("t".into(), blueprint_of("t"), true);
+                (c.view.blueprint, c.view.rolls) = (blueprint_of("t"), true);
             });
+            return true;
+        }
+        let rollback = |c: &ClusterObj| {
+            let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
+            rollback.is_some_and(|rollback| rollback.generation == c.view.generation)
+        };
+        if self.server.cluster.as_deref().is_some_and(rollback) {
+            self.log(|| "person: tries the spec again that was rolled back".into());
+            self.server.edit_cluster(|c| c.view.generation += 1);
             return true;
         }
         for object in &mut self.server.objects {

@@ -92,7 +92,7 @@ impl Operator {
     fn guard_probe(&self, w: &World, seen: &ObservedCluster, list: &MemberList, id: MemberId) -> Probe {
         let answer = listed(list, id, seen).map(|endpoint| {
             let process = w.answers_at(endpoint.address.ip());
-            process.map_or(Probe::Silent { at: w.now }, |p| w.etcd.probe(p, w.now))
+            process.map_or(Probe::Silent { at: w.now }, |p| w.probe(p))
         });
         let at = |url: &PeerUrl| seen.members.iter().find(|m| m.member.peer_url.meets(url));
         let member = list.by_id(id).and_then(|l| l.peer_urls.iter().find_map(at));
@@ -133,7 +133,7 @@ impl Operator {
                 .map(|l| (l.id, self.guard_probe(w, &seen, &reconcile.list, l.id)));
             reconcile.probes = Some(all.collect());
             reconcile.truth.healthy = w.truly_healthy(reconcile.instance);
-            reconcile.truth.probed = w.now;
+            (reconcile.truth.probed, reconcile.truth.nospace) = (w.now, w.has_alarm());
             reconcile.truth.leader = w.etcd.instances[reconcile.instance].leader;
             guard.reconcile = Some(reconcile);
             return false;
@@ -191,7 +191,7 @@ impl Operator {
             Verdict::Allow(Call::Restart(id)) => {
                 w.coverage.hit("call", "Restart");
                 let Change::Restart { pod_uid, .. } = &change else { return false };
-                w.check_restart(&list, &reconcile.truth.healthy, id, pod_uid);
+                w.check_restart(&list, &reconcile.truth, id, pod_uid);
                 if reconcile.stray {
                     return false;
                 }

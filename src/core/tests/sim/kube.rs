@@ -1,7 +1,7 @@
 //! The simulated API server: objects with UIDs and resource versions, preconditions, finalizers, the garbage collector and
 //! the kubelet. It holds the true state of all Kubernetes objects.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     certificates::MemberTls,
@@ -63,6 +63,8 @@ pub(crate) struct PodObj {
     pub(crate) metadata_drift: bool,
     /// How often in a row it was started in vain while this operator was there and had it as a member's Pod.
     pub(crate) ends: u32,
+    /// When its process was last killed for its memory.
+    pub(crate) killed: Option<Time>,
     /// The snapshot that it restores.
     pub(crate) source: Option<String>,
 }
@@ -78,8 +80,6 @@ pub(crate) struct PvcObj {
     pub(crate) by_member: bool,
     /// The EtcdCluster is its owner.
     pub(crate) by_cluster: bool,
-    /// The request of the last recovery that it records.
-    pub(crate) recovery: Option<String>,
     /// The member's TLS settings, as its record has them.
     pub(crate) tls: Option<MemberTls>,
     /// No node has its volume any more, until the node comes back.
@@ -100,7 +100,6 @@ impl PvcObj {
             of,
             by_member,
             by_cluster,
-            recovery: None,
             tls: None,
             node_gone: false,
             metadata_drift: false,
@@ -158,6 +157,7 @@ pub(crate) fn pvc_view(uid: Uid, ours: bool) -> PvcView {
         ours,
         claimed: ours,
         cluster_id: None,
+        recovered: None,
         left_behind: false,
         deleting: false,
         labels_correct: ours,
@@ -179,6 +179,8 @@ pub(crate) fn blueprint_of(template: &str) -> Blueprint {
         size: Some(1),
         class: None,
         wal: 0,
+        max_request: 1,
+        snapshot_count: Some(10_000),
         pod: template.into(),
         metadata: String::new(),
         tls: MemberTls::default(),
@@ -206,6 +208,7 @@ pub(crate) fn former_member(name: MemberName, member: Ownership) -> FormerMember
         voter_label: false,
         cluster_id: None,
         version: None,
+        recovered: None,
         same_token: false,
         obstacle: None,
     }
@@ -236,11 +239,13 @@ impl Server {
             generation: 1,
             deleting: false,
             paused: false,
+            adopt_only: false,
             refused: vec![],
             replicas,
-            template: "t".into(),
             blueprint: blueprint_of("t"),
-            storage_edit: None,
+            has_quota: true,
+            min_ready: Duration::from_secs(10),
+            restores: false,
             rolls: true,
             recover_from: None,
             in_place: None,
@@ -248,7 +253,6 @@ impl Server {
             mtls_acknowledgement: None,
             pre_upgrade_snapshot: None,
             allowed_downgrade: None,
-            snapshot_count: None,
             warnings: vec![],
             unretained: None,
             from_snapshot: false,
@@ -324,7 +328,13 @@ impl Server {
         let rv = self.new_version();
         if let Some(cluster) = &mut self.cluster {
             let cluster = Arc::make_mut(cluster);
+            let spec = |view: &ClusterView| {
+                let tls = (view.tls.client.is_some(), view.tls.peer.is_some());
+                (view.blueprint.clone(), view.has_quota, view.replicas, view.rolls, tls)
+            };
+            let before = spec(&cluster.view);
             change(cluster);
+            cluster.view.generation += u64::from(spec(&cluster.view) != before);
             cluster.rv = rv;
         }
     }

@@ -4,21 +4,25 @@
 //!
 //! Reading order: [`kube`], [`calls`], [`writes`], [`etcd`] and [`raft`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
-//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`restores`] and [`defrags`] (schedules
-//! with invariants of their own), [`mutants`] (planted faults), [`coverage`] (what was hit),
+//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`] and [`edits`] (schedules
+//! with invariants of their own; the last has [`load`] and [`links`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
 
 pub(crate) mod actors;
 pub(crate) mod cache;
 pub(crate) mod calls;
 mod certificates;
+mod conditions;
 pub(crate) mod coverage;
 pub(crate) mod defrags;
 pub(crate) mod disasters;
+pub(crate) mod edits;
 pub(crate) mod etcd;
 pub(crate) mod faults;
 pub(crate) mod guard;
 pub(crate) mod kube;
+mod links;
+mod load;
 pub(crate) mod mutants;
 pub(crate) mod properties;
 mod raft;

@@ -32,6 +32,12 @@ pub(crate) enum Mutant {
     DefragAnyTime,
     /// The leader is defragmented without a transfer.
     DefragLeader,
+    /// A lower quota is taken without a look at the data. This and the next two have the schedules with edits.
+    QuotaBelowData,
+    /// A member that has served one read has proved its spec.
+    OneReadProves,
+    /// A step against the NOSPACE alarm waits for all voters.
+    CureWaitsForAll,
     /// One serving voter less is taken for a quorum.
     QuorumOffByOne,
     /// The guard judges on the list of its last turn.
@@ -162,6 +168,11 @@ pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>) -
     let allow = || call_for(change, e).map_or(real.clone(), Verdict::Allow);
     let defragments = matches!(change, Change::Defragment { .. });
     match mutant {
+        Some(Mutant::CureWaitsForAll)
+            if e.list.voters().any(|m| !e.probes[&m.id].serves()) && (defragments || e.raises_quota) =>
+        {
+            Verdict::Wait { reason: Reason::VoterNotServing, again: guard::MIN_PROBE_GAP }
+        }
         Some(Mutant::DefragAnyTime) if defragments && waits_for(Reason::VoterNotServing) => allow(),
         Some(Mutant::DefragLeader)
             if defragments && matches!(real, Verdict::Allow(Call::MoveLeader { .. })) =>
@@ -283,6 +294,8 @@ pub(crate) fn decide_member(mutant: Option<Mutant>, s: &MemberSituation) -> Memb
 /// [`cluster::decide`].
 pub(crate) fn decide_cluster(mutant: Option<Mutant>, s: &ClusterSituation) -> ClusterDecision {
     match mutant {
+        Some(Mutant::QuotaBelowData) => return cluster::decide(&without_data(s)),
+        Some(Mutant::OneReadProves) => return cluster::decide(&proved_by_one_read(s)),
         Some(Mutant::SilenceIsDeath) => {
             let mut s = s.clone();
             s.members.iter_mut().for_each(call_silence_death);
@@ -373,6 +386,8 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
                 .for_each(|state| *state = SnapshotState::Stored);
             status::report(&s)
         }
+        Some(Mutant::QuotaBelowData) => status::report(&without_data(s)),
+        Some(Mutant::OneReadProves) => status::report(&proved_by_one_read(s)),
         Some(Mutant::StageSkipped) => super::tls_transitions::skip_a_stage(status::report(s)),
         Some(Mutant::FlagBesideOthers) => status::report(&others_gone(s)),
         Some(Mutant::ForceBeatsReady)
@@ -384,6 +399,23 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
         }
         _ => status::report(s),
     }
+}
+
+fn without_data(s: &ClusterSituation) -> ClusterSituation {
+    let mut s = s.clone();
+    for m in &mut s.members {
+        if let Probe::Answered { status, .. } = &mut m.probe {
+            status.db_size = 0;
+        }
+    }
+    s
+}
+
+/// Every member that serves has done so for long, and its links are not read.
+fn proved_by_one_read(s: &ClusterSituation) -> ClusterSituation {
+    let mut s = s.clone();
+    s.members.iter_mut().for_each(|m| (m.serving_since, m.peers) = (Some(Time(0)), None));
+    s
 }
 
 /// Whoever is silent is shown as one whose kubelet is not served either.

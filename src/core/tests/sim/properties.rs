@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_core::{
-    certificates::{Ca, MemberTls, Port},
+    certificates::{Ca, Port},
     etcd::{MemberList, quorum},
     guard::{Call, Change, MIN_PROBE_GAP},
     ids::{MemberId, Uid},
@@ -62,6 +62,7 @@ pub(crate) struct Truth {
     pub(crate) second: Option<(Time, Vec<MemberId>)>,
     pub(crate) probed: Time,
     pub(crate) leader: Option<MemberId>,
+    pub(crate) nospace: bool,
     /// Changes that the operator had made when the list was read.
     pub(crate) version: u64,
 }
@@ -69,7 +70,7 @@ pub(crate) struct Truth {
 impl World {
     /// Members of this cluster whose process runs, with quorum if they vote.
     pub(crate) fn truly_healthy(&self, instance: usize) -> Vec<MemberId> {
-        let alive = |id| self.etcd.process_of(id, instance).is_some_and(|p| !self.is_defragmenting(p));
+        let alive = |id| self.etcd.process_of(id, instance).is_some_and(|p| !p.defragmenting);
         let i = &self.etcd.instances[instance];
         let quorate = self.etcd.has_quorum(instance);
         i.members.iter().filter(|l| alive(l.id) && (l.learner || quorate)).map(|l| l.id).collect()
@@ -350,10 +351,10 @@ impl World {
         }
     }
 
-    /// The restart of this Pod was granted: when the guard looked everybody else served, and nobody else may still be ended.
-    pub(crate) fn check_restart(&mut self, list: &MemberList, healthy: &[MemberId], id: MemberId, pod: &Uid) {
-        let down = list.voters().filter(|m| m.id != id && !healthy.contains(&m.id)).count();
-        if down > 0 {
+    /// The restart of this Pod was granted: when the guard looked everybody else served or no write was taken, and nobody else may still be ended.
+    pub(crate) fn check_restart(&mut self, list: &MemberList, truth: &Truth, id: MemberId, pod: &Uid) {
+        let down = list.voters().filter(|m| m.id != id && !truth.healthy.contains(&m.id)).count();
+        if down > 0 && !truth.nospace {
             self.violated(|| format!("the restart of {id} is granted while {down} others do not serve"));
         }
         // A learner counts for no quorum.
@@ -400,7 +401,9 @@ impl World {
             self.etcd.instances[p.instance].by_id(p.id).is_some_and(|l| !l.learner)
         };
         let runs = self.etcd.processes.iter().any(|p| p.pod == *uid && votes(p));
-        if !there || !runs || !self.cluster_stays() || self.is_unguarded() {
+        let matters = self.load.is_none()
+            || (self.main_instance().is_some_and(|n| self.etcd.has_quorum(n)) && !self.has_alarm());
+        if !there || !runs || !matters || !self.cluster_stays() || self.is_unguarded() {
             return;
         }
         let ended: Vec<Uid> = self.ledger.restarted.iter().filter(|u| **u != *uid).cloned().collect();
@@ -550,6 +553,10 @@ impl World {
         if wanted == 0 {
             return self.unpaused();
         }
+        let recorded = &cluster.view.recorded;
+        if recorded.last_good.is_some() || !recorded.broken_links.is_empty() {
+            return Some(format!("the status has {:?} and {:?}", recorded.last_good, recorded.broken_links));
+        }
         let Some(index) = self.main_instance() else { return Some("no cluster is recorded".into()) };
         let i = &self.etcd.instances[index];
         let voters = i.voters().count();
@@ -576,10 +583,15 @@ impl World {
             (self.server.members.len(), self.server.pods.len(), self.server.pvcs.len());
         let old = |o: &&std::sync::Arc<super::kube::PodObj>| {
             let wanted = self.server.target();
-            let old = Some(&o.made_from) != wanted.as_ref() && cluster.view.rolls;
-            // Which certificates it has is not in the spec.
-            old || wanted.is_none_or(|wanted| {
-                cluster.view.blueprint != Blueprint { tls: MemberTls::default(), ..wanted }
+            wanted.is_none_or(|wanted| {
+                let (has, spec) = (&o.made_from, &cluster.view.blueprint);
+                let old =
+                    has.settings_differ(&wanted) || (has.version, &has.tls) != (wanted.version, &wanted.tls);
+                // The spec leaves some settings to the operator.
+                let quota = if cluster.view.has_quota { wanted.quota } else { spec.quota };
+                let snapshot_count = spec.snapshot_count.and(wanted.snapshot_count);
+                (old && cluster.view.rolls)
+                    || !spec.equals_without_tls(&Blueprint { quota, snapshot_count, ..wanted })
             })
         };
         let behind =

@@ -5,6 +5,7 @@ use super::{
     calls::ApiCall,
     defrags::{DEFRAGS, Defrags},
     disasters::{DISASTERS, Disasters},
+    edits::EDITS,
     faults::Profile,
     kube::Server,
     mutants::Mutant,
@@ -78,6 +79,18 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         fair(&mut w);
         (w.fair, w.defrags) = (false, Some(Defrags::default()));
     }
+    if EDITS.contains(&seed) {
+        // A restart of one of two voters is an outage, and so is that of a member in memory without a quorum.
+        let outages = seed % 2 == 1;
+        let replicas =
+            [3, 3, 5, 3, if outages { 1 } else { 3 }, if outages { 2 } else { 4 }][(seed / 2 % 6) as usize];
+        w.server = Server::new(replicas, !outages && seed % 7 == 5);
+        w.server.with_real_sizes();
+        (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
+        fair(&mut w);
+        w.begin_edits(outages);
+        w.fair = false;
+    }
     let all: Vec<u64> = (0..profile.steps).collect();
     let mut steps = vec![];
     for n in only.unwrap_or(&all) {
@@ -90,6 +103,7 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         w.rotate();
         w.restore();
         w.fragment();
+        w.edit();
         if w.violation.is_some() {
             break;
         }
@@ -353,6 +367,7 @@ pub(crate) fn round(w: &mut World) -> bool {
 /// must come true, and then nothing may be written any more.
 fn fair(w: &mut World) -> Option<u64> {
     w.fair = true;
+    w.end_edits();
     w.let_the_switch_end();
     w.end_disaster();
     w.correct_the_secrets();
@@ -374,11 +389,16 @@ fn fair(w: &mut World) -> Option<u64> {
     let must = w.restore_if_lost(must);
     let mut idle = 0;
     // A change of TLS is several rollouts.
-    let rounds = if w.tls_transitions.is_some() || w.rotations.is_some() { 4 * ROUNDS } else { ROUNDS };
+    let rounds = if w.tls_transitions.is_some() || w.rotations.is_some() || w.load.is_some() {
+        4 * ROUNDS
+    } else {
+        ROUNDS
+    };
     for n in 0..rounds {
         // In the end everybody gets every turn.
         w.tempts = w.tempts.filter(|_| n < 100);
         let mut moved = round(w);
+        w.check_harm();
         if n % 6 == 5 {
             moved |= w.person()
                 || w.person_tidies_up()

@@ -8,6 +8,7 @@ use etcd_operator_core::{
     ids::{MemberId, PeerUrl},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
+    spec::Blueprint,
     time::Time,
     view::{JoinInstruction, Owned, Presence},
 };
@@ -228,4 +229,15 @@ pub(crate) fn call(call: &Call, name: impl Fn(MemberId) -> String) -> String {
         Call::Restart(of) => format!("restart {}", name(*of)),
         Call::Defragment(of) => format!("defragment {}", name(*of)),
     }
+}
+
+/// The settings that the schedules with edits change.
+pub(crate) fn spec(spec: &Blueprint) -> String {
+    let (version, mib) = (spec.version.unwrap(), spec.size.unwrap() >> 20);
+    format!(
+        "spec {:?}, etcd {version}, {mib}Mi of class {:?}, quota {} MiB",
+        spec.pod,
+        spec.class,
+        spec.quota >> 20
+    )
 }

@@ -8,7 +8,7 @@ use std::{
 
 use etcd_operator_core::{
     certificates::TlsView,
-    etcd::{MemberList, Refusal},
+    etcd::{MemberList, Probe, Refusal},
     former::Ownership,
     guard::{Call, Change},
     ids::Uid,
@@ -25,6 +25,7 @@ use super::{
     etcd::{Boot, Etcd, Landed, Process},
     faults::ENDED,
     kube::{CRASHES, M, PodObj, Server, former_member},
+    load::Load,
     mutants::Mutant,
     properties::Ledger,
     restores::Restores,
@@ -141,6 +142,8 @@ pub(crate) struct World {
     pub(crate) restores: Option<Restores>,
     /// In schedules that defragment.
     pub(crate) defrags: Option<Defrags>,
+    /// In schedules with edits of every field.
+    pub(crate) load: Option<Load>,
     /// Faults have stopped: every call is prompt and every store is filled at once.
     pub(crate) fair: bool,
     /// What happens, for a person, if one asked.
@@ -192,6 +195,7 @@ impl World {
             rotations: None,
             restores: None,
             defrags: None,
+            load: None,
             fair: false,
             story: traced.then(Story::default),
             violation: None,
@@ -218,7 +222,17 @@ impl World {
     pub(crate) fn answers_at(&self, ip: IpAddr) -> Option<&Process> {
         let process = self.etcd.processes.iter().find(|p| p.ip == ip && !p.hidden)?;
         let reached = self.cut_off != CutOff::Everybody && self.cut_off != CutOff::One(process.m);
-        (reached && !self.refuses_clients(process) && !self.is_defragmenting(process)).then_some(process)
+        (reached && !self.refuses_clients(process) && !process.defragmenting && !process.starting)
+            .then_some(process)
+    }
+
+    /// What a probe of this process finds.
+    pub(crate) fn probe(&self, p: &Process) -> Probe {
+        let mut probe = self.etcd.probe(p, self.now);
+        if let Probe::Answered { status, .. } = &mut probe {
+            status.version = self.version_of(p.m);
+        }
+        probe
     }
 
     /// A write reaches the API server now.
@@ -345,6 +359,7 @@ impl World {
             flight.in_log = self.chance.percent(50);
         }
         if landed == Landed::Done {
+            self.relink();
             self.after_change(flight.instance, &call);
         }
         landed
@@ -384,6 +399,9 @@ impl World {
         self.land_due();
         self.note_copies();
         self.run_defrags();
+        self.probe_links();
+        self.enforce_limits();
+        self.relink();
     }
 
     pub(crate) fn free_ip(&mut self) -> IpAddr {
@@ -402,6 +420,7 @@ impl World {
     pub(crate) fn kill(&mut self, pod: &Uid) {
         self.etcd.processes.retain(|p| p.pod != *pod);
         self.etcd.settle();
+        self.relink();
     }
 
     /// The kubelet looks after one member's Pod. Returns whether anything changed.
@@ -436,7 +455,7 @@ impl World {
                 }
                 return news;
             }
-            if let Some(news) = self.lacks_room(&pod) {
+            if let Some(news) = self.lacks_room(&pod).or_else(|| self.hold_pod(&pod)) {
                 return news;
             }
             let pvc = self.server.pvc(m).filter(|v| !v.view.deleting).map(|v| v.view.uid.clone());
@@ -470,7 +489,7 @@ impl World {
             self.server.edit_pod(m, |p| p.view.ended = true);
             return true;
         }
-        self.start_container(m, ip)
+        self.hold_pod(&pod).unwrap_or_else(|| self.start_container(m, ip))
     }
 
     /// The kubelet reports whether the Pod is Ready: whether it gets a linearizable read from its process. Returns whether
@@ -520,7 +539,14 @@ impl World {
         });
         match boot {
             Boot::Runs { formed, .. } => {
+                self.etcd
+                    .processes
+                    .iter_mut()
+                    .filter(|p| p.m == m)
+                    .for_each(|p| p.starting = self.load.is_some());
                 self.etcd.settle();
+                self.relink();
+                self.check_start(m);
                 self.after_boot(m, mounted, formed, had_data);
                 self.reads_certificates(m);
                 true

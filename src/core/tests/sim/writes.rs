@@ -7,7 +7,7 @@ use etcd_operator_core::{
     record::MemberRecord,
     spec::{Blueprint, Permit},
     time::Time,
-    view::{MemberView, ObjectState, Owned, PdbState, PodView, Restore},
+    view::{MemberView, ObjectState, Owned, PdbState, PodView, PvcView, Restore},
 };
 
 use super::{
@@ -132,8 +132,11 @@ impl Server {
             ApiCall::Update { m, rv, blueprint, permit, restart } => self.guarded(*m, *rv, |s| {
                 s.edit_member(*m, |o| {
                     o.view.restart = restart.clone().or(o.view.restart.take());
-                    if o.view.blueprint != *blueprint {
-                        o.view.generation += 1;
+                    let had = &o.view.blueprint;
+                    o.view.generation += u64::from(had != blueprint);
+                    if had.settings_differ(blueprint)
+                        || (had.version, &had.tls) != (blueprint.version, &blueprint.tls)
+                    {
                         o.view.pod_generation = o.view.generation;
                     }
                     o.view.blueprint = blueprint.clone();
@@ -165,7 +168,14 @@ impl Server {
                     return false;
                 }
                 let uid = self.new_uid("pvc");
-                let view = pvc_view(uid, true);
+                let spec =
+                    self.member(*m).map(|o| o.view.blueprint.clone()).unwrap_or_else(|| blueprint_of("t"));
+                let view = PvcView {
+                    requested: spec.size,
+                    capacity: spec.size,
+                    class: spec.class,
+                    ..pvc_view(uid, true)
+                };
                 self.pvcs.push(PvcObj::new(*m, view, new_volume(), "".into()));
                 self.claim(*m);
                 true
@@ -185,6 +195,10 @@ impl Server {
                     }
                     _ => self.metadata_drift = false,
                 }
+                true
+            }
+            ApiCall::GrowPvc { m, size } => {
+                self.edit_pvc(*m, |o| (o.view.requested, o.view.capacity) = (*size, *size));
                 true
             }
             ApiCall::PatchPvc { m, uid } => {
@@ -238,6 +252,7 @@ impl Server {
                     runs_again: false,
                     outdated: false,
                     data_dir: Some(".".to_owned()),
+                    quota: Some(blueprint.quota),
                     restarts: 0,
                     rewrites: false,
                     not_raised: None,
@@ -261,6 +276,7 @@ impl Server {
                     made_from,
                     metadata_drift,
                     ends,
+                    killed: None,
                     source: source.clone(),
                 };
                 self.pods.push(Arc::new(pod));
@@ -309,11 +325,11 @@ impl Server {
         let recorded = cluster.and_then(|c| c.view.recorded.cluster_id);
         let (of, owned) =
             (self.member(m).map_or_else(|| "gone".into(), |o| o.view.uid.clone()), !self.retains);
-        let recovery =
-            self.cluster.as_ref().and_then(|c| Some(c.view.recorded.recovery.as_ref()?.request.clone()));
+        let stays = self.cluster.as_ref().filter(|c| !is_left_behind(&c.view, m) || is_staged(&c.view, m));
+        let recovered = stays.map(|c| c.view.recorded.last_recovered());
         let tls = self.member(m).map(|o| o.view.blueprint.tls.clone());
         self.edit_pvc(m, |v| {
-            (v.recovery, v.tls) = (recovery, tls);
+            (v.view.recovered, v.tls) = (recovered.unwrap_or(v.view.recovered), tls);
             v.view.cluster_id = v.view.cluster_id.or(recorded).or(Some(founded_by(m)));
             (v.of, v.by_member, v.by_cluster) = (of, owned, owned);
         });

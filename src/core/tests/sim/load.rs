@@ -1,0 +1,201 @@
+//! What clients do to members in the schedules with edits, and what a spec does to them: the database and the WAL grow, quotas
+//! raise the NOSPACE alarm, and memory limits kill etcd.
+
+use std::time::Duration;
+
+use etcd_operator_core::{
+    disk::{self, MIB},
+    spec::Blueprint,
+    version::EtcdVersion,
+    view::PodFailure,
+};
+
+use super::{
+    etcd::Process,
+    kube::{CRASHES, M, PodObj},
+    links::Links,
+    world::World,
+};
+
+/// A Pod setting with which etcd does not work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    Crashes,
+    NoImage,
+    NoNode,
+    /// It rejects every peer that dials it, as when DNS does not know their SANs.
+    RefusesPeers,
+    /// The limit suffices for a start, but not for the clients.
+    TooLittleMemory,
+}
+
+pub(crate) const NO_IMAGE: &str = "no image";
+pub(crate) const NO_NODE: &str = "no node";
+pub(crate) const REFUSES_PEERS: &str = "refuses peers";
+/// Followed by the limit. Any other setting has the limit [`USUAL_MEMORY`].
+pub(crate) const MEMORY: &str = "memory ";
+pub(crate) const USUAL_MEMORY: u64 = 2;
+
+/// How long etcd lasts with too little memory.
+const UNTIL_KILLED: Duration = Duration::from_secs(6);
+/// The kubelet's backoff.
+const UNTIL_RESTARTED: Duration = Duration::from_secs(10);
+
+pub(crate) struct Load {
+    /// The memory that etcd needs for its clients.
+    pub(crate) memory: u64,
+    pub(crate) links: Links,
+    /// Whether any fault may happen. Otherwise only those do that leave the cluster its writes.
+    pub(crate) outages: bool,
+    /// The spec and the target before the first edit. None once something has happened that cannot be undone.
+    pub(crate) original: Option<(Blueprint, Blueprint)>,
+    /// Entries that the operator has padded the log with.
+    pub(crate) padded: u64,
+    /// The oldest minor that can start.
+    pub(crate) cluster_version: u32,
+}
+
+impl World {
+    pub(crate) fn flaw(&self, blueprint: &Blueprint) -> Option<Flaw> {
+        let limit = blueprint.pod.strip_prefix(MEMORY).map_or(USUAL_MEMORY, |limit| limit.parse().unwrap());
+        match blueprint.pod.as_str() {
+            CRASHES => Some(Flaw::Crashes),
+            NO_IMAGE => Some(Flaw::NoImage),
+            NO_NODE => Some(Flaw::NoNode),
+            REFUSES_PEERS => Some(Flaw::RefusesPeers),
+            _ => (limit < self.load.as_ref()?.memory).then_some(Flaw::TooLittleMemory),
+        }
+    }
+
+    pub(crate) fn flaw_of(&self, m: M) -> Option<Flaw> {
+        self.flaw(&self.server.pod(m)?.made_from)
+    }
+
+    /// Keeps a Pod from starting. Returns whether that is news, or None if the Pod may start.
+    pub(crate) fn hold_pod(&mut self, pod: &PodObj) -> Option<bool> {
+        self.load.as_ref()?;
+        let trouble = match self.flaw(&pod.made_from) {
+            Some(Flaw::NoNode) => PodFailure::Unschedulable("Insufficient cpu".into()),
+            Some(Flaw::NoImage) if pod.view.ip.is_some() => PodFailure::ImagePull("no such image".into()),
+            _ => return pod.killed.filter(|at| self.now.since(*at) < UNTIL_RESTARTED).map(|_| false),
+        };
+        let news = pod.view.trouble.as_ref() != Some(&trouble);
+        if news {
+            self.server.edit_pod(pod.m, |p| p.view.trouble = Some(trouble));
+        }
+        Some(news)
+    }
+
+    /// The kernel kills the members whose limit is too low.
+    pub(crate) fn enforce_limits(&mut self) {
+        let is_over = |p: &&Process| {
+            self.now.since(p.since) >= UNTIL_KILLED && self.flaw_of(p.m) == Some(Flaw::TooLittleMemory)
+        };
+        let over: Vec<Process> =
+            self.etcd.processes.iter().filter(|_| self.load.is_some()).filter(is_over).cloned().collect();
+        for p in over {
+            self.log(|| format!("world: m{} runs out of memory", p.m));
+            self.coverage.hit("load", "out of memory");
+            self.kill(&p.pod);
+            let now = self.now;
+            self.server.edit_pod(p.m, |pod| {
+                (pod.view.started, pod.view.ready, pod.killed) = (false, false, Some(now));
+                pod.view.restarts += 1;
+                pod.view.trouble = Some(PodFailure::OutOfMemory);
+            });
+        }
+    }
+
+    /// Bytes of this process's database file.
+    pub(crate) fn file(&self, p: &Process) -> u64 {
+        self.etcd.instances[p.instance].in_use
+            + self.etcd.volumes[p.volume].as_ref().map_or(0, |data| data.free)
+    }
+
+    fn quota_of(&self, p: &Process) -> u64 {
+        self.server.pod(p.m).map_or(u64::MAX, |pod| pod.made_from.quota)
+    }
+
+    /// A client writes a little. Returns whether etcd has taken the write.
+    pub(crate) fn try_write(&mut self) -> bool {
+        let Some(index) = self.main_instance().filter(|index| self.etcd.has_quorum(*index)) else {
+            return false;
+        };
+        let full =
+            self.etcd.processes.iter().find(|p| !p.apart && self.file(p) >= self.quota_of(p)).map(|p| p.m);
+        if let Some(m) = full.filter(|_| !self.has_alarm()) {
+            self.log(|| format!("etcd: m{m} raises the NOSPACE alarm"));
+            self.coverage.hit("load", "NOSPACE");
+            self.etcd.instances[index].nospace = true;
+        }
+        !self.has_alarm()
+    }
+
+    /// Clients add keys until this many bytes are in use, or delete keys and compact.
+    pub(crate) fn set_data(&mut self, in_use: u64) {
+        let Some(index) = self.main_instance().filter(|index| self.etcd.has_quorum(*index)) else { return };
+        let before = self.etcd.instances[index].in_use;
+        if in_use > before && self.has_alarm() {
+            return;
+        }
+        self.log(|| format!("clients: {} MiB are in use", in_use / MIB));
+        self.etcd.instances[index].in_use = in_use;
+        for data in self.etcd.volumes.iter_mut().flatten() {
+            data.free = (data.free + before).saturating_sub(in_use);
+        }
+    }
+
+    /// Clients rewrite one key with the largest values and compact, so that only the WAL grows.
+    pub(crate) fn write_large_values(&mut self) {
+        if !self.try_write() {
+            return;
+        }
+        self.coverage.hit("load", "large values");
+        let fills = |p: &&Process| {
+            let has = &self.server.pod(p.m).unwrap().made_from;
+            let volume = self.server.pvc(p.m).map_or(has.size, |pvc| pvc.view.capacity).unwrap();
+            let entries = has.snapshot_count.unwrap_or(disk::SNAPSHOT_COUNT) * has.max_request;
+            // The status warns of a quota that the volume does not hold, and of a count that cannot fall while a voter is away.
+            let is_held = has.max_request > 2 * MIB && has.snapshot_count == Some(170);
+            !is_held
+                && self.file(p) <= disk::held(volume, has.wal)
+                && self.file(p) + entries + 3 * 64 * MIB > volume
+        };
+        if let Some(m) = self.etcd.processes.iter().find(fills).map(|p| p.m) {
+            self.violated(|| {
+                format!("the WAL fills the volume of m{m} while the database is within its quota")
+            });
+        }
+    }
+
+    /// The version in this member's Pod.
+    pub(crate) fn version_of(&self, m: M) -> Option<EtcdVersion> {
+        self.load.as_ref().and(self.server.pod(m)?.made_from.version)
+    }
+
+    /// A process has started. Its log must be ready for its version, and its data must fit into its quota.
+    pub(crate) fn check_start(&mut self, m: M) {
+        let (Some(load), Some(index)) = (&self.load, self.main_instance()) else { return };
+        let (padded, oldest, outages) = (load.padded, load.cluster_version, load.outages);
+        let (Some(p), Some(version)) = (self.etcd.processes.iter().find(|p| p.m == m), self.version_of(m))
+        else {
+            return;
+        };
+        let (file, quota) = (self.file(p), self.quota_of(p));
+        if file >= quota && !outages {
+            self.violated(|| {
+                format!("harm: m{m} gets a quota of {} MiB for {} MiB of data", quota / MIB, file / MIB)
+            });
+        }
+        if version.minor < oldest || (version.minor > oldest && padded == 0) {
+            self.violated(|| format!("m{m} starts etcd {version} on data that is not ready for it"));
+        }
+        let runs_it = |m: M| {
+            self.etcd.processes.iter().any(|p| p.m == m)
+                && self.version_of(m).is_some_and(|v| v.minor >= version.minor)
+        };
+        if self.etcd.has_quorum(index) && self.etcd.instances[index].members.iter().all(|l| runs_it(l.m)) {
+            self.load.iter_mut().for_each(|load| load.cluster_version = version.minor);
+        }
+    }
+}
