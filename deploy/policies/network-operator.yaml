@@ -32,6 +32,7 @@ spec:
               app.kubernetes.io/managed-by: etcd-operator
       ports:
         - port: 2379
+        - port: 2381
     # The recorders of continuous backups.
     - to:
         - namespaceSelector: {}

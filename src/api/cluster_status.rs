@@ -85,6 +85,10 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
 
+    /// When the last recovery began that the data went through. Volumes that record another time are not adopted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovered_at: Option<Time>,
+
     /// The request in the annotation recover-from, if the operator has refused it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_recovery: Option<RefusedRecovery>,

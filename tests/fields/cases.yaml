@@ -113,7 +113,7 @@ intended:
   - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
     lines: ["+*.conditions[SpecWarnings].*"]
     page: docs/concepts.md
-    says: those that began with too little room (below 640Mi), and those whose spec once named a quota
+    says: Settings that can fill the volumes are applied
   - edits: [EtcdCluster.storage.whenDeleted=*]
     lines: ["+*.annotations.argocd.argoproj.io/*"]
     page: docs/disasters.md

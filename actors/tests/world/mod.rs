@@ -216,6 +216,7 @@ impl World {
                 generation: 1,
                 deleting: false,
                 paused: false,
+                adopt_only: false,
                 refused: vec![],
                 replicas,
                 blueprint: etcd_operator_core::spec::Blueprint::default(),

@@ -99,6 +99,7 @@ fn former_member(name: &MemberName, all: Ownership) -> FormerMember {
         voter_label: true,
         cluster_id: None,
         version: None,
+        recovered: None,
         same_token: false,
         obstacle: None,
     }

@@ -590,6 +590,7 @@ fn create_pvc(state: &mut State, now: Time, member: MemberKey) -> Result<Outcome
         ours: true,
         claimed: true,
         cluster_id: None,
+        recovered: None,
         left_behind: false,
         deleting: false,
         labels_correct: true,

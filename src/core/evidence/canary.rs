@@ -82,7 +82,7 @@ fn links<'a>(
         let link = peers.to(other.probe.status()?.member_id);
         // A link is also down while its other end is.
         let since =
-            other.serving_since.filter(|_| link.is_down()).map_or(link.since, |at| at.max(link.since));
+            if link.is_down() { link.since.max(other.serving_since.unwrap_or(peers.at)) } else { link.since };
         Some((!link.is_down(), peers.at.since(since)))
     })
 }

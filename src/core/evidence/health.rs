@@ -100,20 +100,48 @@ pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
 /// A link that stays down counts only if the rollout can be taken back. Otherwise it was broken before, and the rollout may be
 /// its cure.
 pub(crate) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+    unhealthy_without(s, m, |_| false)
+}
+
+/// Like [`unhealthy`], but links do not count if `without` holds for one of their ends.
+pub(crate) fn unhealthy_without<'a>(
+    s: &'a ClusterSituation,
+    m: &'a MemberFacts,
+    without: impl Fn(&MemberFacts) -> bool,
+) -> Option<String> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
-    let links = || directions(s).filter(|link| link.touches(m) && (is_on_trial(s) || !link.stays_down()));
+    let counts = |link: &Direction<'_>| {
+        !without(link.from) && !without(link.to) && (is_on_trial(s) || !link.stays_down())
+    };
+    let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {
         return Some(link.message());
     }
     // Metrics that cannot be read must not block a rollout for good.
-    let is_young = |link: Direction<'_>| match link.read() {
+    let is_young = |link: &Direction<'_>| match link.read() {
         Some(_) if link.age() >= min_ready => false,
         Some((_, at)) => s.now.since(at) < LINK_TIMEOUT,
         None => s.now.since(link.began) < LINK_TIMEOUT,
     };
-    (s.now.since(since) < min_ready || links().any(is_young))
-        .then(|| format!("member {name} has not been healthy for {} s yet", min_ready.as_secs()))
+    let later_end = |link: Direction<'a>| {
+        if link.from.serving_since > link.to.serving_since { link.from } else { link.to }
+    };
+    let young = if s.now.since(since) < min_ready { m } else { later_end(links().find(is_young)?) };
+    Some(format!("member {} has not been healthy for {} s yet", young.member.name, min_ready.as_secs()))
+}
+
+/// Whether the member has been given other settings than the last good ones.
+pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let good = s.cluster.recorded.last_good.as_deref();
+    good.is_some_and(|good| good.blueprint.differs_reversibly(&m.member.blueprint))
+}
+
+/// Whether the member's Pod may have settings that are neither the last good ones nor the target. Then its links say nothing
+/// about the target.
+pub(crate) fn has_third_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let has_target = s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint));
+    has_left_good(s, m) && !(has_target && is_up_to_date(m))
 }
 
 /// Whether the target has settings that can still be taken back.

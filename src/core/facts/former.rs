@@ -2,6 +2,7 @@
 
 use crate::{
     ids::{ClusterId, MemberName},
+    time::Time,
     version::EtcdVersion,
 };
 
@@ -22,6 +23,8 @@ pub struct FormerMember {
     pub voter_label: bool,
     /// The cluster ID that its PVC records.
     pub cluster_id: Option<ClusterId>,
+    /// The last recovery that its PVC records.
+    pub recovered: Option<Time>,
     /// The version that its PVC or its EtcdMember records.
     pub version: Option<EtcdVersion>,
     /// Whether its EtcdMember has the token of this cluster, and is not older than the EtcdCluster.

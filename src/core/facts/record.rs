@@ -41,10 +41,22 @@ pub struct ClusterRecord {
     pub upgrade_waits_since: Option<Time>,
     /// The last accepted recovery.
     pub recovery: Option<Recovery>,
+    /// See [`Self::last_recovered`]. It outlasts `recovery`, and is adopted with the volumes.
+    pub recovered: Option<Time>,
     /// The current recovery request, if it was refused.
     pub refused_recovery: Option<RefusedRequest>,
     /// The last accepted restore in place.
     pub in_place: Option<Box<InPlace>>,
+}
+
+impl ClusterRecord {
+    /// When the last recovery began that gave up members. Every volume records this time: a recovery keeps the cluster ID,
+    /// so nothing else tells the data before it from the data after it.
+    pub fn last_recovered(&self) -> Option<Time> {
+        let gave_up =
+            self.recovery.as_ref().filter(|r| !matches!(r.phase, Phase::Fencing | Phase::Cancelled));
+        gave_up.map(|r| r.begun).or(self.recovered)
+    }
 }
 
 /// The settings that the operator has derived from the size of the volumes. None means etcd's default.

@@ -230,7 +230,7 @@ impl ClusterSituation {
     /// The leader according to the member with the highest term.
     pub fn leader(&self) -> Option<MemberId> {
         let answered = self.members.iter().filter_map(|m| m.probe.status());
-        answered.max_by_key(|status| status.term).and_then(|status| status.leader)
+        answered.max_by_key(|status| (status.term, status.leader)).and_then(|status| status.leader)
     }
 
     /// Whether this member is known to be the leader.
@@ -374,7 +374,7 @@ pub enum RestartMethod {
     Withdraw,
     /// The Pod is deleted without a grant, because no quorum depends on it.
     Unguarded,
-    /// The cluster grows first.
+    /// The cluster grows first, or the member is receiving a raft snapshot.
     Later,
     /// The PDB would refuse the eviction.
     AwaitPdb,

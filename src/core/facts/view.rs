@@ -51,6 +51,8 @@ pub struct ClusterView {
     pub deleting: bool,
     /// Whether the annotation `reconcile-paused` is set.
     pub paused: bool,
+    /// Whether the annotation `adopt-only` is set.
+    pub adopt_only: bool,
     /// Spec fields that are unsupported or invalid.
     pub refused: Vec<RefusedField>,
     /// The number of voters that the spec asks for.
@@ -421,6 +423,8 @@ pub struct PvcView {
     pub claimed: bool,
     /// The cluster ID that it records.
     pub cluster_id: Option<ClusterId>,
+    /// The last recovery that it records.
+    pub recovered: Option<Time>,
     /// Whether the PVC has the annotation `left-behind`, so that it is never adopted.
     pub left_behind: bool,
     /// Whether it has a deletionTimestamp.

@@ -238,7 +238,11 @@ impl Evidence<'_> {
 
     /// The leader according to the voter with the highest term, if that leader is a listed voter.
     fn leader(&self) -> Option<MemberId> {
-        let by_term = self.list.voters().filter_map(|m| self.probe(m.id)?.status()).max_by_key(|s| s.term)?;
+        let by_term = self
+            .list
+            .voters()
+            .filter_map(|m| self.probe(m.id)?.status())
+            .max_by_key(|s| (s.term, s.leader))?;
         by_term.leader.filter(|id| self.list.by_id(*id).is_some_and(|m| !m.is_learner))
     }
 }

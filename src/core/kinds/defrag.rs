@@ -151,6 +151,8 @@ pub struct DefragMemory {
     cooldown: Time,
     /// Bytes in use in the database that the guard was asked about last.
     in_use: u64,
+    /// That member's Pod.
+    pod: Option<Uid>,
     /// That member, if a killed defragmentation leaves a file on its volume.
     leaks: Option<MemberId>,
     /// The failures since the last defragmentation that helped against the alarm.
@@ -158,22 +160,26 @@ pub struct DefragMemory {
 }
 
 /// Backoff after failed defragmentations against the alarm. During the alarm a member serves reads, but during an attempt it
-/// serves nothing. So the delay doubles, and ends early once the data in use has halved.
-#[derive(Debug, Clone, Copy)]
+/// serves nothing. So the delay doubles. It ends early once the data in use has halved, or the Pod has been replaced, as after
+/// an edit that gives it more memory.
+#[derive(Debug, Clone)]
 struct DefragBackoff {
     times: u32,
     until: Time,
     /// Bytes in use at the last failure.
     in_use: u64,
+    /// The Pod in which it failed.
+    pod: Option<Uid>,
     /// The member for which the delay does not expire.
     given_up: Option<MemberId>,
 }
 
 impl DefragBackoff {
-    fn holds(&self, m: &MemberFacts, now: Time) -> bool {
+    fn holds(&self, s: &ClusterSituation, m: &MemberFacts) -> bool {
         let in_use = m.probe.status().map_or(u64::MAX, |status| status.db_size_in_use);
         let given_up = self.given_up.is_some() && self.given_up == m.member.recorded.member_id;
-        (given_up || now < self.until) && in_use > self.in_use / 2
+        let same_pod = s.members.iter().any(|m| m.pod.present().map(|pod| &pod.uid) == self.pod.as_ref());
+        (given_up || (s.now < self.until && same_pod)) && in_use > self.in_use / 2
     }
 }
 
@@ -214,6 +220,7 @@ impl DefragMemory {
     pub fn asked(&mut self, member: &MemberName, s: &ClusterSituation) {
         let status = s.member(member).and_then(|m| m.probe.status());
         self.in_use = status.map_or(0, |status| status.db_size_in_use);
+        self.pod = s.member(member).and_then(|m| m.pod.present()).map(|pod| pod.uid.clone());
         self.leaks = status
             .filter(|status| status.version.is_some_and(|v| v.minor >= 7))
             .map(|status| status.member_id);
@@ -249,11 +256,17 @@ impl DefragMemory {
     ) -> Option<String> {
         let delay = match (outcome, change) {
             (MemberOutcome::Failed { why, .. }, _) => {
-                let times = self.backoff.map_or(0, |backoff| backoff.times);
+                let times = self.backoff.as_ref().map_or(0, |backoff| backoff.times);
                 let delay = COOLDOWN.saturating_mul(2_u32.saturating_pow(times)).min(MAX_BACKOFF);
                 let (times, until) = (times.saturating_add(1), now + delay);
                 let given_up = self.leaks.filter(|_| times >= MAX_LEAKING_ATTEMPTS);
-                self.backoff = Some(DefragBackoff { times, until, in_use: self.in_use, given_up });
+                self.backoff = Some(DefragBackoff {
+                    times,
+                    until,
+                    in_use: self.in_use,
+                    pod: self.pod.clone(),
+                    given_up,
+                });
                 if given_up.is_some() {
                     return Some(format!(
                         "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. Each attempt can leave a file db.tmp on its \
@@ -262,7 +275,7 @@ impl DefragMemory {
                     ));
                 }
                 return Some(format!(
-                    "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. The member serves nothing during an attempt, so the next attempt is in {} minutes, or when the data in use has halved. To make room, raise options.quotaBackendBytes and storage.size, or delete keys and \
+                    "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. The member serves nothing during an attempt, so the next attempt is in {} minutes, in a new Pod, or when the data in use has halved. To make room, raise options.quotaBackendBytes and storage.size, or delete keys and \
                      compact, which destroys the history of all keys",
                     delay.as_secs() / 60
                 ));
@@ -332,7 +345,9 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
         NospaceStep::Recount | NospaceStep::Defragment(_) if s.snapshot.is_some() => None,
         NospaceStep::Recount => Some(DefragAction::Recount),
         NospaceStep::Defragment(_) if s.now < memory.cooldown => None,
-        NospaceStep::Defragment(m) if memory.backoff.is_some_and(|backoff| backoff.holds(m, s.now)) => None,
+        NospaceStep::Defragment(m) if memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m)) => {
+            None
+        }
         NospaceStep::Defragment(m) => {
             let size = nospace::room(m);
             Some(ask(m, DefragThreshold { min_free_space: u64::MAX, size, min_reclaim: 1 }, None))

@@ -71,8 +71,7 @@ fn forming(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     }
     let message = || {
         let cause = trouble(case.s).or_else(|| stuck(case.s)).or_else(|| degraded::obstacle(case));
-        let state = if case.s.members.is_empty() { "being created" } else { "starting" };
-        cause.map_or_else(|| format!("the first member is {state}"), |(_, message)| message)
+        cause.map_or_else(|| "the first member is starting".to_owned(), |(_, message)| message)
     };
     case.record.cluster_id.is_none().then(|| (Reason::WaitingForSeed, message()))
 }

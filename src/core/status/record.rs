@@ -42,6 +42,7 @@ pub(super) fn record(
         let mtls = record.mtls;
         return ClusterRecord {
             cluster_id: Some(id),
+            recovered: adoption::recovered(s),
             drift,
             derived: budget::of_members(s),
             refused_recovery,
@@ -50,6 +51,7 @@ pub(super) fn record(
         };
     }
     (record.recovery, record.refused_recovery) = quorum_loss::records(s);
+    record.recovered = record.last_recovered().or(s.cluster.recorded.last_recovered());
     restore_in_place::advance(s, &mut record);
     record.upgrade_waits_since = upgrade::waits_since(s);
     record.tls_repair = repair::record(s);

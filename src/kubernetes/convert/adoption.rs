@@ -20,7 +20,7 @@ use serde_json::json;
 use crate::{
     cache::CacheEntry,
     client::owner_refs::is_controlled_by,
-    convert::{generation, volume_record},
+    convert::{generation, time::from_api, volume_record},
     resources::{self, BuildError, owners, spec_diff},
 };
 
@@ -83,9 +83,6 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
         _ if pvc.as_ref().is_some_and(|pvc| owners::is_left_behind(&pvc.metadata)) => {
             Some(AdoptionBlocker::LeftBehind)
         }
-        Some(record) if volume_record::predates_recovery(&left.name, record, cluster) => {
-            Some(AdoptionBlocker::LeftBehind)
-        }
         Some(record) if cluster.namespace().as_ref() != Some(&record.namespace) => {
             Some(AdoptionBlocker::Namespace(record.namespace.chars().take(63).collect()))
         }
@@ -111,6 +108,7 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
         memory: left.is_in_memory(pod.as_deref()),
         voter_label: pod.as_ref().is_some_and(|pod| pod.labels().contains_key(labels::ROLE)),
         cluster_id: record.as_ref().and_then(|record| record.cluster_id.parse().ok()),
+        recovered: record.as_ref().and_then(|record| record.recovery.as_ref()).map(from_api),
         version: version.and_then(|version| version.parse().ok()),
         // Two migrated clusters of one name have the same token, but a member of the first is older than the second.
         same_token: member.is_some_and(|member| {

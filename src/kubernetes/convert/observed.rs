@@ -59,6 +59,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         generation: generation(object),
         deleting: object.metadata.deletion_timestamp.is_some(),
         paused,
+        adopt_only: object.annotations().get(labels::ADOPT_ONLY).is_some_and(|value| value == "true"),
         refused: invalid.chain(damaged).chain(too_large).chain(unchecked_peers(object)).collect(),
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
         blueprint,
@@ -176,6 +177,7 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         },
         upgrade_waits_since: status.upgrade_waits_since.as_ref().map(from_api),
         recovery: status.recovery.as_ref().map(recovery::recorded),
+        recovered: status.recovered_at.as_ref().map(from_api),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),
         in_place: restore_in_place::recorded(object),
     }
@@ -298,11 +300,13 @@ pub fn pvc(object: &PersistentVolumeClaim, owner: &EtcdMember) -> PvcView {
     let conditions = status.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let pending = conditions.iter().find(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
     let resize_pending = pending.map(|c| c.last_transition_time.as_ref().map(from_api).unwrap_or_default());
+    let record = VolumeRecord::of(&object.metadata);
     PvcView {
         uid: uid(object),
         ours: owners::is_of_member(&object.metadata, owner),
         claimed: owners::is_claimed(&object.metadata, owner),
-        cluster_id: VolumeRecord::of(&object.metadata).and_then(|record| record.cluster_id.parse().ok()),
+        cluster_id: record.as_ref().and_then(|record| record.cluster_id.parse().ok()),
+        recovered: record.as_ref().and_then(|record| record.recovery.as_ref()).map(from_api),
         left_behind: owners::is_left_behind(&object.metadata),
         deleting: object.metadata.deletion_timestamp.is_some(),
         labels_correct: is_selected(&object.metadata, owner),

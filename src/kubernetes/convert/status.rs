@@ -60,6 +60,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     });
     status.upgrade_waits_since = report.record.upgrade_waits_since.map(to_api);
     status.recovery = report.record.recovery.as_ref().map(recovery::status);
+    status.recovered_at = report.record.recovered.map(to_api);
     status.refused_recovery = report.record.refused_recovery.as_ref().map(recovery::refused_status);
     status.restore_in_place = report.record.in_place.as_deref().map(restore_in_place::status);
     status.progress_deadline = report.record.progress_deadline.map(to_api);

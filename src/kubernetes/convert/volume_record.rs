@@ -1,13 +1,16 @@
 //! The desired record and owners of a member's PVC.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, RecoveryPhase, RecoveryStatus, VolumeRecord, labels};
-use etcd_operator_core::ids::ClusterId;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, RecoveryPhase, VolumeRecord, labels};
+use etcd_operator_core::{ids::ClusterId, record::ClusterRecord};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use crate::{
-    convert::restore_in_place,
+    convert::{
+        recovery, restore_in_place,
+        time::{from_api, to_api},
+    },
     resources::{self, owners},
 };
 
@@ -33,18 +36,11 @@ fn is_left_behind(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
     by_recovery || by_restore || is_staged(member, cluster)
 }
 
-fn recovery(cluster: &EtcdCluster) -> Option<&RecoveryStatus> {
-    cluster.status.as_ref()?.recovery.as_ref().filter(|recovery| recovery.phase != RecoveryPhase::Cancelled)
-}
-
-/// Whether this member's record predates the cluster's recovery from another member. Such a PVC was absent when the others
-/// were marked.
-pub(crate) fn predates_recovery(member: &str, record: &VolumeRecord, cluster: &EtcdCluster) -> bool {
-    recovery(cluster).is_some_and(|r| {
-        // An adopted survivor's PVC records the recovery only once etcd has answered from it.
-        let is_rewritten = r.phase == RecoveryPhase::Rewriting && r.survivor == member;
-        r.phase != RecoveryPhase::Fencing && !is_rewritten && record.recovery.as_ref() != Some(&r.begun)
-    })
+/// A status of an earlier release has `recovery` without `recoveredAt`.
+fn last_recovered(status: &EtcdClusterStatus) -> Option<Time> {
+    let recovery = status.recovery.as_ref().map(recovery::recorded);
+    let recovered = status.recovered_at.as_ref().map(from_api);
+    ClusterRecord { recovery, recovered, ..ClusterRecord::default() }.last_recovered().map(to_api)
 }
 
 fn record(member: &EtcdMember, cluster: &EtcdCluster) -> Option<VolumeRecord> {
@@ -63,7 +59,7 @@ fn record(member: &EtcdMember, cluster: &EtcdCluster) -> Option<VolumeRecord> {
             .as_ref()
             .and_then(|status| status.version.clone())
             .unwrap_or_else(|| member.spec.version.clone()),
-        recovery: recovery(cluster).map(|recovery| recovery.begun.clone()),
+        recovery: cluster.status.as_ref().and_then(last_recovered),
         member_uid: member.uid()?,
         retain: false,
         restore_source: restore_source(cluster),

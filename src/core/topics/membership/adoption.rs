@@ -17,10 +17,13 @@ use crate::{
     record::RefusedRequest,
     running::Running,
     situation::{ClusterSituation, MemberFacts},
+    time::Time,
 };
 
 /// Three objects for each of nine members. Keeps the condition's message short.
 const MAX_NAMES: usize = 27;
+
+const AWAITS_VOLUMES: &str = "there are no PVCs to adopt yet. Put them back. To form a new cluster instead, remove the annotation etcd-operator.cozystack.io/adopt-only";
 
 /// Why everything else waits, and the action that ends the wait. No action if only a user or Kubernetes can end it.
 pub(crate) type Halt = (ReasonMessage, Option<ClusterDecision>);
@@ -43,13 +46,21 @@ fn before_forming(s: &ClusterSituation) -> Option<Halt> {
     if seeds().any(|m| !m.member.stays()) {
         return None;
     }
-    if let Some(message) = two_clusters(s).or_else(|| obstacle(s)).or_else(|| other_minor(s)) {
+    if let Some(message) =
+        two_clusters(s).or_else(|| two_histories(s)).or_else(|| obstacle(s)).or_else(|| other_minor(s))
+    {
         return Some(((Reason::FormerCluster, message), None));
     }
     let mut adoptable = with_data(s).filter(|f| f.member != Ownership::Taken).peekable();
     if adoptable.peek().is_none() {
-        let blocks = !s.former.is_empty() && adopted(s).next().is_none();
-        return blocks.then(|| ((Reason::FormerCluster, nothing_to_adopt(s)), None));
+        let message = if !s.former.is_empty() {
+            Some(nothing_to_adopt(s))
+        } else {
+            (s.cluster.adopt_only && seeds().next().is_none()).then(|| AWAITS_VOLUMES.to_owned())
+        };
+        return message
+            .filter(|_| adopted(s).next().is_none())
+            .map(|why| ((Reason::FormerCluster, why), None));
     }
     // A volume of another cluster may still be orphaned instead of deleted.
     let ids = cluster_ids(s);
@@ -111,10 +122,19 @@ fn belongs(s: &ClusterSituation, f: &FormerMember, id: ClusterId) -> bool {
     let exists =
         f.member == Ownership::Orphan || (f.member == Ownership::Absent && f.data() == Ownership::Orphan);
     let barred = f.obstacle.as_ref().is_some_and(|obstacle| *obstacle != AdoptionBlocker::RestoreSource);
-    if !exists || barred || s.is_left_behind(&f.name) || f.cluster_id.is_some_and(|other| other != id) {
+    if !exists || barred || s.is_left_behind(&f.name) || has_other_data(s, f, id) {
         return false;
     }
     can_be_built(s, f) && (f.cluster_id.is_some() || f.same_token || is_listed(s, f) == Some(true))
+}
+
+/// Whether the member's PVC records another cluster, or the other side of a recovery.
+fn has_other_data(s: &ClusterSituation, f: &FormerMember, id: ClusterId) -> bool {
+    // An adopted survivor's PVC records the recovery only once etcd has answered from it.
+    let survives =
+        s.cluster.recorded.recovery.as_ref().is_some_and(|r| r.is_under_way() && r.survivor == f.name);
+    let same_side = survives || f.recovered == s.cluster.recorded.last_recovered();
+    f.cluster_id.is_some_and(|other| other != id || !same_side)
 }
 
 /// A member of an adopted cluster that appears only in etcd's list. It gets an EtcdMember, and is then replaced like any
@@ -138,7 +158,7 @@ fn missing_member(s: &ClusterSituation) -> Option<ClusterAction> {
 fn foreign_members(s: &ClusterSituation) -> impl Iterator<Item = &FormerMember> {
     s.former.iter().filter(|f| {
         s.cluster.recorded.cluster_id.is_some_and(|id| {
-            let other = f.cluster_id.is_some_and(|other| other != id)
+            let other = has_other_data(s, f, id)
                 || matches!(f.obstacle, Some(AdoptionBlocker::LeftBehind | AdoptionBlocker::Namespace(_)));
             !belongs(s, f, id) && (other || is_listed(s, f) == Some(false))
         })
@@ -197,6 +217,20 @@ pub(crate) fn cluster_id(s: &ClusterSituation) -> Option<(ClusterId, bool)> {
     (recorded || asked).then_some((id, recorded))
 }
 
+/// The last recovery that each PVC records, with its member.
+fn recoveries(s: &ClusterSituation) -> impl Iterator<Item = (Option<Time>, &MemberName)> {
+    let of_former = with_data(s).filter_map(|f| f.cluster_id.map(|_| (f.recovered, &f.name)));
+    of_former.chain(adopted(s).filter_map(|m| {
+        let pvc = m.pvc.present().filter(|pvc| pvc.cluster_id.is_some())?;
+        Some((pvc.recovered, &m.member.name))
+    }))
+}
+
+/// The last recovery that the adopted volumes record.
+pub(crate) fn recovered(s: &ClusterSituation) -> Option<Time> {
+    recoveries(s).filter_map(|(at, _)| at).max()
+}
+
 /// Refuses a recover-from annotation that was restored with the EtcdCluster. The status that marked it as done was not
 /// restored.
 pub(crate) fn stale_recovery_request(s: &ClusterSituation) -> Option<RefusedRequest> {
@@ -209,17 +243,40 @@ fn two_clusters(s: &ClusterSituation) -> Option<String> {
     let group = |(id, names): (&ClusterId, &BTreeSet<&MemberName>)| {
         format!("cluster ID {id} in {}", list(names.iter().map(|name| format!("data-{name}"))))
     };
-    let again = if adopted(s).next().is_some() {
-        ". Then delete this EtcdCluster with --cascade=orphan, and create it again"
-    } else {
-        ""
-    };
+    let again = start_again(s);
     (ids.len() > 1).then(|| {
         format!(
             "the PVCs with this cluster's name hold different clusters: {}. The operator adopts none of them. Set the annotation etcd-operator.cozystack.io/left-behind=true on the PVCs of the clusters that you do not want, which keeps their data. Or delete those PVCs, which destroys their data{again}",
             ids.iter().take(3).map(group).collect::<Vec<_>>().join(", ")
         )
     })
+}
+
+/// Volumes from before a recovery would form a quorum of their own, beside the members that have continued without them.
+fn two_histories(s: &ClusterSituation) -> Option<String> {
+    let last = recovered(s)?;
+    let pvcs = |after: bool| {
+        list(
+            recoveries(s)
+                .filter(|(at, _)| (*at == Some(last)) == after)
+                .map(|(_, name)| format!("data-{name}")),
+        )
+    };
+    let before = Some(pvcs(false)).filter(|names| !names.is_empty())?;
+    Some(format!(
+        "the PVCs {before} are from before a quorum recovery, and the cluster has continued in {}. The operator adopts none of them. To continue with the newer data, set the annotation etcd-operator.cozystack.io/left-behind=true on the older PVCs, which keeps their data{}",
+        pvcs(true),
+        start_again(s)
+    ))
+}
+
+/// What it takes to undo an adoption that has begun.
+fn start_again(s: &ClusterSituation) -> &'static str {
+    if adopted(s).next().is_some() {
+        ". Then delete this EtcdCluster with --cascade=orphan, and create it again"
+    } else {
+        ""
+    }
 }
 
 fn obstacle(s: &ClusterSituation) -> Option<String> {

@@ -130,7 +130,9 @@ pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord, no_quorum:
     }
     let target = record.target.as_ref().map_or(0, |target| target.replicas);
     let serves = |m: &&MemberFacts| {
-        m.pod.present().is_some_and(|pod| !pod.deleting && (m.probe.serves() || (pod.ready && !known(s, m))))
+        m.pod.present().is_some_and(|pod| {
+            !pod.deleting && (m.probe.serves() || (pod.ready && pod.voter_label && !known(s, m)))
+        })
     };
     let (status, reason, message) = match covered(s, target, None) {
         _ if s.pdb == PdbState::Foreign => {

@@ -20,10 +20,14 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     if edited && m.probe.serves() && !pod.deleting {
         return RestartMethod::Withdraw;
     }
+    // A restart would make the transfer start over.
+    if m.receiving {
+        return RestartMethod::Later;
+    }
     // A Pod that has served will probably serve again. The quorum may need it, and the next Pod may not start.
     let served = m.last_up.as_ref().is_some_and(|up: &LastUp| up.served && up.pod_uid == pod.uid);
     let is_needed = || served && s.is_voter(m) && !s.has_quorum() && !fails(s, m) && !runs_elsewhere(s, m);
-    if is_out(s, m) && !m.receiving && !is_needed() {
+    if is_out(s, m) && !is_needed() {
         return RestartMethod::Unguarded;
     }
     let cures = s.has_alarm("NOSPACE") && m.quota() < m.member.blueprint.quota;

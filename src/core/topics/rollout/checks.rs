@@ -2,6 +2,8 @@
 //!
 //! The guard judges each restart of a working member once more, on a fresh member list.
 
+use std::time::Duration;
+
 use super::{
     downgrade, log_padding,
     step::{
@@ -20,6 +22,9 @@ use crate::{
     termination_message::{Cause, cause},
     view::PodFailure,
 };
+
+/// The Pod of a member that is down terminates faster than this, unless its node is down too.
+const TERMINATION: Duration = Duration::from_secs(10);
 
 type Check = fn(&ClusterSituation, &Step<'_>) -> Option<String>;
 
@@ -97,11 +102,12 @@ fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
 fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let good = s.cluster.recorded.last_good.as_deref();
     let failed_before = good.is_none_or(|good| good.failing.contains(&m.member.name));
-    let absent = match m.trouble() {
-        Some(_) if !is_up_to_date(m) => true,
-        Some(_) if fails_by_spec(m) => false,
-        Some(_) => failed_before,
-        None => is_stuck(s, m) || m.receiving,
+    let absent = match m.pod.present() {
+        Some(pod) if pod.deleting => m.stranded.is_some_and(|since| s.now.since(since) >= TERMINATION),
+        // The Pod is about to be replaced.
+        _ if !is_up_to_date(m) => m.receiving,
+        _ if m.trouble().is_some() => failed_before && !fails_by_spec(m),
+        _ => is_stuck(s, m) || m.receiving,
     };
     lost_volume(m).is_some() || (!m.probe.serves() && absent)
 }
@@ -136,7 +142,9 @@ fn certificate_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<Strin
 fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(target) = s.target() else { return false };
     let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
-    goes_back || up_with(s, m, target).any(|other| !s.has_quorum() || health::unhealthy(s, other).is_none())
+    let is_healthy =
+        |other| health::unhealthy_without(s, other, |end| health::has_third_spec(s, end)).is_none();
+    goes_back || up_with(s, m, target).any(|other| !s.has_quorum() || is_healthy(other))
 }
 
 /// One member at a time tries a spec that has not worked yet. A member that is down may come back with the spec that it has.
@@ -170,6 +178,10 @@ fn restore_pending(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     prepares.then(|| "a restore in place is about to replace it".into())
 }
 
+/// A member that has been given a spec which is no longer wanted may be why its links are down.
 fn voter_not_healthy(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
-    others(s, step).filter(|other| s.is_voter(other)).find_map(|other| health::unhealthy(s, other))
+    let is_suspect =
+        |m: &MemberFacts| m.member.name == step.member.member.name && health::has_left_good(s, m);
+    let mut voters = others(s, step).filter(|other| s.is_voter(other));
+    voters.find_map(|other| health::unhealthy_without(s, other, is_suspect))
 }

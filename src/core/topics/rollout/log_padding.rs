@@ -17,6 +17,7 @@ use crate::{
     disk::{SNAPSHOT_COUNT, SNAPSHOT_COUNT_3_5},
     ids::Uid,
     lost::lost,
+    running::all_serve,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     version::EtcdVersion,
@@ -90,10 +91,9 @@ pub(super) fn is_needed(has: &Blueprint, wants: &Blueprint) -> bool {
     is_older_minor(has.version, wants.version) || count_falls(has, wants)
 }
 
-/// Writes the next batch. Padding comes before a rollout and before a new member, which gets the new version. No removal
-/// waits for it.
+/// Writes the next batch. Padding comes before a rollout and before a new member, which gets the new version.
 pub(crate) fn pad(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_healthy = |m: &MemberFacts| s.is_voter(m) && m.probe.serves() && lost(s, m).is_none();
-    let due = s.padding > 0 && s.serving() > 0 && s.staying().all(is_healthy) && !s.is_leaving();
+    let due = s.padding > 0 && all_serve(s) == Some(true) && s.staying().all(is_healthy);
     due.then(|| act(ClusterAction::PadLog { left: s.padding }))
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::drift;
+use super::{drift, plan};
 use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
@@ -41,9 +41,13 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<Box<LastG
     if not_begun && s.rollback().is_none() && are_apart(s) {
         return None;
     }
+    // A rollback may have had to keep the version.
+    let is_back = |m: &MemberFacts| {
+        s.rollback().is_some() && target == next && !target.differs_reversibly(&m.member.blueprint)
+    };
     let failing = |m: &&MemberFacts| {
         let before = good.failing.contains(&m.member.name) && !m.probe.serves();
-        before || (has_good(m) && fails_anyway(s, m))
+        before || ((has_good(m) || is_back(m)) && fails_anyway(s, m))
     };
     good.failing = s.staying().filter(failing).map(|m| m.member.name.clone()).collect();
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
@@ -99,7 +103,8 @@ fn how_it_failed(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
         return None;
     }
     let Some(trouble) = &pod.trouble else {
-        let link = directions(s).find(|link| link.touches(m) && link.stays_down());
+        let is_fair = |end: &MemberFacts| !health::has_third_spec(s, end);
+        let link = directions(s).find(|l| l.touches(m) && l.stays_down() && is_fair(l.from) && is_fair(l.to));
         // It cannot serve while the quorum lacks other members too.
         let mut others = s.voters().filter(|other| other.member.name != m.member.name);
         let could_serve =
@@ -131,6 +136,22 @@ fn how_it_failed(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
 /// Why the rollout is not finished although every member has the target.
 pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
     s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
+}
+
+/// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
+/// as after a restart. And a restart may be what mends a broken link.
+pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let is_unproved = |m: &MemberFacts| {
+        let unhealthy = || health::unhealthy_without(s, m, |end| !end.member.stays()).is_some();
+        m.member.stays() && health::has_left_good(s, m) && m.probe.serves() && unhealthy()
+    };
+    let waits = is_on_trial(s) && s.voters().any(is_unproved);
+    let mends = !s.cluster.recorded.broken_links.is_empty();
+    let restart = (waits || mends)
+        .then(|| plan::routine(s))
+        .flatten()
+        .filter(|next| matches!(next, ClusterDecision::Act(_)));
+    restart.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
 /// The rollout lasts until its last member is healthy too.

@@ -3,7 +3,7 @@
 use crate::{
     evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
     reason::Reason,
-    running::is_out,
+    running::{is_out, is_stuck},
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::{drift, volume_expansion},
     view::Presence,
@@ -16,7 +16,7 @@ pub(super) enum Urgency {
     NoRestart,
     /// The member's restart is permitted and has not begun. It must not bring a spec that is no longer wanted.
     Permitted,
-    /// The member is down or has no leader, and its old spec may be why.
+    /// The member is down, has no leader or has not come back, and its old spec may be why.
     Down,
     /// etcd refuses writes, and the member gets a larger quota.
     NoSpace,
@@ -62,7 +62,7 @@ impl<'a> Step<'a> {
         if !pod.ours || pod.deleting || !must_run(s, m) {
             return None;
         }
-        if is_out(s, m) {
+        if is_out(s, m) || has_not_come_back(s, m) {
             let due = due.filter(|why| *why != Reason::RestartRequested || restarts);
             return due.or_else(|| has_outgrown_tmpfs(s, m)).map(|reason| step(reason, Urgency::Down));
         }
@@ -94,6 +94,13 @@ fn differs_in_pod(reason: Reason) -> bool {
 pub(super) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let listed = || s.list.list().is_none() || s.is_listed(m);
     m.member.stays() || (listed() && !s.is_left_behind(&m.member.name) && !m.member.memory)
+}
+
+/// Whether the member runs, but a restart or a rejected certificate has left it unable to serve. It may know the leader or be
+/// Ready, so the guard judges its next restart.
+fn has_not_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let is_rejected = s.cluster.recorded.rejected.iter().any(|rejected| rejected.member == m.member.name);
+    (m.member.permit.is_some() || is_rejected) && !m.member.memory && is_stuck(s, m)
 }
 
 /// A full tmpfs may be why the member is down, and a replacement with a successor would need all members to serve.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::{
     condition::ReasonMessage,
+    disk::SNAPSHOT_COUNT_3_5,
     reason::Reason,
     running::{all_serve, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
@@ -109,7 +110,7 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
         let newest = all.iter().map(|(_, version)| *version).chain(configured).max()?;
         downgrade_refused(s, newest, wanted)?
     } else if wants > has {
-        upgrade_refused(&all, wanted)?
+        upgrade_refused(&all, wanted).or_else(|| log_too_long(&all, wanted))?
     } else {
         return None;
     };
@@ -147,6 +148,17 @@ fn upgrade_refused(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> 
         format!(
             "member {name} runs etcd {oldest}. etcd supports an upgrade to 3.{} only from {least} or newer. Set version to {least} or a newer 3.{} first",
             wanted.minor, least.minor
+        )
+    })
+}
+
+/// Padding has a limit, so that no spec makes the operator write without end.
+fn log_too_long(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> Option<String> {
+    let count = all.iter().filter_map(|(m, _)| m.member.blueprint.snapshot_count).max()?;
+    let has_begun = all.iter().any(|(_, version)| version.minor == wanted.minor);
+    (count > SNAPSHOT_COUNT_3_5 && !has_begun).then(|| {
+        format!(
+            "members have a snapshotCount of {count}, and etcd {wanted} can crash on the older entries of so long a log. Set options.snapshotCount to {SNAPSHOT_COUNT_3_5} or less. The upgrade begins when all members have that"
         )
     })
 }

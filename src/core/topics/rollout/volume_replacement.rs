@@ -165,11 +165,12 @@ pub(crate) fn discard_successor(s: &ClusterSituation) -> Option<ClusterDecision>
 
 /// With one member more than wanted, deletes an old member once all members vote and serve.
 pub(crate) fn retire(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let old = next(s).filter(|_| s.wanted().is_some_and(|n| n > 0 && s.staying().count() == n + 1))?;
+    under_way(s).filter(|_| s.wanted().is_some_and(|n| n > 0 && s.staying().count() == n + 1))?;
     let wait = |wait| Some(ClusterDecision::Wait(wait));
     if target_changes(s) {
         return wait(Wait::InProgress);
     }
+    let old = next(s)?;
     if !is_known(s) {
         return wait(Wait::NotKnownYet);
     }

@@ -108,7 +108,7 @@ fn fails_to_serve(s: &ClusterSituation, m: &MemberFacts) -> bool {
     is_stuck(s, m) && m.pod.present().is_some_and(|pod| !pod.ready && (pod.started || pod.restarts > 0))
 }
 
-/// Whether a member is stuck, and the spec's peer certificate has a SAN that members need and lack. Members that refuse each
+/// Whether a member is stuck or two refuse each other, and the spec's peer certificate has a SAN that members need and lack. Members that refuse each
 /// other cannot test a new certificate. So the operator goes by the cluster domain, or by the annotation force-certificate.
 fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let tls = &s.cluster.tls;
@@ -123,7 +123,10 @@ fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let quorum = quorum(s.voters().count());
     let fixes = || has_right_sans(s, source) && s.voters().filter(lacks).count() >= quorum;
     let forced = || tls.forced.contains(&source.id) && s.voters().filter(|m| is_ready(m)).count() < quorum;
-    (forced() || fixes()) && s.members.iter().any(|m| fails_to_serve(s, m))
+    let links = &s.cluster.recorded.broken_links;
+    let refuse_each_other =
+        || links.iter().any(|one| links.iter().any(|back| (&back.from, &back.to) == (&one.to, &one.from)));
+    (forced() || fixes()) && (s.members.iter().any(|m| fails_to_serve(s, m)) || refuse_each_other())
 }
 
 /// Whether the operator has no client certificate left that members accept. That is no outage yet, so all members must be

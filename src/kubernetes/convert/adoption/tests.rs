@@ -185,31 +185,19 @@ fn a_pod_of_a_former_etcdmember_is_outdated_only_if_the_spec_has_changed() {
 }
 
 #[test]
-fn after_a_recovery_only_the_volumes_that_record_it_are_adopted() {
-    let recovery =
-        json!({"request": "r", "survivor": "other", "phase": "Recovered", "begun": "2026-01-01T00:00:00Z"});
-    let after = cluster("c", json!({"status": {"clusterID": "00000000000000c1", "recovery": recovery}}));
-    let obstacle = |then: &EtcdCluster| {
-        view(&restored(&pvc_of(&member_of(then, false), then)), &after).unwrap().obstacle
+fn a_volume_records_the_last_recovery_also_after_the_status_has_forgotten_its_details() {
+    let recovery = |phase: &str| json!({"request": "r", "survivor": "other", "phase": phase, "begun": "1970-01-01T00:00:07Z"});
+    let recorded = |mut status: serde_json::Value| {
+        status["clusterID"] = json!("00000000000000c1");
+        let then = cluster("c", json!({"status": status}));
+        view(&restored(&pvc_of(&member_of(&then, false), &then)), &then).unwrap().recovered.map(|at| at.0)
     };
+    assert_eq!(recorded(json!({})), None);
+    assert_eq!(recorded(json!({"recovery": recovery("Recovered")})), Some(7_000));
     assert_eq!(
-        (obstacle(&formed("c", json!({}))), obstacle(&after)),
-        (Some(AdoptionBlocker::LeftBehind), None)
+        recorded(json!({"recovery": recovery("Cancelled"), "recoveredAt": "1970-01-01T00:00:03Z"})),
+        Some(3_000)
     );
-}
-
-#[test]
-fn the_survivor_is_adopted_while_its_volume_is_still_to_be_rewritten() {
-    let obstacle = |survivor: &str, phase: &str| {
-        let recovery =
-            json!({"request": "r", "survivor": survivor, "phase": phase, "begun": "2026-01-01T00:00:00Z"});
-        let now = cluster("c", json!({"status": {"clusterID": "00000000000000c1", "recovery": recovery}}));
-        let then = formed("c", json!({}));
-        view(&restored(&pvc_of(&member_of(&then, false), &then)), &now).unwrap().obstacle
-    };
-    assert_eq!(obstacle("db-x7k2p", "Rewriting"), None);
-    assert_eq!(obstacle("other", "Rewriting"), Some(AdoptionBlocker::LeftBehind));
-    assert_eq!(obstacle("db-x7k2p", "Recovered"), Some(AdoptionBlocker::LeftBehind));
 }
 
 #[test]
