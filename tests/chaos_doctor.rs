@@ -28,7 +28,7 @@ use serde_json::{from_value, json};
 use crate::{
     fault_kinds::{ClusterFault, Fault, OperatorFault, TimedFault, Victim},
     fixtures::{MEMBERS, crash, crashing, environment, healthy, node},
-    spec::Edit,
+    spec::{BadEdit, Edit},
 };
 
 const HIT: &str = MEMBERS[2];
@@ -113,6 +113,12 @@ fn inject_timed(
             probe.serves = Err(EtcdFailure::Ambiguous("no leader".to_owned()));
             "it cannot reach the other members"
         }
+        TimedFault::LinkCut(..) => set_condition(observed, 2, "True", Reason::PeerUnreachable),
+        TimedFault::Filled(_) => set_condition(observed, 0, "False", Reason::NoSpaceAlarm),
+        TimedFault::BadlyEdited(_, BadEdit::Quota) => {
+            set_condition(observed, 1, "False", Reason::QuotaChangeRefused)
+        }
+        TimedFault::BadlyEdited(..) => set_condition(observed, 1, "False", Reason::RolledBack),
         TimedFault::Frozen(..) => {
             silent(observed, json!({"running": {}}));
             "etcd is running but does not respond"
@@ -164,6 +170,10 @@ fn the_cause_of_each_fault_of_the_chaos_run_is_named() {
     let blows = blows.chain([CaRotated { new: true }]);
     let lastings = [
         CutOff(0, who),
+        LinkCut(0, who),
+        Filled(0),
+        BadlyEdited(0, BadEdit::Quota),
+        BadlyEdited(0, BadEdit::Image),
         Frozen(0, who),
         NodeLost(2),
         KubeletLost(2),

@@ -74,20 +74,3 @@ fn the_padding_follows_the_snapshot_count_up_to_a_limit_and_is_due_when_that_fal
     assert_eq!(entries(Some(700), 700, upgraded(three(), "3.7.3")), 800);
     assert_eq!(entries(Some(700), 5_000, cluster(3, three())), 0);
 }
-
-#[test]
-fn a_log_that_a_learner_may_replay_is_padded_when_the_learner_votes() {
-    let entries = |count| {
-        let with_count = |members| {
-            let mut s = cluster(3, members);
-            s.members.iter_mut().for_each(|m| m.member.blueprint.snapshot_count = count);
-            s.cluster.blueprint.snapshot_count = count;
-            s.cluster.recorded.target.as_mut().unwrap().blueprint.snapshot_count = count;
-            s
-        };
-        let padding = &mut Padding::default();
-        assert_eq!(padded(padding, with_count(vec![voter(0), voter(1), joined(2)])).0, 0);
-        padded(padding, with_count(three())).0
-    };
-    assert_eq!((entries(Some(170)), entries(None)), (200, 0));
-}

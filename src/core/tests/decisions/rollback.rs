@@ -187,6 +187,15 @@ fn a_member_that_failed_before_the_edit_or_fails_after_the_rollback_is_not_blame
 }
 
 #[test]
+fn the_spec_of_members_that_run_and_find_no_leader_is_not_a_good_one() {
+    let mut s = healthy(3);
+    (0..3).for_each(|n| stop(&mut s, n, None));
+    s.members.iter_mut().for_each(|m| pod_of(m).started = true);
+    edit(&mut s, bad);
+    assert_eq!(s.cluster.recorded.last_good, None);
+}
+
+#[test]
 fn nothing_is_taken_back_with_on_delete() {
     let mut s = tried(bad, Some(PodFailure::OutOfMemory));
     s.cluster.rolls = false;

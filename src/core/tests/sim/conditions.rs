@@ -31,7 +31,9 @@ pub(crate) fn contradiction(s: &ClusterSituation, report: &Report) -> Option<&'s
             "all voters serve, and some do not",
         ),
         (
-            says("the first member is starting") && s.members.is_empty() && degraded.status == True,
+            says("the first member is starting")
+                && s.members.is_empty()
+                && degraded.reason == Reason::ObjectRefused,
             "a member that cannot be created is starting",
         ),
         (

@@ -6,8 +6,7 @@
 //!   current members in them. At its next start it then skips the later changes, and counts quorums with the wrong voters.
 //! - Everything that 3.5 wrote, when 3.7 first reads the log. 3.7 panics on those entries.
 //!
-//! A lower `--snapshot-count` brings snapshots into the replay just as the lower default of 3.6 does. And a member that joins by
-//! replaying the leader's log takes such snapshots too, so it needs a later one before its next start.
+//! A lower `--snapshot-count` brings snapshots into the replay just as the lower default of 3.6 does.
 //!
 //! No call makes etcd take a snapshot, but more entries than `--snapshot-count` do. `tests/etcd_servers/padding.rs` shows
 //! both faults and the fix with real servers.
@@ -25,9 +24,6 @@ use crate::{
 
 /// Entries that one action writes. Few enough that a slow disk commits them within the deadline of an effect.
 pub const BATCH: u64 = 200;
-
-/// A new member gets a raft snapshot instead of a log that is longer than this. etcd keeps 5,000 entries for slow followers.
-const LONGEST_REPLAY: u64 = 5_200;
 
 /// How many entries are still to be written. A new operator process starts over while a member has the older settings.
 #[derive(Debug, Clone, Default)]
@@ -49,7 +45,7 @@ impl Padding {
         let behind = s.members.iter().any(|m| ran_older(m) || count_falls(&m.member.blueprint, target));
         let members = || s.members.iter().map(|m| m.member.uid.clone()).collect();
         let change = behind.then(|| (target.version, count(target), members()));
-        if (change.is_some() && change != self.change) || replays_log(s, count(target)) {
+        if change.is_some() && change != self.change {
             // The members still run with the count from before the edit. A spec must not make the operator write without end.
             let largest = s.members.iter().map(|m| count(&m.member.blueprint)).fold(count(target), u64::max);
             self.left = largest.min(SNAPSHOT_COUNT_3_5) + 1;
@@ -62,13 +58,6 @@ impl Padding {
     pub fn written(&mut self) {
         self.left = self.left.saturating_sub(BATCH);
     }
-}
-
-/// Whether a learner may take a raft snapshot while it replays the log.
-fn replays_log(s: &ClusterSituation, count: u64) -> bool {
-    let index = s.members.iter().filter_map(|m| Some(m.probe.status()?.raft_index)).max().unwrap_or(0);
-    (count..LONGEST_REPLAY).contains(&index)
-        && s.list.list().is_some_and(|list| list.learners().next().is_some())
 }
 
 fn is_older_minor(has: Option<EtcdVersion>, wants: Option<EtcdVersion>) -> bool {

@@ -63,7 +63,8 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<Box<LastG
 fn are_apart(s: &ClusterSituation) -> bool {
     let runs_unready = |m: &&MemberFacts| {
         let unready = m.pod.present().is_some_and(|pod| pod.started && !pod.ready && pod.trouble.is_none());
-        unready && m.probe.status().is_some_and(|status| status.leader.is_none())
+        // After a restart, etcd answers nobody until it has reached a leader.
+        unready && m.probe.status().is_none_or(|status| status.leader.is_none())
     };
     directions(s).any(|link| link.stays_down())
         || s.voters().filter(runs_unready).count() >= quorum(s.voters().count())
