@@ -308,6 +308,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             users: None,
             progress_deadline_seconds: 600,
             recorded: ClusterRecord {
+                recovered: None,
                 cluster_id: Some(CLUSTER),
                 target: Some(target),
                 derived: Derived::default(),
