@@ -2868,6 +2868,10 @@ spec:
                 description: Number of voters that serve a linearizable read. The scale subresource reports this count.
                 format: int32
                 type: integer
+              recoveredAt:
+                description: When the last recovery began that the data went through. Volumes that record another time are not adopted.
+                format: date-time
+                type: string
               recovery:
                 description: The last accepted recovery from lost quorum.
                 properties:
