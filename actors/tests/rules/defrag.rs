@@ -79,7 +79,7 @@ async fn a_growth_waits_for_a_defragmentation_of_minutes_and_the_new_members_are
     assert_eq!(world.list("c").unwrap().members.len(), 3);
     world.until_settled("c", 5, secs(600)).await;
     world.until("it is complete", secs(300), |w| phase(w, "long") == Phase::Complete).await;
-    assert_eq!(defragmented(&world).len(), 5);
+    assert_eq!(defragmented(&world).len(), 5, "{:?}", world.calls());
 }
 
 #[tokio::test(start_paused = true)]

@@ -104,14 +104,21 @@ pub(crate) fn has_settings(m: &MemberFacts, blueprint: &Blueprint) -> bool {
     m.member.blueprint.version == blueprint.version && !m.member.blueprint.settings_differ(blueprint)
 }
 
+fn is_up(m: &MemberFacts) -> bool {
+    m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none())
+}
+
+/// Whether etcd is up in enough voters for a quorum.
+pub(crate) fn quorum_is_up(s: &ClusterSituation) -> bool {
+    s.voters().filter(|m| is_up(m) && m.stranded.is_none()).count() >= crate::etcd::quorum(s.voters().count())
+}
+
 /// The other members in whose Pods etcd is up with the settings of `blueprint`.
 pub(crate) fn up_with<'a>(
     s: &'a ClusterSituation,
     m: &'a MemberFacts,
     blueprint: &'a Blueprint,
 ) -> impl Iterator<Item = &'a MemberFacts> {
-    let is_up =
-        |other: &MemberFacts| other.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none());
     let others = s.members.iter().filter(|other| other.member.name != m.member.name);
     others.filter(move |other| has_settings(other, blueprint) && is_up(other) && is_up_to_date(other))
 }

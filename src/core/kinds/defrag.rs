@@ -18,6 +18,7 @@ use crate::{
         maintenance::nospace::{self, NospaceStep},
         membership::pause,
         recovery::quorum_loss,
+        rollout::checks::awaits_restarted,
     },
 };
 
@@ -344,7 +345,7 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
         NospaceStep::EndAlarm => Some(DefragAction::EndAlarm),
         NospaceStep::Recount | NospaceStep::Defragment(_) if s.snapshot.is_some() => None,
         NospaceStep::Recount => Some(DefragAction::Recount),
-        NospaceStep::Defragment(_) if s.now < memory.cooldown => None,
+        NospaceStep::Defragment(_) if s.now < memory.cooldown || awaits_restarted(s) => None,
         NospaceStep::Defragment(m) if memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m)) => {
             None
         }

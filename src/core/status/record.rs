@@ -10,7 +10,7 @@ use crate::{
     ids::ClusterId,
     record::ClusterRecord,
     situation::ClusterSituation,
-    spec::{Drift, Target},
+    spec::{Blueprint, Drift, Target},
     topics::{
         membership::adoption,
         recovery::{quorum_loss, restore_in_place},
@@ -117,10 +117,12 @@ fn is_tls_pruned(old: &Target, new: &Target) -> bool {
 }
 
 /// Whether the change is an edit, which rolls even the members whose drift was accepted at takeover. The first copy of the
-/// certificates is no edit, because the members already have those certificates.
+/// certificates is no edit, because the members already have those certificates. Nor is the quota that members keep.
 fn is_edit(s: &ClusterSituation, old: &Target, new: &Target) -> bool {
     let (had, has) = (&old.blueprint.tls, &new.blueprint.tls);
-    !old.blueprint.equals_without_tls(&new.blueprint)
+    let quota =
+        if new.blueprint.quota == budget::highest(s) { new.blueprint.quota } else { old.blueprint.quota };
+    !Blueprint { quota, ..old.blueprint.clone() }.equals_without_tls(&new.blueprint)
         || (*had != MemberTls::default() && drift::certificates_differ(s, had, has))
 }
 

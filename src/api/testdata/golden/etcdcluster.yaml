@@ -94,6 +94,7 @@ spec:
     proxy: {httpsProxy: "http://proxy:3128", httpProxy: "http://proxy:3128", noProxy: .svc}
   updateStrategy:
     type: OnDelete
+    minReadySeconds: 30
     snapshotBefore:
       destination:
         s3:
@@ -115,7 +116,7 @@ status:
   mtlsRemoval: Acknowledged
   mtlsAcknowledgement: "2026-01-01"
   upgradeWaitsSince: "2026-01-01T00:00:00Z"
-  observed:
+  observed: &observed
     replicas: 5
     version: 3.6.16
     storage: {size: 10Gi, medium: "", storageClassName: fast, whenDeleted: Delete}
@@ -143,6 +144,13 @@ status:
     from: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensPlain}
     since: "2026-01-01T00:00:00Z"
   derivedQuotaBytes: 213909504
+  derivedSnapshotCount: 170
+  lastGood:
+    spec: *observed
+    failingMembers: [example-b9d4q]
+    rollback: {generation: 7, restartedAt: "2026-01-01T00:00:00Z", member: example-x7k2p, message: etcd ran out of memory}
+  brokenLinks: [{from: example-x7k2p, to: example-b9d4q}]
+  recoveredAt: "2026-01-01T00:00:00Z"
   drift: Rolled
   leader: example-x7k2p
   dbSizeBytes: 25600

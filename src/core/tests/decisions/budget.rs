@@ -8,8 +8,9 @@ use etcd_operator_core::{
     reason::Reason,
     record::{ClusterRecord, Derived, VolumeReplacement},
     situation::ClusterSituation,
-    spec::Blueprint,
+    spec::{Blueprint, Drift},
     status::report,
+    view::PodFailure,
 };
 
 use crate::{fixtures::*, steps::*};
@@ -318,6 +319,51 @@ fn a_new_cluster_gets_a_snapshot_count_whose_largest_entries_fit() {
     let explicit = Blueprint { snapshot_count: Some(5_000), ..sized(GIB) };
     assert_eq!(count(explicit.clone()), Some(5_000));
     assert_eq!(warning(&created(explicit)).unwrap().0, Reason::WalExceedsStorage);
+}
+
+#[test]
+fn a_learner_that_does_not_start_holds_back_a_lower_snapshot_count_and_not_the_quota_beside_it() {
+    let mut s = created(sized(4 * GIB));
+    let mut learner = newcomer(3);
+    learner.member.blueprint = target(&s);
+    s.members.push(learner);
+    let before = target(&s);
+    edit(&mut s, |b| b.max_request = 8 * MIB);
+    assert_eq!((target(&s).snapshot_count, target(&s).max_request), (before.snapshot_count, 8 * MIB));
+}
+
+#[test]
+fn a_member_is_not_restarted_for_the_quota_of_its_successor() {
+    let mut s = shrinking_in_an_earlier_release();
+    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    assert_eq!(next(&s), None);
+}
+
+#[test]
+fn members_that_have_moved_to_another_class_leave_volumes_that_the_data_has_outgrown() {
+    let mut s = created(sized(4 * GIB));
+    edit(&mut s, |b| (b.size, b.class) = (Some(2 * GIB), Some("fast".into())));
+    for _ in 0..3 {
+        step(&mut s).unwrap();
+    }
+    fill(&mut s, 900);
+    settle(&mut s);
+    assert!(s.members.len() == 3 && s.members.iter().all(|m| m.member.blueprint.size == Some(4 * GIB)));
+}
+
+#[test]
+fn a_hold_is_no_edit_that_would_end_accepted_drift() {
+    let lower: [fn(&mut Blueprint); 2] = [|b| b.quota = 100 * MIB, |b| b.snapshot_count = Some(10)];
+    for lower in lower {
+        let mut s = healthy(3);
+        lower(&mut s.cluster.blueprint);
+        lower(&mut s.cluster.recorded.target.as_mut().unwrap().blueprint);
+        (s.cluster.has_quota, s.cluster.recorded.drift) = (true, Some(Drift::Accepted));
+        fill(&mut s, 200);
+        stop(&mut s, 2, None);
+        record(&mut s);
+        assert_eq!(s.cluster.recorded.drift, Some(Drift::Accepted));
+    }
 }
 
 #[test]

@@ -179,11 +179,54 @@ fn a_member_that_failed_before_the_edit_or_fails_after_the_rollback_is_not_blame
     assert_eq!(restart(&mut before), 1);
     assert_eq!(takes(before), None);
 
-    let mut after = rolled_back();
-    stop(&mut after, 1, Some(PodFailure::OutOfMemory));
+    let mut after = tried(bad, Some(PodFailure::OutOfMemory));
+    record(&mut after);
+    record(&mut after);
+    assert_eq!(restart(&mut after), 1);
     record(&mut after);
     record(&mut after);
     assert_eq!(target(&after).pod, "bad");
+}
+
+#[test]
+fn a_failure_after_the_member_has_served_again_does_not_bring_the_failed_spec_back() {
+    let mut s = rolled_back();
+    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
+    record(&mut s);
+    record(&mut s);
+    assert!(s.rollback().is_some() && target(&s).pod != "bad");
+}
+
+#[test]
+fn a_correction_is_not_blamed_for_the_refusal_of_the_pod_before_it() {
+    let mut s = healthy(3);
+    let m = &mut s.members[1];
+    (m.pod, m.probe, m.refused) = (Presence::Absent, unknown(), Some("forbidden".into()));
+    edit(&mut s, bad);
+    bad(&mut s.members[1].member.blueprint);
+    assert_eq!(takes(s), None);
+}
+
+#[test]
+fn a_spec_that_hangs_is_taken_back_and_reaches_no_other_member_although_the_quorum_goes_meanwhile() {
+    let mut s = tried(bad, None);
+    stop(&mut s, 0, None);
+    stop(&mut s, 2, Some(PodFailure::Unschedulable("no node".into())));
+    pass(&mut s, 61);
+    assert!(s.rollback().is_some());
+}
+
+#[test]
+fn a_spec_that_hangs_reaches_no_second_member_with_a_larger_quota() {
+    let mut s = healthy(3);
+    fill(&mut s, 2_000);
+    raise(&mut s, "NOSPACE");
+    s.cluster.has_quota = true;
+    edit(&mut s, |b| (b.pod, b.quota) = ("bad".into(), b.quota * 2));
+    let first = restart(&mut s);
+    stop(&mut s, first, None);
+    pass(&mut s, 120);
+    assert_eq!(next(&s), None);
 }
 
 #[test]

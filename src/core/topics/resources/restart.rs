@@ -6,6 +6,7 @@ use crate::{
     reason::Reason,
     running::{fails, is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
+    spec::Drift,
     topics::resources::pdb,
 };
 
@@ -16,7 +17,9 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     };
     // The old spec may be what blocks the restart, while the permit keeps the correction from the other members. The Pod's
     // generation still shows that it is due.
-    let edited = (1..m.member.pod_generation).contains(&permit.generation) && predates_spec(m, pod);
+    let stays_due =
+        permit.generation > 0 || (s.cluster.rolls && s.cluster.recorded.drift == Some(Drift::Rolled));
+    let edited = stays_due && permit.generation < m.member.pod_generation && predates_spec(m, pod);
     if edited && m.probe.serves() && !pod.deleting {
         return RestartMethod::Withdraw;
     }

@@ -10,7 +10,7 @@ use crate::{
     disk::{self, DEFAULT_QUOTA, MIB, UNPURGED},
     reason::Reason,
     record::Derived,
-    running::{all_serve, largest_database},
+    running::largest_database,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
 };
@@ -96,7 +96,7 @@ pub(crate) fn apply(s: &ClusterSituation, derived: Derived, next: &mut Blueprint
 }
 
 /// The highest quota that a member has or runs with.
-fn highest(s: &ClusterSituation) -> u64 {
+pub(crate) fn highest(s: &ClusterSituation) -> u64 {
     let members = s.members.iter().filter(|m| !s.is_left_behind(&m.member.name));
     members.map(|m| m.member.blueprint.quota.max(m.quota())).max().unwrap_or(0)
 }
@@ -143,7 +143,7 @@ fn quota(s: &ClusterSituation, asked: u64) -> (u64, Option<ReasonMessage>) {
 fn hold_snapshot_count(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
     let falls = |has: &Blueprint| log_padding::count_falls(has, next);
     let has = &s.staying().next().filter(|_| s.is_formed())?.member.blueprint;
-    let accepted = all_serve(s).unwrap_or_else(|| s.target().is_some_and(|target| !falls(target)));
+    let accepted = log_padding::accepts(s, s.target().is_some_and(|target| !falls(target)));
     if accepted || !s.staying().all(|m| falls(&m.member.blueprint)) {
         return None;
     }

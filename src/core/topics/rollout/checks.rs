@@ -17,7 +17,9 @@ use crate::{
     health::{self, is_on_trial},
     lost::lost_volume,
     reason::Reason,
-    running::{fails, has_settings, is_stuck, is_up_to_date, up_with},
+    running::{
+        STUCK, fails, has_settings, is_stuck, is_up_to_date, quorum_is_up, stalled_for, time_to_load, up_with,
+    },
     situation::{ClusterSituation, MemberFacts},
     termination_message::{Cause, cause},
     view::PodFailure,
@@ -37,7 +39,7 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (data_only_in_memory, &[Down]),
     (another_restart, &[Routine]),
     (another_cure, &[NoSpace]),
-    (certificate_not_proved, &[Permitted, Down, Routine]),
+    (certificate_not_proved, &[Permitted, Down, NoSpace, Routine]),
     (spec_not_proved, &[Down]),
     (restore_pending, &[Routine]),
     (voter_not_healthy, &[Routine]),
@@ -98,6 +100,11 @@ fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     others(s, step).find(counts).map(is_restarted)
 }
 
+/// Whether a voter that the operator has restarted is expected back.
+pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
+    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && !is_away(s, m))
+}
+
 /// Whether the member is down for a cause that says nothing about the target, such as a lost node.
 fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let good = s.cluster.recorded.last_good.as_deref();
@@ -107,7 +114,8 @@ fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
         // The Pod is about to be replaced.
         _ if !is_up_to_date(m) => m.receiving,
         _ if m.trouble().is_some() => failed_before && !fails_by_spec(m),
-        _ => is_stuck(s, m) || m.receiving,
+        Some(pod) if !pod.started => stalled_for(s, m) >= STUCK + time_to_load(s),
+        _ => m.receiving || (is_stuck(s, m) && (failed_before || !health::has_left_good(s, m))),
     };
     lost_volume(m).is_some() || (!m.probe.serves() && absent)
 }
@@ -138,13 +146,14 @@ fn certificate_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<Strin
     ))
 }
 
-/// Whether the target works on another member. Without a quorum, a member that is up has shown all that it can.
+/// Whether the target works on another member. If too few run for a quorum, a member that is up has shown all that it can.
 fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(target) = s.target() else { return false };
     let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
+    let cannot_serve = !(s.has_quorum() || (is_on_trial(s) && quorum_is_up(s)));
     let is_healthy =
         |other| health::unhealthy_without(s, other, |end| health::has_third_spec(s, end)).is_none();
-    goes_back || up_with(s, m, target).any(|other| !s.has_quorum() || is_healthy(other))
+    goes_back || up_with(s, m, target).any(|other| cannot_serve || is_healthy(other))
 }
 
 /// One member at a time tries a spec that has not worked yet. A member that is down may come back with the spec that it has.

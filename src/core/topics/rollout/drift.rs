@@ -6,6 +6,7 @@
 
 use crate::{
     certificates::{MemberTls, Port, PortView},
+    evidence::volume_drift::is_to_be_replaced,
     reason::Reason,
     running::has_outdated_pod,
     situation::{ClusterSituation, MemberFacts},
@@ -39,7 +40,7 @@ pub(super) fn pod_drift(s: &ClusterSituation, wants: &Blueprint, m: &MemberFacts
     if has.version != wants.version {
         return Some(Reason::VersionDiffers);
     }
-    if has.settings_differ(wants) {
+    if has.settings_differ(wants) && !only_lacks_shrunk_budget(s, wants, m) {
         return Some(Reason::SpecChanged);
     }
     let why = if has.tls.stages() == wants.tls.stages() {
@@ -48,6 +49,17 @@ pub(super) fn pod_drift(s: &ClusterSituation, wants: &Blueprint, m: &MemberFacts
         Reason::TlsChanging
     };
     certificates_differ(s, &has.tls, &wants.tls).then_some(why)
+}
+
+/// Whether the member differs only in the lower quota and snapshot count that were derived for its successor's volume.
+fn only_lacks_shrunk_budget(s: &ClusterSituation, wants: &Blueprint, m: &MemberFacts) -> bool {
+    let has = &m.member.blueprint;
+    let kept = || Blueprint {
+        quota: if s.cluster.has_quota { wants.quota } else { wants.quota.max(has.quota) },
+        snapshot_count: s.cluster.blueprint.snapshot_count.or(wants.snapshot_count.max(has.snapshot_count)),
+        ..wants.clone()
+    };
+    has.size > wants.size && is_to_be_replaced(s, m) && !has.settings_differ(&kept())
 }
 
 /// Why the Pod must be replaced: the member's spec is outdated, or the Pod is older than that spec.

@@ -80,9 +80,21 @@ pub(super) fn is_needed(has: &Blueprint, wants: &Blueprint) -> bool {
     is_older_minor(has.version, wants.version) || count_falls(has, wants)
 }
 
+/// Whether the log can be padded: every member is a voter that serves. None while that is unknown.
+pub(super) fn is_possible(s: &ClusterSituation) -> Option<bool> {
+    let lacks = s.staying().any(|m| !s.is_voter(m) || lost(s, m).is_some());
+    if lacks { Some(false) } else { all_serve(s) }
+}
+
+/// Whether a change that needs padding is part of the next target. `is_recorded` is whether it is part of the current one.
+/// While drift is accepted, no member follows the target, and a hold would count as an edit.
+pub(super) fn accepts(s: &ClusterSituation, is_recorded: bool) -> bool {
+    let rests = is_recorded && s.cluster.recorded.drift != Some(Drift::Rolled);
+    rests || is_possible(s).unwrap_or(is_recorded)
+}
+
 /// Writes the next batch. Padding comes before a rollout and before a new member, which gets the new version.
 pub(crate) fn pad(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let is_healthy = |m: &MemberFacts| s.is_voter(m) && m.probe.serves() && lost(s, m).is_none();
-    let due = s.padding > 0 && all_serve(s) == Some(true) && s.staying().all(is_healthy);
+    let due = s.padding > 0 && is_possible(s) == Some(true) && s.staying().all(|m| m.probe.serves());
     due.then(|| act(ClusterAction::PadLog { left: s.padding }))
 }

@@ -5,7 +5,7 @@
 //! [`checks`] may hold that step back.
 
 pub(crate) mod budget;
-mod checks;
+pub(crate) mod checks;
 pub mod downgrade;
 pub(crate) mod drift;
 pub mod log_padding;

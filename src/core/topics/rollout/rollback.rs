@@ -12,10 +12,11 @@ use crate::{
     condition::ReasonMessage,
     etcd::quorum,
     health::{self, directions, is_on_trial},
+    ids::MemberName,
     lost::lost_volume,
     reason::Reason,
     record::{LastGood, Rollback},
-    running::{STUCK, is_stuck, is_up_to_date, stalled_for, time_to_load},
+    running::{STUCK, fails, is_stuck, is_up_to_date, quorum_is_up, stalled_for, time_to_load},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     termination_message::{Cause, cause},
@@ -42,9 +43,8 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<Box<LastG
         return None;
     }
     // A rollback may have had to keep the version.
-    let is_back = |m: &MemberFacts| {
-        s.rollback().is_some() && target == next && !target.differs_reversibly(&m.member.blueprint)
-    };
+    let took_back = s.rollback().is_some() && target == next && target.pod != s.cluster.blueprint.pod;
+    let is_back = |m: &MemberFacts| took_back && !target.differs_reversibly(&m.member.blueprint);
     let failing = |m: &&MemberFacts| {
         let before = good.failing.contains(&m.member.name) && !m.probe.serves();
         before || ((has_good(m) || is_back(m)) && fails_anyway(s, m))
@@ -53,7 +53,11 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<Box<LastG
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since.
     let failed = || failure(s, &good).filter(|_| !target.differs_reversibly(next));
-    good.rollback = stands.or_else(failed).filter(|rollback| !good.failing.contains(&rollback.member));
+    // Once the member has served again, a later failure does not clear the spec.
+    let has_not_served = |name: &MemberName| s.member(name).is_some_and(|m| m.member.permit.is_some());
+    let is_cleared =
+        |rollback: &Rollback| good.failing.contains(&rollback.member) && has_not_served(&rollback.member);
+    good.rollback = stands.or_else(failed).filter(|rollback| !is_cleared(rollback));
     let is_over =
         !is_new && s.rollback().is_none() && next == target && drift::is_over(s) && unproved(s).is_none();
     (!is_over || good.rollback.is_some()).then_some(good)
@@ -77,7 +81,8 @@ fn fails_anyway(s: &ClusterSituation, m: &MemberFacts) -> bool {
         // A Pod that a rollback has just created may still find a node.
         Some(PodFailure::Unschedulable(_)) => s.rollback().is_none() || is_stuck(s, m),
         Some(_) => is_stuck(s, m),
-        None => false,
+        // After a rollback, the refusal may still be that of the failed spec.
+        None => m.pod.present().is_none() && s.rollback().is_none() && fails(s, m),
     };
     lasts || m.stranded.is_some_and(|since| s.now.since(since) >= STUCK)
 }
@@ -107,9 +112,7 @@ fn how_it_failed(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
         let is_fair = |end: &MemberFacts| !health::has_third_spec(s, end);
         let link = directions(s).find(|l| l.touches(m) && l.stays_down() && is_fair(l.from) && is_fair(l.to));
         // It cannot serve while the quorum lacks other members too.
-        let mut others = s.voters().filter(|other| other.member.name != m.member.name);
-        let could_serve =
-            s.has_quorum() || (s.voters().count() <= 2 && others.all(|other| other.probe.status().is_some()));
+        let could_serve = s.has_quorum() || quorum_is_up(s);
         let hangs = m.member.permit.is_some()
             && pod.started
             && !pod.ready

@@ -7,11 +7,11 @@ use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
     reason::Reason,
-    running::{all_serve, is_up_to_date},
+    running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     time::Time,
-    topics::rollout::downgrade,
+    topics::rollout::{downgrade, log_padding},
     version::EtcdVersion,
     view::{PodFailure, PodView, PreUpgradeSnapshot, SnapshotState},
 };
@@ -75,7 +75,7 @@ fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
     };
     let has_begun =
         versions().chain(s.members.iter().filter_map(running)).any(|has| has.minor == wanted.minor);
-    let accepted = all_serve(s).unwrap_or(recorded.minor == wanted.minor);
+    let accepted = log_padding::accepts(s, recorded.minor == wanted.minor);
     let has = if recorded.minor == wanted.minor { versions().max()? } else { recorded };
     let message = || {
         format!(
@@ -179,7 +179,7 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
     let is_held = || {
         s.rollback().is_some()
             || refused(s).is_some()
-            || (all_serve(s) == Some(false) && awaits_voters(s).is_some())
+            || (log_padding::is_possible(s) == Some(false) && awaits_voters(s).is_some())
     };
     let waits = from != to && recorded.cluster_id.is_some() && !under_way && !is_held();
     waits.then_some((save, from, to))

@@ -201,7 +201,10 @@ pub(crate) fn add_successor(s: &ClusterSituation) -> Option<ClusterDecision> {
     if target_changes(s) {
         return Some(ClusterDecision::Wait(Wait::InProgress));
     }
-    let wanted = next(s).and(under_way(s)).filter(|target| !differ(target, &s.cluster.blueprint))?;
+    // While the spec is refused, members move only off volumes that the data has outgrown.
+    let grows = |target| affected(s, target).any(|m| m.member.blueprint.size < target.size);
+    let wanted =
+        next(s).and(under_way(s)).filter(|target| !differ(target, &s.cluster.blueprint) || grows(target))?;
     let steps =
         recorded.tls_pass.is_some() || s.staying().any(|m| m.member.blueprint.version != wanted.version);
     if steps || s.restarting().is_some() || s.staged.is_some() {

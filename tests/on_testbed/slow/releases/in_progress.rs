@@ -17,6 +17,7 @@ enum Request {
     Create,
     Edit(Value),
     Replace,
+    Shrink,
     Defragment,
     PeerTls,
 }
@@ -51,6 +52,9 @@ fn changes(release: &Release) -> Vec<Change> {
             all.push(change("peer-tls", Request::PeerTls, "member-update:after", [3, 3], 3));
         }
     }
+    if !release.is_first() && release.name != "809b855" {
+        all.push(change("shrink", Request::Shrink, "member-remove:after", [3, 3], 0));
+    }
     all
 }
 
@@ -72,6 +76,7 @@ async fn begin(release: &Release, scene: &mut Scene, change: &Change) -> (Restar
         Request::PeerTls => {
             drop(scene.edit("db", json!({"spec": {"tls": {"peer": {"selfSigned": {}}}}})).await)
         }
+        Request::Shrink => drop(scene.edit("db", json!({"spec": {"storage": {"size": "700Mi"}}})).await),
         Request::Defragment => snapshots::defrag(scene, "db", "all").await,
         Request::Replace => {
             let first = scene.members().await[0].name_any();
@@ -89,6 +94,9 @@ async fn finish(mut scene: Scene, change: &Change, (restarts, writer): (Restarts
     if matches!(change.request, Request::Defragment) {
         defragmented(&scene, 2).await;
     }
+    if matches!(change.request, Request::Shrink) {
+        rests(&scene, "db", voters).await;
+    }
     if matches!(change.request, Request::PeerTls) {
         // `check` expects the same scheme on both ports.
         rests(&scene, "db", voters).await;
@@ -99,8 +107,11 @@ async fn finish(mut scene: Scene, change: &Change, (restarts, writer): (Restarts
         // Not `converged`, which trusts the status: the release may have crashed before it reported the change.
         eventually(change.name, LIMIT, async || check(&scene, "db", voters).await).await.unwrap();
     }
-    let left = change.voters[0].saturating_sub(change.voters[1])
-        + u8::from(matches!(change.request, Request::Replace));
+    let left = match change.request {
+        Request::Replace => 1,
+        Request::Shrink => change.voters[0],
+        _ => change.voters[0].saturating_sub(change.voters[1]),
+    };
     restarts.check(&scene, "db", change.restarts, left.into()).await;
     if let Some(writer) = writer {
         writer.finish(&scene).await;
