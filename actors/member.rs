@@ -100,6 +100,8 @@ pub(crate) struct MemberState {
     /// See [`MemberSituation::awaited`].
     awaited: bool,
     requeue: RequeueTimer,
+    /// The generation of the spec that the failures in `requeue` are about.
+    pod_generation: u64,
     /// Failed repairs of `additionalMetadata`.
     metadata_refusal: Refusal,
     /// Whether the refusal has been reported in the status since the last failure.
@@ -144,6 +146,7 @@ impl Actor for MemberActor {
             settled: false,
             awaited: false,
             requeue: RequeueTimer::default(),
+            pod_generation: 0,
             metadata_refusal: Refusal::default(),
             reported: false,
             shared_version: 0,
@@ -305,8 +308,14 @@ impl MemberState {
     fn reconcile(&mut self, myself: &ActorRef<MemberMsg>) {
         let now = self.now();
         let observed = self.args.context.reads.cluster(&self.args.key.cluster);
-        if observed.members.iter().any(|m| m.member.uid == *self.uid() && m.metadata_drift.is_empty()) {
-            self.metadata_refusal.clear();
+        if let Some(own) = observed.members.iter().find(|m| m.member.uid == *self.uid()) {
+            if own.metadata_drift.is_empty() {
+                self.metadata_refusal.clear();
+            }
+            if own.member.pod_generation > self.pod_generation {
+                self.pod_generation = own.member.pod_generation;
+                self.requeue.start_over();
+            }
         }
         self.record_refusals();
         let (s, version) =

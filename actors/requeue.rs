@@ -143,6 +143,12 @@ impl RequeueTimer {
         self.conflicts = AFTER_CONFLICT;
     }
 
+    /// What is to be written has changed, so the failures and their backoff no longer apply.
+    pub(crate) fn start_over(&mut self) {
+        self.succeeded();
+        self.not_before = Time(0);
+    }
+
     /// No write is needed any more, so the errors no longer apply.
     pub(crate) fn idle(&mut self) {
         self.last_failure = None;

@@ -79,7 +79,7 @@ pub const FORCE_CERTIFICATE: &str = "etcd-operator.cozystack.io/force-certificat
 pub const ACKNOWLEDGE_MTLS_OFF: &str = "etcd-operator.cozystack.io/acknowledge-mtls-off";
 /// On an EtcdCluster: the minor, such as "3.5", to which `spec.version` may be lowered.
 pub const ALLOW_DOWNGRADE_TO: &str = "etcd-operator.cozystack.io/allow-downgrade-to";
-/// On an EtcdCluster: "true" forbids a new, empty cluster. The operator waits for volumes that it can adopt.
+/// On an EtcdCluster: any value but "false" forbids a new, empty cluster. The operator waits for volumes that it can adopt.
 pub const ADOPT_ONLY: &str = "etcd-operator.cozystack.io/adopt-only";
 /// On an EtcdCluster: "true" stops every action on the cluster. Its status is still updated.
 pub const RECONCILE_PAUSED: &str = "etcd-operator.cozystack.io/reconcile-paused";

@@ -69,7 +69,8 @@ async fn followers_are_defragmented_first_and_the_leader_last_after_it_has_hande
 
 // The fake etcd fails the test if a membership call begins beside another call.
 #[tokio::test(start_paused = true)]
-async fn a_growth_waits_for_a_defragmentation_of_minutes_and_the_new_members_are_defragmented_too() {
+async fn a_growth_waits_for_a_defragmentation_of_minutes_and_a_member_that_joins_meanwhile_is_defragmented_too()
+ {
     let world = World::with_formed(3).await;
     world.fault(&["Defragment"], 1, Fault::Slow(secs(240)));
     ask(&world, "long");
@@ -79,7 +80,9 @@ async fn a_growth_waits_for_a_defragmentation_of_minutes_and_the_new_members_are
     assert_eq!(world.list("c").unwrap().members.len(), 3);
     world.until_settled("c", 5, secs(600)).await;
     world.until("it is complete", secs(300), |w| phase(w, "long") == Phase::Complete).await;
-    assert_eq!(defragmented(&world).len(), 5, "{:?}", world.calls());
+    // The last one may join before or after the defragmentation ends.
+    let done = defragmented(&world);
+    assert!(world.members("c")[..4].iter().all(|member| done.contains(member)), "{done:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::world::{TOO_LITTLE_MEMORY, World, millis, secs};
+use etcd_operator_kubernetes::client::error::ApiFailure;
+
+use crate::world::{Fault, TOO_LITTLE_MEMORY, World, millis, secs};
 
 fn edit(world: &World, settings: &str) {
     world.edit_cluster("c", |c| (c.generation, c.blueprint.pod) = (c.generation + 1, settings.into()));
@@ -82,4 +84,22 @@ async fn a_bad_edit_reaches_one_member_only_wherever_the_operator_is_killed() {
         assert!(all_run_with(&world, "", 3), "killed after {nth} effects");
         world.kill_operator().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cure_for_a_refused_pod_is_tried_at_once_and_is_not_blamed_for_the_refusal() {
+    let world = World::with_formed(1).await;
+    world.fault(
+        &["CreatePod"],
+        u32::MAX,
+        Fault::Api(ApiFailure::Forbidden("must specify limits.cpu".into())),
+    );
+    world.delete_pod(&world.members("c")[0]);
+    world.run_for(secs(300)).await;
+    assert_eq!(world.degraded("c"), "ObjectRefused");
+    world.clear_faults();
+    edit(&world, "with limits");
+    world.until("it runs with the cure", secs(10), |w| all_run_with(w, "with limits", 1)).await;
+    world.until_settled("c", 1, secs(60)).await;
+    assert!(world.at(|s| s.journal.told.iter().all(|told| !told.starts_with("c: RolledBack"))));
 }

@@ -59,6 +59,11 @@ impl<'a> Direction<'a> {
         self.from.member.name == m.member.name || self.to.member.name == m.member.name
     }
 
+    /// Whether the link says nothing about the target: see [`has_third_spec`].
+    pub(crate) fn has_third_end(&self, s: &ClusterSituation) -> bool {
+        has_third_spec(s, self.from) || has_third_spec(s, self.to)
+    }
+
     pub(crate) fn message(&self) -> String {
         format!("member {} cannot connect to member {}", self.from.member.name, self.to.member.name)
     }
@@ -103,17 +108,15 @@ pub(crate) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String>
     unhealthy_without(s, m, |_| false)
 }
 
-/// Like [`unhealthy`], but links do not count if `without` holds for one of their ends.
+/// Like [`unhealthy`], but the links for which `without` holds do not count.
 pub(crate) fn unhealthy_without<'a>(
     s: &'a ClusterSituation,
     m: &'a MemberFacts,
-    without: impl Fn(&MemberFacts) -> bool,
+    without: impl Fn(&Direction<'_>) -> bool,
 ) -> Option<String> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
-    let counts = |link: &Direction<'_>| {
-        !without(link.from) && !without(link.to) && (is_on_trial(s) || !link.stays_down())
-    };
+    let counts = |link: &Direction<'_>| !without(link) && (is_on_trial(s) || !link.stays_down());
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {
         return Some(link.message());
@@ -137,8 +140,7 @@ pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
     good.is_some_and(|good| good.blueprint.differs_reversibly(&m.member.blueprint))
 }
 
-/// Whether the member's Pod may have settings that are neither the last good ones nor the target. Then its links say nothing
-/// about the target.
+/// Whether the member's Pod may have settings that are neither the last good ones nor the target.
 pub(crate) fn has_third_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let has_target = s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint));
     has_left_good(s, m) && !(has_target && is_up_to_date(m))

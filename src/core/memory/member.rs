@@ -55,6 +55,8 @@ pub(super) struct MemberMemory {
     pods: Option<Backoff>,
     failed_pods: FailedPods,
     pub(super) refused: Option<String>,
+    /// The generation of the spec that `pods`, `failed_pods` and `refused` are about.
+    pod_generation: Option<u64>,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
     pub(super) failing_write: Option<String>,
     /// The API server's error for the PVC expansion, and its time.
@@ -75,6 +77,11 @@ impl MemberMemory {
         receiving: bool,
         now: Time,
     ) -> MemberFacts {
+        let generation = observed.member.pod_generation;
+        if self.pod_generation.is_some_and(|before| before < generation) {
+            (self.pods, self.failed_pods, self.refused) = (None, FailedPods::default(), None);
+        }
+        self.pod_generation = self.pod_generation.max(Some(generation));
         let pod = observed.pod.present();
         if let Some(pod) = pod {
             // etcd may have crashed and come back between two probes.

@@ -59,7 +59,10 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         generation: generation(object),
         deleting: object.metadata.deletion_timestamp.is_some(),
         paused,
-        adopt_only: object.annotations().get(labels::ADOPT_ONLY).is_some_and(|value| value == "true"),
+        adopt_only: object
+            .annotations()
+            .get(labels::ADOPT_ONLY)
+            .is_some_and(|value| !value.eq_ignore_ascii_case("false")),
         refused: invalid.chain(damaged).chain(too_large).chain(unchecked_peers(object)).collect(),
         replicas: usize::try_from(object.spec.replicas).unwrap_or_default(),
         blueprint,

@@ -63,6 +63,10 @@ fn each_kind_of_failure_has_its_own_time_until_the_rollback() {
     pod_of(&mut third.members[1]).restarts = 2;
     let mut refused = tried(bad, None);
     (refused.members[1].pod, refused.members[1].refused) = (Presence::Absent, Some("exceeded quota".into()));
+    let mut no_sandbox = tried(bad, None);
+    let pod = pod_of(&mut no_sandbox.members[1]);
+    (pod.ip, pod.started) = (None, false);
+    assert_eq!(takes(no_sandbox), Some(300));
     let mut full = tried(bad, no_node());
     raise(&mut full, "NOSPACE");
     assert_eq!([third, refused, full].map(takes), [Some(0), Some(0), Some(60)]);

@@ -151,8 +151,7 @@ fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(target) = s.target() else { return false };
     let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
     let cannot_serve = !(s.has_quorum() || (is_on_trial(s) && quorum_is_up(s)));
-    let is_healthy =
-        |other| health::unhealthy_without(s, other, |end| health::has_third_spec(s, end)).is_none();
+    let is_healthy = |other| health::unhealthy_without(s, other, |link| link.has_third_end(s)).is_none();
     goes_back || up_with(s, m, target).any(|other| cannot_serve || is_healthy(other))
 }
 
@@ -187,10 +186,14 @@ fn restore_pending(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     prepares.then(|| "a restore in place is about to replace it".into())
 }
 
-/// A member that has been given a spec which is no longer wanted may be why its links are down.
+/// A member that has been given a spec which is no longer wanted may be why its links are down. Two such members must not
+/// wait for each other.
 fn voter_not_healthy(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
-    let is_suspect =
-        |m: &MemberFacts| m.member.name == step.member.member.name && health::has_left_good(s, m);
+    let m = step.member;
+    let is_suspect = |link: &health::Direction<'_>| {
+        let shares_fault = health::has_third_spec(s, m) && link.stays_down() && link.has_third_end(s);
+        shares_fault || (link.touches(m) && health::has_left_good(s, m))
+    };
     let mut voters = others(s, step).filter(|other| s.is_voter(other));
     voters.find_map(|other| health::unhealthy_without(s, other, is_suspect))
 }

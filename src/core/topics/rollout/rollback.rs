@@ -23,7 +23,7 @@ use crate::{
     view::PodFailure,
 };
 
-/// How long a Pod may wait for a node while the cluster takes writes. An autoscaler needs minutes to add one.
+/// How long a Pod may wait for a node or a sandbox while the cluster takes writes. An autoscaler needs minutes to add one.
 const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What the next status records beside the target `next`.
@@ -108,9 +108,14 @@ fn how_it_failed(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     if pod.deleting || !is_up_to_date(m) {
         return None;
     }
+    let takes_writes = s.has_quorum() && !s.has_alarm("NOSPACE");
+    let is_overdue = stalled_for(s, m) >= if takes_writes { SCHEDULING_TIMEOUT } else { STUCK };
     let Some(trouble) = &pod.trouble else {
-        let is_fair = |end: &MemberFacts| !health::has_third_spec(s, end);
-        let link = directions(s).find(|l| l.touches(m) && l.stays_down() && is_fair(l.from) && is_fair(l.to));
+        if pod.ip.is_none() && !pod.started && m.member.permit.is_some() {
+            return is_overdue
+                .then(|| "its node does not set up the Pod, as the Pod's Events explain".to_owned());
+        }
+        let link = directions(s).find(|link| link.touches(m) && link.stays_down() && !link.has_third_end(s));
         // It cannot serve while the quorum lacks other members too.
         let could_serve = s.has_quorum() || quorum_is_up(s);
         let hangs = m.member.permit.is_some()
@@ -129,9 +134,7 @@ fn how_it_failed(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
             Cause::Unknown => pod.restarts > 1 || is_stuck(s, m),
             Cause::EmptyDataDirectory | Cause::Damaged | Cause::Inconsistent => false,
         },
-        PodFailure::Unschedulable(_) if s.has_quorum() && !s.has_alarm("NOSPACE") => {
-            stalled_for(s, m) >= SCHEDULING_TIMEOUT
-        }
+        PodFailure::Unschedulable(_) => is_overdue,
         _ => is_stuck(s, m),
     };
     is_final.then(|| trouble.message().to_owned())
@@ -146,7 +149,10 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
 /// as after a restart. And a restart may be what mends a broken link.
 pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_unproved = |m: &MemberFacts| {
-        let unhealthy = || health::unhealthy_without(s, m, |end| !end.member.stays()).is_some();
+        let unhealthy = || {
+            health::unhealthy_without(s, m, |link| !link.from.member.stays() || !link.to.member.stays())
+                .is_some()
+        };
         m.member.stays() && health::has_left_good(s, m) && m.probe.serves() && unhealthy()
     };
     let waits = is_on_trial(s) && s.voters().any(is_unproved);

@@ -186,6 +186,15 @@ fn a_damaged_cluster_id_stops_everything_instead_of_looking_like_a_new_cluster()
 }
 
 #[test]
+fn only_false_lets_a_cluster_with_adopt_only_form() {
+    for (value, waits) in [("true", true), ("True", true), ("yes", true), ("False", false)] {
+        let annotations = json!({ labels::ADOPT_ONLY: value });
+        let view = cluster(&cluster_object(json!({"metadata": {"annotations": annotations}})));
+        assert_eq!(view.adopt_only, waits, "{value:?}");
+    }
+}
+
+#[test]
 fn only_true_pauses() {
     for (value, paused) in [("true", true), ("false", false), ("", false), ("True", false)] {
         let annotations = json!({ labels::RECONCILE_PAUSED: value });
