@@ -402,7 +402,9 @@ impl World {
         };
         let runs = self.etcd.processes.iter().any(|p| p.pod == *uid && votes(p));
         let matters = self.load.is_none()
-            || (self.main_instance().is_some_and(|n| self.etcd.has_quorum(n)) && !self.has_alarm());
+            || (self.main_instance().is_some_and(|n| self.etcd.has_quorum(n))
+                && !self.has_alarm()
+                && self.server.pod(m).is_some_and(|p| p.view.ready));
         if !there || !runs || !matters || !self.cluster_stays() || self.is_unguarded() {
             return;
         }

@@ -59,10 +59,10 @@ fn downgrade_not_enabled(s: &ClusterSituation, step: &Step<'_>) -> Option<String
     holds.then(|| "etcd has not prepared the downgrade yet".into())
 }
 
-/// Padding needs all members to serve. If a member has the target already, a previous operator process has padded the log.
+/// Padding needs all members to serve. If a member has the target already, or has run its minor, a previous operator process has padded the log.
 fn log_not_padded(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let target = s.target().filter(|_| s.padding > 0 && step.reason != Reason::RestartRequested)?;
-    let needs = |m: &MemberFacts| log_padding::is_needed(&m.member.blueprint, target);
+    let needs = |m: &MemberFacts| log_padding::is_needed(m, target);
     (needs(step.member) && others(s, step).all(needs)).then(|| "etcd's raft log is not padded yet".into())
 }
 
@@ -110,7 +110,9 @@ fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let good = s.cluster.recorded.last_good.as_deref();
     let failed_before = good.is_none_or(|good| good.failing.contains(&m.member.name));
     let absent = match m.pod.present() {
-        Some(pod) if pod.deleting => m.stranded.is_some_and(|since| s.now.since(since) >= TERMINATION),
+        Some(pod) if pod.deleting => {
+            is_stuck(s, m) || m.stranded.is_some_and(|since| s.now.since(since) >= TERMINATION)
+        }
         // The Pod is about to be replaced.
         _ if !is_up_to_date(m) => m.receiving,
         _ if m.trouble().is_some() => failed_before && !fails_by_spec(m),
@@ -150,9 +152,12 @@ fn certificate_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<Strin
 fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(target) = s.target() else { return false };
     let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
-    let cannot_serve = !(s.has_quorum() || (is_on_trial(s) && quorum_is_up(s)));
+    let cannot_serve = |other: &MemberFacts| {
+        let hangs = other.member.permit.is_some() && is_on_trial(s) && quorum_is_up(s);
+        !s.has_quorum() && !hangs
+    };
     let is_healthy = |other| health::unhealthy_without(s, other, |link| link.has_third_end(s)).is_none();
-    goes_back || up_with(s, m, target).any(|other| cannot_serve || is_healthy(other))
+    goes_back || up_with(s, m, target).any(|other| cannot_serve(other) || is_healthy(other))
 }
 
 /// One member at a time tries a spec that has not worked yet. A member that is down may come back with the spec that it has.

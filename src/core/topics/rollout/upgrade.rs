@@ -7,7 +7,7 @@ use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
     reason::Reason,
-    running::is_up_to_date,
+    running::{fails, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     time::Time,
@@ -60,9 +60,9 @@ fn can_go_back(s: &ClusterSituation, good: &Blueprint) -> bool {
             && pod.restarts == 0
             && pod.trouble.as_ref().is_some_and(PodFailure::precedes_start)
     };
-    let holds_it_down = |m: &MemberFacts| {
-        is_good(running(m)) && (is_good(m.member.blueprint.version) || m.pod.present().is_none_or(never_ran))
-    };
+    let starts_no_pod = |m: &MemberFacts| m.pod.present().map_or_else(|| fails(s, m), never_ran);
+    let holds_it_down =
+        |m: &MemberFacts| is_good(running(m)) && (is_good(m.member.blueprint.version) || starts_no_pod(m));
     s.voters().any(holds_it_down)
 }
 
