@@ -209,6 +209,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             users: None,
             progress_deadline_seconds: 600,
             recorded: ClusterRecord {
+                recovered: None,
                 cluster_id: Some(CLUSTER),
                 target: Some(target),
                 derived: Default::default(),
