@@ -12,7 +12,7 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     etcd::{Listed, NEIGHBOUR, Process},
-    kube::{CLIENT, CRASHES, ClusterObj, M, PdbObj, PodObj, PvcObj, blueprint_of, pvc_view},
+    kube::{CLIENT, CRASHES, ClusterObj, M, PdbObj, PodObj, PvcObj, blueprint_of, name_of, pvc_view},
     mutants::Mutant,
     world::{CutOff, World},
 };
@@ -514,7 +514,9 @@ impl World {
         }
         let rollback = |c: &ClusterObj| {
             let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
-            rollback.is_some_and(|rollback| rollback.generation == c.view.generation)
+            // The operator needs a minute to see that this member fails with the last good spec too.
+            let is_cursed = |name| self.server.pvcs.iter().any(|v| v.cursed && name_of(v.m) == name);
+            rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
         };
         if self.server.cluster.as_deref().is_some_and(rollback) {
             self.log(|| "person: tries the spec again that was rolled back".into());

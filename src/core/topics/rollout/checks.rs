@@ -172,8 +172,10 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     };
     let has_it =
         |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
-    let mut trials =
-        others(s, step).filter(|other| has_it(other) && !is_away(s, other) && !is_blocked(other));
+    // A new member joins only with a quorum.
+    let can_start = |other: &MemberFacts| s.is_voter(other) || s.has_quorum();
+    let mut trials = others(s, step)
+        .filter(|other| has_it(other) && can_start(other) && !is_away(s, other) && !is_blocked(other));
     // Two members that fail in different ways say nothing about each other.
     let may_come_back = matches!(m.trouble(), None | Some(PodFailure::Unschedulable(_)));
     let is_hopeless = is_stuck(s, m) || m.refused.is_some() || m.trouble() == Some(&PodFailure::OutOfMemory);
