@@ -418,7 +418,13 @@ fn fair(w: &mut World) -> Option<u64> {
             // What was sent long ago has landed just now, and nobody has seen it yet.
             idle = 0;
         }
-        if idle > 28 || (idle > 3 && on_their_way(w) == 0 && w.unfinished().is_none()) {
+        // A Pod from before a reverted edit has the right settings, and is still replaced after `minReadySeconds`.
+        let is_due = |p: &super::kube::PodObj| {
+            w.server.member(p.m).is_some_and(|o| p.view.made_from < o.view.pod_generation)
+        };
+        let rests =
+            || on_their_way(w) == 0 && w.unfinished().is_none() && !w.server.pods.iter().any(|p| is_due(p));
+        if idle > 28 || (idle > 3 && rests()) {
             let unfinished = w.unfinished();
             if let (Some(what), true) = (&unfinished, must) {
                 w.violated(|| format!("it stands still and is not done: {what}"));
