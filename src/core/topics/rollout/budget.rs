@@ -143,7 +143,8 @@ fn quota(s: &ClusterSituation, asked: u64) -> (u64, Option<ReasonMessage>) {
 fn hold_snapshot_count(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
     let falls = |has: &Blueprint| log_padding::count_falls(has, next);
     let has = &s.staying().next().filter(|_| s.is_formed())?.member.blueprint;
-    let accepted = log_padding::accepts(s, s.target().is_some_and(|target| !falls(target)));
+    let accepted =
+        log_padding::accepts(s, log_padding::is_possible(s), s.target().is_some_and(|target| !falls(target)));
     if accepted || !s.staying().all(|m| falls(&m.member.blueprint)) {
         return None;
     }

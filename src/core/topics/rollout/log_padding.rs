@@ -89,9 +89,9 @@ pub(super) fn is_possible(s: &ClusterSituation) -> Option<bool> {
 
 /// Whether a change that needs padding is part of the next target. `is_recorded` is whether it is part of the current one.
 /// While drift is accepted, no member follows the target, and a hold would count as an edit.
-pub(super) fn accepts(s: &ClusterSituation, is_recorded: bool) -> bool {
+pub(super) fn accepts(s: &ClusterSituation, is_possible: Option<bool>, is_recorded: bool) -> bool {
     let rests = is_recorded && s.cluster.recorded.drift != Some(Drift::Rolled);
-    rests || is_possible(s).unwrap_or(is_recorded)
+    rests || is_possible.unwrap_or(is_recorded)
 }
 
 /// Writes the next batch. Padding comes before a rollout and before a new member, which gets the new version.

@@ -7,7 +7,7 @@ use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
     reason::Reason,
-    running::{fails, is_up_to_date},
+    running::{all_serve, fails, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     time::Time,
@@ -75,7 +75,8 @@ fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
     };
     let has_begun =
         versions().chain(s.members.iter().filter_map(running)).any(|has| has.minor == wanted.minor);
-    let accepted = log_padding::accepts(s, recorded.minor == wanted.minor);
+    // A learner does not count, or each member that joins would call for another snapshot.
+    let accepted = log_padding::accepts(s, all_serve(s), recorded.minor == wanted.minor);
     let has = if recorded.minor == wanted.minor { versions().max()? } else { recorded };
     let message = || {
         format!(
@@ -179,7 +180,7 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
     let is_held = || {
         s.rollback().is_some()
             || refused(s).is_some()
-            || (log_padding::is_possible(s) == Some(false) && awaits_voters(s).is_some())
+            || (all_serve(s) == Some(false) && awaits_voters(s).is_some())
     };
     let waits = from != to && recorded.cluster_id.is_some() && !under_way && !is_held();
     waits.then_some((save, from, to))
