@@ -7,7 +7,7 @@ use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
     reason::Reason,
-    running::{all_serve, fails, is_up_to_date},
+    running::{all_serve, fails, is_stuck, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     time::Time,
@@ -66,6 +66,12 @@ fn can_go_back(s: &ClusterSituation, good: &Blueprint) -> bool {
     s.voters().any(holds_it_down)
 }
 
+/// Whether all voters serve and no learner is stuck. A learner that is just joining does not count, or each would call for
+/// another snapshot.
+fn can_begin(s: &ClusterSituation) -> Option<bool> {
+    if s.staying().any(|m| !s.is_voter(m) && is_stuck(s, m)) { Some(false) } else { all_serve(s) }
+}
+
 /// The version that members keep, if the step to another minor has not begun and a voter does not serve. Its log could be
 /// neither padded nor migrated, and the rest of the spec may be its cure.
 fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
@@ -75,8 +81,7 @@ fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
     };
     let has_begun =
         versions().chain(s.members.iter().filter_map(running)).any(|has| has.minor == wanted.minor);
-    // A learner does not count, or each member that joins would call for another snapshot.
-    let accepted = log_padding::accepts(s, all_serve(s), recorded.minor == wanted.minor);
+    let accepted = log_padding::accepts(s, can_begin(s), recorded.minor == wanted.minor);
     let has = if recorded.minor == wanted.minor { versions().max()? } else { recorded };
     let message = || {
         format!(
@@ -180,7 +185,7 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
     let is_held = || {
         s.rollback().is_some()
             || refused(s).is_some()
-            || (all_serve(s) == Some(false) && awaits_voters(s).is_some())
+            || (can_begin(s) == Some(false) && awaits_voters(s).is_some())
     };
     let waits = from != to && recorded.cluster_id.is_some() && !under_way && !is_held();
     waits.then_some((save, from, to))
