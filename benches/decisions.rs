@@ -254,6 +254,7 @@ fn member_of(voters: u64) -> MemberSituation {
         recovery: None,
         departure: RemovalCheck::Hold(Reason::InProgress),
         removed: false,
+        restore_quota: None,
         pdb_covers_label: true,
         restart: RestartMethod::Evict,
         from_snapshot: false,

@@ -62,7 +62,7 @@ pub struct EtcdClusterStatus {
 
     /// The spec that members go back to if the current rollout fails. Absent once all members are healthy with `observed`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_good: Option<LastGoodStatus>,
+    pub last_good: Option<Box<LastGoodStatus>>,
 
     /// The voters that serve but cannot connect to each other.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -151,6 +151,10 @@ pub struct LastGoodStatus {
     /// The members that fail with this template too. Their failure causes no rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_members: Vec<String>,
+
+    /// The links that are broken with this template too. They cause no rollback.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub broken_links: Vec<BrokenLinkStatus>,
 
     /// Why members go back to this template. Absent while the rollout goes forward.
     #[serde(default, skip_serializing_if = "Option::is_none")]

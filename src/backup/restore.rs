@@ -8,7 +8,7 @@ use std::{
     process::Output,
 };
 
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{termination_message, version::EtcdVersion};
 use tokio::process::Command;
 
 use crate::{
@@ -44,11 +44,14 @@ pub(crate) async fn restore() -> Result<String, Failure> {
     let data = PathBuf::from(required("ETCD_DATA_DIR")?);
     let member = data.join("member");
     let had_data = exists(&member)?;
-    Ok(match restore_from(&data, obtain).await? {
+    let done = match restore_from(&data, obtain).await? {
         Some(source) => format!("{source} is restored"),
         None if had_data => format!("{} exists, so nothing is restored", member.display()),
         None => "the folder has no backup, so the cluster starts empty".to_owned(),
-    })
+    };
+    let database = member.join("snap/db");
+    let bytes = if exists(&member)? { fs::metadata(database).map(|file| file.len()).ok() } else { Some(0) };
+    Ok(bytes.map(|bytes| termination_message::of_restore(&done, bytes)).unwrap_or(done))
 }
 
 /// Writes the source to `file`. None if the cluster is to start empty.

@@ -348,7 +348,10 @@ pub enum MemberAction {
         initial_cluster: String,
     },
     /// Remove `spec.restore`, because the snapshot is restored.
-    RecordRestore,
+    RecordRestore {
+        /// The derived quota, if the restored data fits into it. The member gets it in the same write.
+        quota: Option<u64>,
+    },
     /// Create its Pod.
     CreatePod {
         /// etcd's bootstrap flags.
@@ -428,7 +431,7 @@ impl MemberAction {
         match self {
             MemberAction::CreatePvc => "CreatePvc",
             MemberAction::RecordJoin { .. } => "RecordJoin",
-            MemberAction::RecordRestore => "RecordRestore",
+            MemberAction::RecordRestore { .. } => "RecordRestore",
             MemberAction::CreatePod { .. } => "CreatePod",
             MemberAction::CreateRecoveryPod { .. } => "CreateRecoveryPod",
             MemberAction::PatchPod { .. } => "PatchPod",

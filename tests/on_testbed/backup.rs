@@ -128,6 +128,7 @@ async fn snapshots_in_a_bucket_and_on_a_volume_become_clusters_with_every_key_an
     for (name, voters) in [("from-volume", 1), ("from-bucket", 3)] {
         converged(&scene, name, voters, LIMIT).await;
         assert_eq!(content(&scene, name).await, before, "{name}");
+        assert_eq!(scene.get(name).await.status_or_default().derived_quota_bytes, Some(204 << 20), "{name}");
     }
     // Nothing depends on the snapshots any more, and no Pod of theirs is left.
     assert!(scene.members().await.iter().all(|member| member.spec.restore.is_none()));

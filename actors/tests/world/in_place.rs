@@ -23,7 +23,7 @@ impl State {
             self.etcd.volumes.insert(pod.pvc_uid.clone(), data);
         }
         self.edit_pod(now, name, |p| {
-            (p.view.restore, p.view.ended, p.view.trouble) = (Some(Restore::Done), true, None)
+            (p.view.restore, p.view.ended, p.view.trouble) = (Some(Restore::Done(None)), true, None)
         });
         true
     }

@@ -378,7 +378,7 @@ impl KubeWrites for FakeApi {
             }
             MemberAction::ClaimPvc { .. } => panic!("no PVC loses its owner here"),
             MemberAction::GrowPvc { .. } => panic!("sizes do not change here"),
-            MemberAction::RecordRestore => {
+            MemberAction::RecordRestore { .. } => {
                 call("RecordRestore", guarded(key.uid.clone(), rv, |m, _| m.view.restores = false))
             }
             MemberAction::RepairMetadata(_) => call("Tidy", Box::new(|_, _| Ok(Outcome::Done))),

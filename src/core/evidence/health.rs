@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::{
     links::{Link, LinkState},
-    record::BrokenLink,
-    running::is_up_to_date,
+    record::{BrokenLink, LastGood},
+    running::{is_stuck, is_up, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
@@ -64,6 +64,10 @@ impl<'a> Direction<'a> {
         has_third_spec(s, self.from) || has_third_spec(s, self.to)
     }
 
+    pub(crate) fn is_in(&self, links: &[BrokenLink]) -> bool {
+        links.iter().any(|link| link.from == self.from.member.name && link.to == self.to.member.name)
+    }
+
     pub(crate) fn message(&self) -> String {
         format!("member {} cannot connect to member {}", self.from.member.name, self.to.member.name)
     }
@@ -78,32 +82,46 @@ pub(crate) fn directions(s: &ClusterSituation) -> impl Iterator<Item = Direction
     s.voters().flat_map(|from| s.voters().filter_map(move |to| Direction::between(from, to)))
 }
 
-/// The broken links. A recorded link stays broken until etcd's prober confirms it, so an operator restart loses none.
-pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
-    let is_broken = |from: &MemberFacts, to: &MemberFacts| {
-        let is_recorded = |link: &BrokenLink| link.from == from.member.name && link.to == to.member.name;
-        let recorded = s.cluster.recorded.broken_links.iter().any(is_recorded);
-        let Some(link) = Direction::between(from, to) else {
-            return recorded && !from.is_down() && !to.is_down();
-        };
-        let both_ways = || Direction::between(to, from).is_some_and(|back| back.is_down());
-        match link.state() {
-            Some(LinkState::Down) => recorded || s.now.since(link.began) >= LINK_TIMEOUT || both_ways(),
-            Some(LinkState::Confirmed) => false,
-            Some(LinkState::Suspect | LinkState::Active) | None => recorded,
-        }
+/// The links in `recorded` and those that `breaks`, until etcd's prober confirms them or an end is no voter any more. So neither
+/// a restart of the operator nor one of an end loses a link.
+fn until_confirmed(
+    s: &ClusterSituation,
+    recorded: &[BrokenLink],
+    breaks: impl Fn(Direction<'_>) -> bool,
+) -> Vec<BrokenLink> {
+    let broken = |(from, to): (&MemberFacts, &MemberFacts)| {
+        let link = Direction::between(from, to);
+        let was = recorded.iter().any(|link| link.from == from.member.name && link.to == to.member.name);
+        let works = link.is_some_and(|link| link.state() == Some(LinkState::Confirmed));
+        (!works && (was || link.is_some_and(&breaks)))
+            .then(|| BrokenLink { from: from.member.name.clone(), to: to.member.name.clone() })
     };
-    let pairs = s.voters().flat_map(|from| s.voters().map(move |to| (from, to)));
-    let broken = pairs.filter(|(from, to)| is_broken(from, to));
-    broken
-        .map(|(from, to)| BrokenLink { from: from.member.name.clone(), to: to.member.name.clone() })
-        .collect()
+    s.voters().flat_map(|from| s.voters().map(move |to| (from, to))).filter_map(broken).collect()
+}
+
+/// The broken links.
+pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
+    until_confirmed(s, &s.cluster.recorded.broken_links, |link| {
+        let both_ways = || Direction::between(link.to, link.from).is_some_and(|back| back.is_down());
+        link.is_down() && (s.now.since(link.began) >= LINK_TIMEOUT || both_ways())
+    })
+}
+
+/// Whether neither end has been down for long. Such a member is a visible loss, and its node must be free to drain.
+pub(crate) fn has_both_ends(s: &ClusterSituation, link: &BrokenLink) -> bool {
+    [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && is_stuck(s, m))))
+}
+
+/// The links that broke between two members with the last good settings.
+pub(crate) fn broken_anyway(s: &ClusterSituation, good: &LastGood) -> Vec<BrokenLink> {
+    until_confirmed(s, &good.broken_links, |link| {
+        link.stays_down() && runs_with(link.from, good) && runs_with(link.to, good)
+    })
 }
 
 /// Why the member has not been healthy for `minReadySeconds`. None if it has.
 ///
-/// A link that stays down counts only if the rollout can be taken back. Otherwise it was broken before, and the rollout may be
-/// its cure.
+/// A link that stays down counts only if a rollback could mend it. Otherwise the rollout may be its cure.
 pub(crate) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     unhealthy_without(s, m, |_| false)
 }
@@ -116,7 +134,9 @@ pub(crate) fn unhealthy_without<'a>(
 ) -> Option<String> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
-    let counts = |link: &Direction<'_>| !without(link) && (is_on_trial(s) || !link.stays_down());
+    let good = s.cluster.recorded.last_good.as_deref().filter(|_| is_on_trial(s));
+    let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
+    let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.stays_down());
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {
         return Some(link.message());
@@ -134,10 +154,13 @@ pub(crate) fn unhealthy_without<'a>(
     Some(format!("member {} has not been healthy for {} s yet", young.member.name, min_ready.as_secs()))
 }
 
-/// Whether the member has been given other settings than the last good ones.
+fn runs_with(m: &MemberFacts, good: &LastGood) -> bool {
+    is_up_to_date(m) && !good.blueprint.differs_reversibly(&m.member.blueprint)
+}
+
+/// Whether the member's Pod may have other settings than the last good ones.
 pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let good = s.cluster.recorded.last_good.as_deref();
-    good.is_some_and(|good| good.blueprint.differs_reversibly(&m.member.blueprint))
+    s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good))
 }
 
 /// Whether the member's Pod may have settings that are neither the last good ones nor the target.
@@ -157,8 +180,7 @@ pub(crate) fn is_in_doubt(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let doubted = |link: Direction<'_>| matches!(link.state(), Some(LinkState::Down | LinkState::Suspect));
     let is_end = |link: &BrokenLink| link.from == m.member.name || link.to == m.member.name;
     let may_receive = |other: &MemberFacts| {
-        let runs =
-            other.pod.present().is_some_and(|pod| pod.started && !pod.deleting && pod.trouble.is_none());
+        let runs = is_up(other) && other.pod.present().is_some_and(|pod| !pod.deleting);
         other.receiving || (runs && is_up_to_date(other) && !other.probe.serves())
     };
     m.probe.serves()

@@ -7,5 +7,6 @@ pub mod lost;
 pub mod lost_node;
 pub mod running;
 pub mod termination_message;
+pub(crate) mod trial;
 pub mod volume;
 pub(crate) mod volume_drift;

@@ -104,7 +104,8 @@ pub(crate) fn has_settings(m: &MemberFacts, blueprint: &Blueprint) -> bool {
     m.member.blueprint.version == blueprint.version && !m.member.blueprint.settings_differ(blueprint)
 }
 
-fn is_up(m: &MemberFacts) -> bool {
+/// Whether etcd has started in the member's Pod and has not exited.
+pub(crate) fn is_up(m: &MemberFacts) -> bool {
     m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none())
 }
 

@@ -1,4 +1,4 @@
-//! Classifies etcd's termination message.
+//! Classifies etcd's termination message, and reads that of a restore.
 //!
 //! Only unambiguous messages count as data loss, because the member is replaced for them. All others are first left to the
 //! user.
@@ -16,6 +16,19 @@ pub enum Cause {
     Configuration,
     /// No pattern matches.
     Unknown,
+}
+
+/// Precedes the size in the termination message of a restore.
+const RESTORED: &str = ". Bytes in the database: ";
+
+/// The termination message of a restore that has done `what`, and left a database of this size.
+pub fn of_restore(what: &str, bytes: u64) -> String {
+    format!("{what}{RESTORED}{bytes}")
+}
+
+/// The size in a message from [`of_restore`].
+pub fn restored_bytes(message: &str) -> Option<u64> {
+    message.rsplit_once(RESTORED)?.1.parse().ok()
 }
 
 /// Errors of the operating system. They come first, because etcd prefixes them with the operation that failed.

@@ -390,9 +390,12 @@ reasons! {
     /// name. Put the PVCs back, and the operator adopts them. Or delete the EtcdCluster and
     /// [restore a backup](backup.md#restore), which loses all writes since the backup.
     Warning AllMembersLost,
-    /// The annotation reconcile-paused is set, so the operator changes nothing. Remove the annotation, or run
+    /// The annotation reconcile-paused is set, so the operator only renews certificates. Remove the annotation, or run
     /// `kubectl etcd resume <cluster>`.
     Normal ReconcilePaused,
+    /// The CRDs are older than the operator, so the API server drops a part of the status. Rollbacks and the disk budget of
+    /// new clusters need it. [Apply the CRDs](upgrading.md) of the operator's release.
+    Warning CrdsOutdated,
 
     // A member's volume and Pod.
 

@@ -75,8 +75,17 @@ pub struct LastGood {
     pub blueprint: Blueprint,
     /// The members that fail with these settings too. Their failure says nothing about the newer ones.
     pub failing: Vec<MemberName>,
+    /// The links that are broken with these settings too.
+    pub broken_links: Vec<BrokenLink>,
     /// Why the members go back to these settings. None while the rollout goes forward.
     pub rollback: Option<Rollback>,
+}
+
+impl LastGood {
+    /// Settings with which nothing is known to fail.
+    pub fn of(blueprint: Blueprint) -> Self {
+        Self { blueprint, failing: Vec::new(), broken_links: Vec::new(), rollback: None }
+    }
 }
 
 /// A rollout that has failed.

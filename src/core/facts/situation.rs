@@ -227,6 +227,11 @@ impl ClusterSituation {
         self.serving() >= quorum(self.voters().count())
     }
 
+    /// Whether a majority serves, and no database is full.
+    pub(crate) fn takes_writes(&self) -> bool {
+        self.has_quorum() && !self.has_alarm("NOSPACE")
+    }
+
     /// The leader according to the member with the highest term.
     pub fn leader(&self) -> Option<MemberId> {
         let answered = self.members.iter().filter_map(|m| m.probe.status());
@@ -407,6 +412,8 @@ pub struct MemberSituation {
     pub awaited: bool,
     /// See [`ClusterView::from_snapshot`].
     pub from_snapshot: bool,
+    /// The quota that the cluster derives for restored data on this member's volume.
+    pub restore_quota: Option<u64>,
     /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
     /// members of a running cluster, it would be an outage.
     pub scales_to_zero: bool,

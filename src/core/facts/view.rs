@@ -314,8 +314,8 @@ pub enum Restore {
     Waiting,
     /// The restore container is running.
     Running,
-    /// The data is restored.
-    Done,
+    /// The data is restored. Has the bytes of its database, if the agent has reported them.
+    Done(Option<u64>),
 }
 
 impl PodView {

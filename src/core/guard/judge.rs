@@ -278,10 +278,10 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             remove,
         ],
         Change::Restart { .. } if evidence.raises_quota && evidence.is_full() => {
-            &[not_listed, leader_leaves, restart]
+            &[not_listed, leader_can_leave, restart]
         }
         Change::Defragment { .. } if evidence.is_full() => {
-            &[not_listed, members_differ, not_serving, below_threshold, leader_leaves, defragment]
+            &[not_listed, members_differ, not_serving, below_threshold, leader_can_leave, defragment]
         }
         Change::Restart { .. } => &[not_listed, other_voter_not_serving, leader_leaves, restart],
         Change::Defragment { .. } => &[
@@ -502,6 +502,11 @@ fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
         None if needed > 0 => wait(Reason::PeerUnreachable),
         None => wait(Reason::AwaitingQuorum),
     }
+}
+
+/// Like [`leader_leaves`], but a leader without a successor stays. While no write is taken, broken links must not hold back the cure.
+fn leader_can_leave(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    leader_leaves(change, e).filter(|verdict| Some(verdict) != wait(Reason::PeerUnreachable).as_ref())
 }
 
 fn remove(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {

@@ -15,6 +15,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
+        halt::halt_reason,
         maintenance::nospace::{self, NospaceStep},
         membership::pause,
         recovery::quorum_loss,
@@ -22,8 +23,8 @@ use crate::{
     },
 };
 
-/// How long nothing is done after a defragmentation that did not make room.
-const COOLDOWN: Duration = Duration::from_secs(600);
+/// The first delay after a defragmentation that did not make room.
+const FIRST_BACKOFF: Duration = Duration::from_secs(600);
 /// The time until every member has been probed again. During the alarm that happens every 2 s.
 const MAX_PROBE_AGE: Duration = Duration::from_secs(5);
 /// The longest delay after failed defragmentations. See [`DefragBackoff`].
@@ -148,8 +149,6 @@ pub struct DefragMemory {
     ended: Option<(Uid, MemberDefrag)>,
     /// Nothing is done about the alarm before this time.
     not_before: Time,
-    /// No member is defragmented against the alarm before this time.
-    cooldown: Time,
     /// Bytes in use in the database that the guard was asked about last.
     in_use: u64,
     /// That member's Pod.
@@ -160,15 +159,15 @@ pub struct DefragMemory {
     backoff: Option<DefragBackoff>,
 }
 
-/// Backoff after failed defragmentations against the alarm. During the alarm a member serves reads, but during an attempt it
-/// serves nothing. So the delay doubles. It ends early once the data in use has halved, or the Pod has been replaced, as after
+/// Backoff after defragmentations that failed or made no room. During the alarm a member serves reads, but during an attempt it
+/// serves nothing. So the delay doubles. It ends early once less data is in use, or the Pod has been replaced, as after
 /// an edit that gives it more memory.
 #[derive(Debug, Clone)]
 struct DefragBackoff {
     times: u32,
     until: Time,
-    /// Bytes in use at the last failure.
-    in_use: u64,
+    /// The bytes in use with which another attempt is worthwhile at once.
+    retry_at: u64,
     /// The Pod in which it failed.
     pod: Option<Uid>,
     /// The member for which the delay does not expire.
@@ -180,7 +179,7 @@ impl DefragBackoff {
         let in_use = m.probe.status().map_or(u64::MAX, |status| status.db_size_in_use);
         let given_up = self.given_up.is_some() && self.given_up == m.member.recorded.member_id;
         let same_pod = s.members.iter().any(|m| m.pod.present().map(|pod| &pod.uid) == self.pod.as_ref());
-        (given_up || (s.now < self.until && same_pod)) && in_use > self.in_use / 2
+        (given_up || (s.now < self.until && same_pod)) && in_use > self.retry_at
     }
 }
 
@@ -257,18 +256,9 @@ impl DefragMemory {
     ) -> Option<String> {
         let delay = match (outcome, change) {
             (MemberOutcome::Failed { why, .. }, _) => {
-                let times = self.backoff.as_ref().map_or(0, |backoff| backoff.times);
-                let delay = COOLDOWN.saturating_mul(2_u32.saturating_pow(times)).min(MAX_BACKOFF);
-                let (times, until) = (times.saturating_add(1), now + delay);
-                let given_up = self.leaks.filter(|_| times >= MAX_LEAKING_ATTEMPTS);
-                self.backoff = Some(DefragBackoff {
-                    times,
-                    until,
-                    in_use: self.in_use,
-                    pod: self.pod.clone(),
-                    given_up,
-                });
-                if given_up.is_some() {
+                let backoff = self.back_off(self.in_use / 2, self.leaks, now);
+                let delay = backoff.until.since(now);
+                if backoff.given_up.is_some() {
                     return Some(format!(
                         "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. Each attempt can leave a file db.tmp on its \
                          volume, so the next attempt waits until the data in use has halved. Raise options.quotaBackendBytes and storage.size, or correct the cause \
@@ -288,14 +278,22 @@ impl DefragMemory {
                 self.backoff = None;
                 Duration::ZERO
             }
-            (MemberOutcome::Skipped { .. }, _) => MAX_PROBE_AGE,
-            _ => {
-                self.cooldown = now + COOLDOWN;
+            (MemberOutcome::Defragmented { after: Some(_), .. }, _) => {
+                self.back_off(self.in_use / 20 * 19, None, now);
                 Duration::ZERO
             }
+            _ => MAX_PROBE_AGE,
         };
         self.not_before = now + delay;
         None
+    }
+
+    fn back_off(&mut self, retry_at: u64, leaks: Option<MemberId>, now: Time) -> &DefragBackoff {
+        let times = self.backoff.as_ref().map_or(0, |backoff| backoff.times);
+        let until = now + FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(times)).min(MAX_BACKOFF);
+        let times = times.saturating_add(1);
+        let given_up = leaks.filter(|_| times >= MAX_LEAKING_ATTEMPTS);
+        self.backoff.insert(DefragBackoff { times, until, retry_at, pod: self.pod.clone(), given_up })
     }
 
     /// Records that a recount was requested. The next probe shows the result.
@@ -335,8 +333,7 @@ fn ask(m: &MemberFacts, threshold: DefragThreshold, of: Option<Uid>) -> DefragAc
 
 /// The next step against the alarm. It comes before every EtcdDefrag, because no client can write.
 fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragAction> {
-    let stopped =
-        matches!(cluster::next(s), ClusterDecision::Halt { .. }) || quorum_loss::active(s).is_some();
+    let stopped = halt_reason(s).is_some() || quorum_loss::active(s).is_some();
     let busy = s.members.iter().any(|m| m.defragmenting);
     if stopped || busy || s.cluster.deleting || s.now < memory.not_before {
         return None;
@@ -345,7 +342,7 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
         NospaceStep::EndAlarm => Some(DefragAction::EndAlarm),
         NospaceStep::Recount | NospaceStep::Defragment(_) if s.snapshot.is_some() => None,
         NospaceStep::Recount => Some(DefragAction::Recount),
-        NospaceStep::Defragment(_) if s.now < memory.cooldown || awaits_restarted(s) => None,
+        NospaceStep::Defragment(_) if awaits_restarted(s) => None,
         NospaceStep::Defragment(m) if memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m)) => {
             None
         }
@@ -489,14 +486,16 @@ fn waits(s: &ClusterSituation) -> Option<(Reason, String)> {
             format!("EtcdSnapshot {snapshot} is being taken. Defragmentation starts after the snapshot");
         return Some((Reason::SnapshotRunning, message));
     }
+    if let Some(halt) = halt_reason(s) {
+        return Some(halt);
+    }
     match cluster::next(s) {
-        ClusterDecision::Halt { reason, facts } => return Some((reason, facts)),
         // Reported below, with a name.
         ClusterDecision::Wait(Wait::MembersUnhealthy | Wait::NotKnownYet | Wait::InProgress) => {}
         // Authentication that cannot be enabled yet changes no member.
         ClusterDecision::Wait(Wait::AuthCredentialsUnusable) => {}
         ClusterDecision::Wait(wait) => return Some((wait.reason(), changes(wait.reason()))),
-        ClusterDecision::Act(_) | ClusterDecision::ReadMembers | ClusterDecision::Settled => {}
+        _ => {}
     }
     let is_probed = |m: &MemberFacts| !matches!(m.probe, Probe::Unknown { .. });
     let down = |m: &&MemberFacts| s.is_voter(m) && (m.is_down() || (is_probed(m) && !m.probe.serves()));

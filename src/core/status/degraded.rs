@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     condition::{Condition, ConditionStatus},
+    health,
     reason::Reason,
     running::known,
     situation::MemberFacts,
@@ -69,8 +70,8 @@ pub(super) fn obstacle(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn link_broken(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let links: Vec<String> =
-        case.record.broken_links.iter().map(|link| format!("from {} to {}", link.from, link.to)).collect();
+    let links = case.record.broken_links.iter().filter(|link| health::has_both_ends(case.s, link));
+    let links: Vec<String> = links.map(|link| format!("from {} to {}", link.from, link.to)).collect();
     let message = || {
         format!(
             "connections between voters fail: {}. Losing the leader may cost the quorum, so evictions are refused. Check the network on port 2380, DNS, and the SANs of the peer certificate",

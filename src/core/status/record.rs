@@ -60,7 +60,6 @@ pub(super) fn record(
     let resolved = restored.as_ref().map_or(resolved, Option::as_ref);
     if let Some(resolved) = resolved {
         (record.derived, record.volume_replacement) = (resolved.derived, resolved.volume_replacement.clone());
-        record.last_good = rollback::record(s, &resolved.target.blueprint).filter(|_| restored.is_none());
     }
     let target = resolved.map(|resolved| resolved.target.clone());
     if target.is_some() && record.target != target {
@@ -84,6 +83,10 @@ pub(super) fn record(
     if record.tls_pass.is_some() && record.tls_pass != s.cluster.recorded.tls_pass {
         record.drift = Some(Drift::Rolled);
         record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
+    }
+    if let Some(resolved) = resolved {
+        let good = rollback::record(s, &resolved.target.blueprint, record.drift);
+        record.last_good = good.filter(|_| restored.is_none());
     }
     if record.cluster_id.is_none() {
         record.cluster_id = formed_by_seed(s);

@@ -98,8 +98,7 @@ fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
 
 #[test]
 fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
-    let count = run::setting("SIM_EDITS")
-        .unwrap_or((run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 20).max(500));
+    let count = (run::setting("SIM_SCHEDULES").unwrap_or(SCHEDULES) / 20).max(500);
     let cures = ["NOSPACE", "no quorum", "while a member is away"];
     let reports =
         ["RolledBack", "QuotaChangeRefused", "StorageChangeRefused", "UpgradeHeldBack", "PeerUnreachable"];

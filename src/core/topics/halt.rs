@@ -27,7 +27,7 @@ pub fn halt_reason(s: &ClusterSituation) -> Option<ReasonMessage> {
 }
 
 fn paused(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let message = "reconciliation is paused by the annotation reconcile-paused. The operator changes nothing. Remove the annotation to continue";
+    let message = "reconciliation is paused by the annotation reconcile-paused. The operator only renews certificates. Remove the annotation to continue";
     s.cluster.paused.then(|| (Reason::ReconcilePaused, message.into()))
 }
 

@@ -65,9 +65,10 @@ pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
 }
 
 /// The target when the staged member of a restore in place becomes the cluster. It has none of the old data, so nothing holds
-/// the spec back, and the snapshot may not fit into the derived quota.
+/// the spec back.
 pub(crate) fn after_restore(s: &ClusterSituation) -> Option<Resolution> {
-    let (staged, tls) = (&s.staged.as_deref()?.member.blueprint, s.target()?.tls.clone());
-    let blueprint = Blueprint { tls, snapshot_count: staged.snapshot_count, ..s.cluster.blueprint.clone() };
-    Some(Resolution::new(s, blueprint, Derived { quota: None, ..s.cluster.recorded.derived }))
+    let (staged, tls, spec) = (s.staged.as_deref()?, s.target()?.tls.clone(), s.cluster.blueprint.clone());
+    let (derived, snapshot_count) = (budget::of_restored(s, staged), staged.member.blueprint.snapshot_count);
+    let blueprint = Blueprint { tls, snapshot_count, quota: derived.unwrap_or(spec.quota), ..spec };
+    Some(Resolution::new(s, blueprint, Derived { quota: derived, ..s.cluster.recorded.derived }))
 }

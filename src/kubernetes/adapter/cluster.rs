@@ -119,7 +119,7 @@ impl KubeWrites for Kubernetes {
         }
         let wanted = status::cluster(&object, report, now);
         let change = change(object.status.as_ref(), &wanted)?;
-        Some(self.clone().patch_status(Failpoint::ClusterStatus, object, change).boxed())
+        Some(self.clone().patch_cluster_status(key.clone(), object, change).boxed())
     }
 
     fn act_member(&self, key: &MemberKey, action: MemberAction) -> ActionFuture {
@@ -318,6 +318,22 @@ impl Kubernetes {
     /// Patches an EtcdMember's spec or metadata.
     pub(super) async fn patch_member(&self, member: &EtcdMember, change: Value) -> ActionResult {
         self.patch(Failpoint::PatchMember, member, change).await
+    }
+
+    /// Also reports the fields that the API server has pruned.
+    async fn patch_cluster_status(
+        self,
+        key: ClusterKey,
+        live: Arc<EtcdCluster>,
+        change: Value,
+    ) -> ActionResult {
+        let target = Target::of(&*live)?;
+        let stored: EtcdCluster =
+            self.0.writer.patch_status(Failpoint::ClusterStatus, &target, change.clone()).await?;
+        if let Some(message) = status::pruned(&change, &stored) {
+            self.publish_event(&key, Reason::CrdsOutdated, None, message);
+        }
+        Ok(Outcome::Done)
     }
 
     async fn patch_status<K: Stored>(

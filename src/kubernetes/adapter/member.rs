@@ -61,11 +61,15 @@ impl Kubernetes {
             MemberAction::RecordJoin { initial_cluster } => {
                 self.patch_member(&member, json!({ "spec": { "initialCluster": initial_cluster } })).await
             }
-            MemberAction::RecordRestore => {
+            MemberAction::RecordRestore { quota } => {
                 // The Pod and its log are deleted next.
                 let pod = self.0.stores.get::<Pod>(&key.cluster.namespace, key.name.as_str());
                 let said = pod.as_deref().and_then(last_termination).and_then(|end| end.message.clone());
-                let outcome = self.patch_member(&member, json!({ "spec": { "restore": null } })).await?;
+                let mut change = json!({ "spec": { "restore": null } });
+                if let Some(quota) = quota {
+                    change["spec"]["options"] = json!({ "quotaBackendBytes": quota });
+                }
+                let outcome = self.patch_member(&member, change).await?;
                 if let Some(message) = said {
                     self.publish_event(&key.cluster, Reason::SnapshotRestored, Some(&key.name), message);
                 }

@@ -12,6 +12,7 @@ use etcd_operator_core::{
     record::{ClusterRecord, MemberRecord, MtlsRecord, MtlsRemoval, Pass, VolumeReplacement},
     spec::{Blueprint, Drift, Permit, RefusedField, SpecWarning},
     status::NO_SPACE,
+    termination_message::restored_bytes,
     topics::recovery::quorum_loss::LONGEST_REQUEST,
     version::EtcdVersion,
     view::{ClusterView, MemberView, PodView, PvcView, Restore},
@@ -153,7 +154,7 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         target: status.observed.as_ref().map(spec_diff::target),
         derived: target::derived(status),
         last_good: target::last_good(status),
-        broken_links: target::broken_links(status),
+        broken_links: target::broken_links(&status.broken_links),
         progress_deadline: status.progress_deadline.as_ref().map(from_api),
         drift: status.drift.map(|drift| match drift {
             DriftMode::Accepted => Drift::Accepted,
@@ -236,7 +237,10 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let policy = object.spec.as_ref().and_then(|s| s.restart_policy.as_deref());
     let restore = match phase {
         _ if !resources::is_restore(object) => None,
-        _ if helper_pod::succeeded(object) => Some(Restore::Done),
+        _ if helper_pod::succeeded(object) => {
+            let message = helper_pod::last_termination(object).and_then(|end| end.message.as_deref());
+            Some(Restore::Done(message.and_then(restored_bytes)))
+        }
         Some("Failed") => None,
         _ if container.is_some_and(is_running) => Some(Restore::Running),
         _ => Some(Restore::Waiting),
@@ -247,7 +251,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         ours: owners::is_of_member(&object.metadata, owner),
         created: object.metadata.creation_timestamp.as_ref().map(from_api).unwrap_or_default(),
         deleting: object.metadata.deletion_timestamp.is_some(),
-        ended: matches!(phase, Some("Failed" | "Succeeded")) || restore == Some(Restore::Done),
+        ended: matches!(phase, Some("Failed" | "Succeeded")) || matches!(restore, Some(Restore::Done(_))),
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
         zone: object.labels().get(labels::ZONE).cloned(),

@@ -11,6 +11,7 @@ use etcd_operator_core::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1;
 use kube::ResourceExt;
+use serde_json::Value;
 
 use crate::{
     convert::{recovery, restore_in_place, target, time::to_api, tls_status},
@@ -103,6 +104,23 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     readiness::of_cluster(&mut status, accepted, generation, &to_api(now));
     status.db_size_bytes = db_size(object, &status, report.db_size);
     status
+}
+
+/// The warning if `stored` lacks a field that the status patch `change` has set.
+pub(crate) fn pruned(change: &Value, stored: &EtcdCluster) -> Option<String> {
+    let field = missing(change, &serde_json::to_value(&stored.status).ok()?)?;
+    Some(format!(
+        "the API server drops status.{field}, because the CRDs are older than the operator. Apply the CRDs of the operator's release"
+    ))
+}
+
+/// The path of the first field that `change` sets and `kept` lacks.
+fn missing(change: &Value, kept: &Value) -> Option<String> {
+    let mut set = change.as_object()?.iter().filter(|(_, value)| !value.is_null());
+    set.find_map(|(field, value)| match kept.get(field) {
+        Some(kept) => missing(value, kept).map(|inner| format!("{field}.{inner}")),
+        None => Some(field.clone()),
+    })
 }
 
 /// The database size alone triggers no write until it has changed by a quarter.

@@ -26,6 +26,7 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
     Some(Box::new(LastGood {
         blueprint: spec_diff::blueprint(&good.spec),
         failing: good.failing_members.iter().map(|name| name.as_str().into()).collect(),
+        broken_links: broken_links(&good.broken_links),
         rollback: good.rollback.as_ref().map(|rollback| Rollback {
             generation: rollback.generation.unsigned_abs(),
             restart: rollback.restarted_at.clone(),
@@ -35,10 +36,17 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
     }))
 }
 
-pub(super) fn broken_links(status: &EtcdClusterStatus) -> Vec<BrokenLink> {
+pub(super) fn broken_links(links: &[BrokenLinkStatus]) -> Vec<BrokenLink> {
     let link =
         |link: &BrokenLinkStatus| BrokenLink { from: link.from.as_str().into(), to: link.to.as_str().into() };
-    status.broken_links.iter().map(link).collect()
+    links.iter().map(link).collect()
+}
+
+fn link_statuses(links: &[BrokenLink]) -> Vec<BrokenLinkStatus> {
+    links
+        .iter()
+        .map(|link| BrokenLinkStatus { from: link.from.to_string(), to: link.to.to_string() })
+        .collect()
 }
 
 fn signed(number: u64) -> i64 {
@@ -55,15 +63,23 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
         let replicas = i32::try_from(target.replicas).unwrap_or(i32::MAX);
         ObservedClusterSpec { replicas, ..spelled(&target.blueprint, record.derived, &spec, &sources) }
     });
-    status.last_good = record.last_good.as_deref().map(|last| LastGoodStatus {
-        spec: good.clone().or_else(|| observed.clone()).unwrap_or_else(|| spec.clone()),
-        failing_members: last.failing.iter().map(ToString::to_string).collect(),
-        rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
-            generation: signed(rollback.generation),
-            restarted_at: rollback.restart.clone(),
-            member: rollback.member.to_string(),
-            message: rollback.why.clone(),
-        }),
+    status.last_good = record.last_good.as_deref().map(|last| {
+        Box::new(LastGoodStatus {
+            spec: good.clone().unwrap_or_else(|| {
+                // After a takeover, members may have Pod settings that no spec has.
+                let base = observed.as_ref().unwrap_or(&spec);
+                let own = spec_diff::with_pod_settings(base, &last.blueprint.pod);
+                spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>())
+            }),
+            broken_links: link_statuses(&last.broken_links),
+            failing_members: last.failing.iter().map(ToString::to_string).collect(),
+            rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
+                generation: signed(rollback.generation),
+                restarted_at: rollback.restart.clone(),
+                member: rollback.member.to_string(),
+                message: rollback.why.clone(),
+            }),
+        })
     });
     status.derived_quota_bytes = record.derived.quota.map(signed);
     status.derived_snapshot_count = record.derived.snapshot_count.map(signed);
@@ -72,8 +88,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
         storage_class_name: r.class.clone(),
         smaller: r.smaller,
     });
-    let link = |link: &BrokenLink| BrokenLinkStatus { from: link.from.to_string(), to: link.to.to_string() };
-    status.broken_links = record.broken_links.iter().map(link).collect();
+    status.broken_links = link_statuses(&record.broken_links);
 }
 
 /// The blueprint as a spec. Core compares normalized texts, so each such part is copied from the first source that has it.
@@ -270,7 +285,7 @@ mod tests {
     fn the_last_good_spec_outlives_further_edits_and_becomes_the_target_again() {
         let before = settled(old_spec());
         let (good, spelling) = (observed::cluster(&before).blueprint, status(&before)["observed"].clone());
-        let last_good = LastGood { blueprint: good.clone(), failing: Vec::new(), rollback: None };
+        let last_good = LastGood::of(good.clone());
         let mut cluster = before;
         for spec in [new_spec(), json!({"resources": {"limits": {"memory": "1Mi"}}})] {
             cluster = edited(&cluster, &json!({ "spec": spec }));
@@ -307,6 +322,21 @@ mod tests {
     }
 
     #[test]
+    fn a_last_good_spec_that_only_members_had_is_recorded_and_becomes_the_target() {
+        let (had, cluster) = (observed::cluster(&settled(old_spec())).blueprint, settled(new_spec()));
+        let broken_links = vec![BrokenLink { from: "db-a".into(), to: "db-b".into() }];
+        let good = LastGood { broken_links, ..LastGood::of(had.clone()) };
+        let mut status = cluster.status_or_default();
+        let mut record = ClusterRecord { last_good: Some(Box::new(good.clone())), ..accepting(&cluster) };
+        write(&cluster, &record, &mut status);
+        let read = last_good(&status).unwrap();
+        assert!(!read.blueprint.differs_reversibly(&had) && read.broken_links == good.broken_links);
+        blueprint(&mut record).pod.clone_from(&had.pod);
+        write(&cluster, &record, &mut status);
+        assert_eq!(spec_diff::blueprint(&status.observed.unwrap()).pod, had.pod);
+    }
+
+    #[test]
     fn broken_links_and_a_volume_replacement_are_recorded_until_they_are_over() {
         let cluster = settled(json!({}));
         let link = |from: &str, to: &str| BrokenLink { from: from.into(), to: to.into() };
@@ -334,8 +364,7 @@ mod tests {
     fn a_crd_that_prunes_the_new_fields_causes_no_further_write() {
         let before = settled(old_spec());
         let cluster = edited(&before, &json!({ "spec": new_spec() }));
-        let good =
-            LastGood { blueprint: observed::cluster(&before).blueprint, failing: Vec::new(), rollback: None };
+        let good = LastGood::of(observed::cluster(&before).blueprint);
         let record = ClusterRecord {
             derived: Derived { quota: Some(204 * MIB), snapshot_count: Some(170) },
             last_good: Some(Box::new(good)),

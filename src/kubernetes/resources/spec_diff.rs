@@ -27,6 +27,9 @@ type Fields = Map<String, Value>;
 /// Maps with user-defined keys. An empty value counts there.
 const MAPS: [&str; 6] = ["annotations", "labels", "limits", "matchLabels", "nodeSelector", "requests"];
 
+/// The fields that are no Pod settings.
+const BESIDE_POD: [&str; 5] = ["additionalMetadata", "replicas", "version", "storage", "tls"];
+
 /// The desired state of a cluster with this spec.
 pub fn target(spec: &ObservedClusterSpec) -> Target {
     Target { replicas: usize::try_from(spec.replicas).unwrap_or_default(), blueprint: blueprint(spec) }
@@ -42,8 +45,16 @@ pub(crate) fn pod_settings(spec: &ObservedClusterSpec) -> String {
     pod_text(normalized(spec))
 }
 
+/// The spec with the Pod settings of [`Blueprint::pod`], and without a quota or a snapshot count.
+pub(crate) fn with_pod_settings(spec: &ObservedClusterSpec, pod: &str) -> Option<ObservedClusterSpec> {
+    let Ok(Value::Object(mut fields)) = serde_json::to_value(spec) else { return None };
+    fields.retain(|field, _| BESIDE_POD.contains(&field.as_str()));
+    fields.extend(serde_json::from_str::<Fields>(pod).ok()?);
+    serde_json::from_value(Value::Object(fields)).ok()
+}
+
 fn pod_text(mut fields: Fields) -> String {
-    for field in ["additionalMetadata", "replicas", "version", "storage", "tls"] {
+    for field in BESIDE_POD {
         fields.remove(field);
     }
     Value::Object(fields).to_string()

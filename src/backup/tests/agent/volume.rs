@@ -20,7 +20,13 @@ async fn every_key_and_lease_of_each_minor_version_comes_back_into_the_same_and_
         assert!(said.starts_with(&uri), "{said}");
         let restored = Server::new(version(to), "b", &[]);
         let place = volume(&folder.0, "nightly/one.db");
-        restore(&restored, version(to), &place).unwrap();
+        let said = restore(&restored, version(to), &place).unwrap();
+        let bytes = etcd_operator_core::termination_message::restored_bytes(said.trim_end());
+        assert_eq!(
+            bytes,
+            Some(fs::metadata(restored.data().join("member/snap/db")).unwrap().len()),
+            "{said}"
+        );
         // Again, as after a restart of its Pod: nothing is fetched.
         fs::remove_file(&file).unwrap();
         assert!(restore(&restored, version(to), &place).unwrap().contains("nothing is restored"));

@@ -1,7 +1,7 @@
 //! The quota and the snapshot count: what a cluster derives from its volumes, and when they change.
 
 use etcd_operator_core::{
-    action::{ClusterDecision, Wait},
+    action::{ClusterAction, ClusterDecision, Wait},
     cluster::decide,
     condition::ConditionStatus,
     disk::{DEFAULT_QUOTA, MIB},
@@ -101,6 +101,19 @@ fn a_quota_in_the_spec_and_that_of_an_existing_or_restored_cluster_stay_and_are_
         assert_eq!(report(&s).record.target.unwrap().blueprint.quota, s.cluster.blueprint.quota);
         assert_eq!(warning(&s).unwrap().0, Reason::QuotaExceedsStorage);
     }
+}
+
+#[test]
+fn a_restored_cluster_derives_the_quota_that_its_seed_has_got_and_keeps_that_seed() {
+    let mut s = new(sized(GIB));
+    s.cluster.restores = true;
+    record(&mut s);
+    let mut seed = newcomer(0);
+    (seed.member.seed, seed.member.blueprint) = (true, Blueprint { quota: 204 * MIB, ..target(&s) });
+    s.members.push(seed);
+    assert!(!matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { .. })));
+    record(&mut s);
+    assert_eq!((target(&s), warning(&s)), (s.members[0].member.blueprint.clone(), None));
 }
 
 #[test]

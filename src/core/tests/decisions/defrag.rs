@@ -176,6 +176,7 @@ fn a_full_database_is_defragmented_if_that_makes_room_and_then_the_alarm_ends() 
     assert_eq!(relief(&early, &none), None, "one was last seen before the alarm, when it had room");
 
     let mut useless = none.clone();
+    useless.asked(&member, &full_of(900));
     useless.ended(
         None,
         member.clone(),
@@ -190,6 +191,7 @@ fn a_full_database_is_defragmented_if_that_makes_room_and_then_the_alarm_ends() 
         ..s.clone()
     };
     assert_eq!(relief(&at(&full_of(900), 599), &useless), None);
+    assert!(relief(&full_of(850), &useless).is_some(), "a user has deleted keys");
     assert!(matches!(relief(&at(&full_of(900), 600), &useless), Some(DefragAction::Defragment { .. })));
     assert_eq!(relief(&room, &useless), Some(DefragAction::EndAlarm), "a user has made room");
     assert_eq!(relief(&at(&room, 4), &ended), None, "the probes are from before");

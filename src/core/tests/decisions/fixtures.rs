@@ -381,6 +381,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         scales_to_zero: false,
         recovery: None,
         removed: false,
+        restore_quota: None,
         pdb_covers_label: true,
     }
 }

@@ -20,7 +20,7 @@ fn next(restores: bool, pod: Option<PodView>, now: Time) -> MemberDecision {
     let mut s = situation(seed);
     s.owner = Owner::Present { cluster_id: None, halt_reason: None };
     s.list = ObservedList::Unknown { since: Time(0) };
-    (s.now, s.from_snapshot) = (now, true);
+    (s.now, s.from_snapshot, s.restore_quota) = (now, true, Some(1_000));
     decide(&s)
 }
 
@@ -36,14 +36,14 @@ fn a_restore_is_recorded_only_when_its_pod_has_succeeded_and_before_that_pod_goe
         ("its tries fail", true, Some(failing), "wait"),
         ("it is deleted midway", true, Some(PodView { deleting: true, ..running() }), "wait"),
         ("its node has thrown it out", true, Some(at(None, true)), "delete"),
-        ("it has succeeded", true, Some(at(Some(Restore::Done), true)), "record"),
-        ("that is recorded", false, Some(at(Some(Restore::Done), true)), "delete"),
+        ("it has succeeded", true, Some(at(Some(Restore::Done(None)), true)), "record"),
+        ("that is recorded", false, Some(at(Some(Restore::Done(None)), true)), "delete"),
         ("it is gone", false, None, "create"),
     ] {
         let decided = match next(restores, pod, NOW) {
             MemberDecision::Act(MemberAction::CreatePod { .. }) => "create",
             MemberDecision::Act(MemberAction::DeletePod { .. }) => "delete",
-            MemberDecision::Act(MemberAction::RecordRestore) => "record",
+            MemberDecision::Act(MemberAction::RecordRestore { .. }) => "record",
             MemberDecision::Wait { reason: Reason::Restoring | Reason::PodTerminating, .. } => "wait",
             other => panic!("{step}: {other:?}"),
         };
@@ -76,5 +76,13 @@ fn a_restore_pod_that_does_not_run_is_created_again_after_ten_minutes_and_one_th
         let pod = PodView { restore: Some(restore), trouble, restarts, created: NOW, ..idle_pod(0) };
         let decided = next(true, Some(pod.clone()), Time(NOW.0 + seconds * 1_000));
         assert_eq!(matches!(decided, MemberDecision::Act(MemberAction::DeletePod { .. })), again, "{pod:?}");
+    }
+}
+
+#[test]
+fn restored_data_gets_the_derived_quota_only_if_it_is_known_to_fit() {
+    for (bytes, quota) in [(Some(800), Some(1_000)), (Some(810), None), (None, None)] {
+        let pod = PodView { restore: Some(Restore::Done(bytes)), ended: true, ..idle_pod(0) };
+        assert_eq!(next(true, Some(pod), NOW), MemberDecision::Act(MemberAction::RecordRestore { quota }));
     }
 }

@@ -510,6 +510,13 @@ fn under_nospace_only_a_restart_that_raises_the_quota_goes_without_an_absent_vot
 }
 
 #[test]
+fn under_nospace_a_leader_that_no_voter_can_succeed_does_not_hold_back_the_cure() {
+    let case = Case { broken_links: vec![(id(1), id(2)), (id(2), id(1))], ..full_without_one(4) };
+    let defragment = Change::Defragment { peer_url: url(0), threshold: THRESHOLD };
+    assert_eq!(case.judge(&defragment), Verdict::Allow(Call::Defragment(id(0))));
+}
+
+#[test]
 fn under_nospace_a_serving_member_is_defragmented_without_an_absent_voter() {
     let defragment = |n| Change::Defragment { peer_url: url(n), threshold: THRESHOLD };
     assert_eq!(full_without_one(3).judge(&defragment(1)), Verdict::Allow(Call::Defragment(id(1))));

@@ -55,7 +55,7 @@ fn one_direction_may_be_down_for_a_minute_after_a_member_has_started() {
 }
 
 #[test]
-fn a_recorded_link_stays_broken_until_the_prober_confirms_it_or_an_end_is_down() {
+fn a_recorded_link_stays_broken_until_the_prober_confirms_it_or_an_end_has_left() {
     let mut s = broken();
     record(&mut s);
     let links = |s: &ClusterSituation| report(s).record.broken_links.len();
@@ -65,7 +65,12 @@ fn a_recorded_link_stays_broken_until_the_prober_confirms_it_or_an_end_is_down()
     read(&mut s, &[], NOW);
     assert_eq!(links(&s), 2, "etcd calls a peer active although packets are dropped");
     stop(&mut s, 2, None);
-    assert_eq!((links(&s), report(&s).degraded.reason), (0, Reason::MembersUnhealthy));
+    assert_eq!((links(&s), report(&s).degraded.reason), (2, Reason::MembersUnhealthy));
+    assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, .. })));
+    pass(&mut s, 60);
+    assert!(!matches!(decide(&s), ClusterDecision::Act(_)), "its node can be drained");
+    s.members.pop();
+    assert_eq!(links(&s), 0);
 }
 
 #[test]
@@ -81,6 +86,28 @@ fn a_spec_that_breaks_a_link_reaches_one_member_and_is_taken_back() {
     read(&mut s, &[(1, 2)], NOW);
     assert_eq!((settle(&mut s), target(&s)), (1, blueprint()));
     assert_has(&report(&s).progressing.message, &["m1 failed", "cannot connect to member m2"]);
+}
+
+#[test]
+fn a_link_that_was_broken_before_an_edit_excuses_no_other() {
+    let mut s = broken();
+    settle(&mut s);
+    edit(&mut s, |b| b.pod = "other DNS settings".into());
+    step(&mut s);
+    record(&mut s);
+    assert_eq!(s.rollback(), None);
+    read(&mut s, &[(1, 2), (2, 1), (0, 1)], Time(0));
+    record(&mut s);
+    assert_has(&s.rollback().unwrap().1.why, &["m0 cannot connect to member m1"]);
+}
+
+#[test]
+fn a_recorded_link_is_excused_although_one_end_is_down_at_the_edit() {
+    let mut s = broken();
+    settle(&mut s);
+    stop(&mut s, 2, None);
+    edit(&mut s, |b| b.pod = "more memory".into());
+    assert_eq!(s.cluster.recorded.last_good.unwrap().broken_links.len(), 2);
 }
 
 #[test]

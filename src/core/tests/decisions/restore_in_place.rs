@@ -10,6 +10,7 @@ use etcd_operator_core::{
     record::{Phase, Recovery, RestoreStage},
     revision,
     situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList, RecoveryRole, RemovalCheck},
+    spec::Blueprint,
     status::report,
     time::Time,
     topics::{
@@ -106,6 +107,20 @@ fn members_that_a_restore_is_about_to_give_up_are_not_restarted_for_a_changed_sp
         asked().cluster.recorded.target,
         "a request changes no setting"
     );
+}
+
+#[test]
+fn the_cluster_keeps_a_derived_quota_that_the_restored_data_fits_into() {
+    let (size, derived) = (Some(GIB), 204 << 20);
+    let spec = Blueprint { size, wal: 384 << 20, ..blueprint() };
+    for (quota, recorded) in [(derived, Some(derived)), (spec.quota, None)] {
+        let mut s = at(RestoreStage::Starting);
+        (s.cluster.blueprint, s.cluster.recorded.derived.quota) = (spec.clone(), Some(derived));
+        staged(&mut s).member.blueprint = Blueprint { quota, ..spec.clone() };
+        let record = report(&s).record;
+        assert_eq!((record.cluster_id, record.derived.quota), (Some(RESTORED), recorded));
+        assert_eq!(record.target.unwrap().blueprint.quota, quota);
+    }
 }
 
 #[test]

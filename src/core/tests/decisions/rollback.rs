@@ -7,7 +7,7 @@ use etcd_operator_core::{
     etcd::Probe,
     reason::Reason,
     situation::*,
-    spec::Blueprint,
+    spec::{Blueprint, Drift},
     status::report,
     version::EtcdVersion,
     view::*,
@@ -187,7 +187,7 @@ fn a_member_that_failed_before_the_edit_or_fails_after_the_rollback_is_not_blame
     record(&mut after);
     record(&mut after);
     assert_eq!(restart(&mut after), 1);
-    record(&mut after);
+    pass(&mut after, 60);
     record(&mut after);
     assert_eq!(target(&after).pod, "bad");
 }
@@ -240,6 +240,65 @@ fn the_spec_of_members_that_run_and_find_no_leader_is_not_a_good_one() {
     s.members.iter_mut().for_each(|m| pod_of(m).started = true);
     edit(&mut s, bad);
     assert_eq!(s.cluster.recorded.last_good, None);
+}
+
+#[test]
+fn after_a_takeover_members_go_back_to_what_they_ran_and_not_to_the_spec_that_they_never_had() {
+    let mut s = healthy(3);
+    s.cluster.recorded.drift = Some(Drift::Accepted);
+    s.members.iter_mut().for_each(|m| m.member.blueprint.pod = "older".into());
+    edit(&mut s, bad);
+    let n = restart(&mut s);
+    stop(&mut s, n, Some(PodFailure::OutOfMemory));
+    assert_eq!((settle(&mut s), target(&s).pod.as_str()), (1, "older"));
+}
+
+#[test]
+fn a_minor_that_the_last_member_is_starting_is_reverted_only_if_that_member_fails() {
+    for (trouble, version) in [(None, NEXT_MINOR), (Some(PodFailure::OutOfMemory), blueprint().version)] {
+        let mut s = healthy(1);
+        s.members[0].member.recorded.version = blueprint().version;
+        edit(&mut s, |b| b.version = NEXT_MINOR);
+        restart(&mut s);
+        stop(&mut s, 0, trouble);
+        edit(&mut s, |b| *b = blueprint());
+        assert_eq!(target(&s).version, version);
+    }
+}
+
+#[test]
+fn after_a_takeover_the_spec_of_a_member_that_is_down_is_no_good_one() {
+    let mut s = healthy(3);
+    s.cluster.recorded.drift = Some(Drift::Accepted);
+    bad(&mut s.members[2].member.blueprint);
+    stop(&mut s, 2, None);
+    edit(&mut s, |b| b.metadata = "another label".into());
+    assert_eq!(s.cluster.recorded.last_good, None);
+}
+
+#[test]
+fn a_rollback_stands_while_the_failed_pod_terminates() {
+    let mut s = tried(bad, Some(PodFailure::ImagePull("typo".into())));
+    pass(&mut s, 60);
+    record(&mut s);
+    let failed = s.members[1].pod.clone();
+    restart(&mut s);
+    (s.members[1].pod, s.members[1].stranded) = (failed, Some(s.now));
+    pod_of(&mut s.members[1]).deleting = true;
+    pass(&mut s, 1);
+    assert!(s.rollback().is_some());
+}
+
+#[test]
+fn a_minor_is_reverted_while_the_restart_of_the_last_member_is_only_permitted() {
+    let mut s = healthy(1);
+    s.members[0].member.recorded.version = blueprint().version;
+    edit(&mut s, |b| b.version = NEXT_MINOR);
+    let old = s.members[0].pod.clone();
+    restart(&mut s);
+    s.members[0].pod = old;
+    edit(&mut s, |b| *b = blueprint());
+    assert_eq!((target(&s), next(&s)), (blueprint(), Some(0)));
 }
 
 #[test]

@@ -513,7 +513,7 @@ fn step(running: &[&str], wanted: &str) -> Option<String> {
     let version = |text: &str| text.parse::<EtcdVersion>().unwrap();
     let members = running.iter().enumerate().map(|(n, text)| {
         let mut m = voter(n as u64);
-        m.member.recorded.version = Some(version(text));
+        (m.member.recorded.version, m.member.blueprint.version) = (Some(version(text)), Some(version(text)));
         m
     });
     let mut s = cluster(3, members.collect());

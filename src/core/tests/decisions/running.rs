@@ -112,7 +112,7 @@ fn a_spec_that_keeps_one_member_down_does_not_reach_another_that_may_come_back()
     // Without the new spec these stay down as well, and it may be what mends them.
     let for_long = |m| MemberFacts { no_progress_since: Some(Time(0)), ..m };
     for second in [for_long(crashed(5)), for_long(in_pod(dead(2), no_image)), restarted(dead(2))] {
-        let mut s = with_edit(cluster(3, vec![voter(0), stuck(), second]));
+        let mut s = with_edit(cluster(3, vec![voter(0), for_long(stuck()), second]));
         s.members[2].member.blueprint = blueprint();
         assert_eq!(rolled(&s), Some("m2".into()), "{:?}", s.members[2].pod);
     }

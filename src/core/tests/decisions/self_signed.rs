@@ -278,13 +278,16 @@ fn a_former_authority_that_must_go_on_to_its_end_signs_nothing_again_and_again()
 }
 
 #[test]
-fn a_cluster_that_waits_for_a_person_has_its_certificates_signed_unless_it_is_paused() {
+fn a_cluster_that_waits_for_a_person_has_its_certificates_signed_and_gets_no_other_ca_while_it_is_paused() {
     let mut port = Port::new();
     port.settle(Time(1_000 * DAY));
     let mut s = members_of(&port, Time(1_061 * DAY));
     s.cluster.refused = vec![RefusedField { field: "spec.version".into(), why: "no".into() }];
     assert_eq!(signs(&s), Some(PEER));
     s.cluster.paused = true;
+    assert_eq!(signs(&s), Some(PEER));
+    let Issuer::Operator(signing) = &mut s.cluster.tls.peer.as_mut().unwrap().issuer else { panic!() };
+    signing.ca = Signed::Absent;
     assert_eq!(signs(&s), None);
 }
 

@@ -431,7 +431,7 @@ fn a_cluster_that_waits_for_a_person_has_its_certificates_renewed_and_nothing_el
     assert!(matches!(decide(&world.s), ClusterDecision::Halt { .. }), "another authority restarts members");
     world.take(renewed(by("o", "o")));
     world.s.cluster.paused = true;
-    assert!(matches!(decide(&world.s), ClusterDecision::Halt { .. }), "a person has said: nothing");
+    assert!(matches!(decide(&world.s), ClusterDecision::Act(ClusterAction::PutCertificates(_))));
 }
 
 #[test]

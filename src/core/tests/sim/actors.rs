@@ -31,6 +31,7 @@ use super::{
     defrags::Maintenance,
     guard::Guard,
     kube::{M, Server, member_of, name_of},
+    load::Flaw,
     mutants::{self, Mutant},
     restores::is_staged,
     story,
@@ -528,8 +529,13 @@ impl Operator {
                 if cluster.is_some_and(|c| is_staged(&c.view, m)) && !o.view.restores && !w.may_start(m) {
                     return None;
                 }
-                self.memory.pod_created(&o.view.uid, w.now);
                 let blueprint = o.view.blueprint.clone();
+                let refusal = (w.flaw(&blueprint) == Some(Flaw::NotAdmitted)).then_some("exceeded quota");
+                self.memory.member_refused(&o.view.uid, refusal);
+                if refusal.is_some() {
+                    return None;
+                }
+                self.memory.pod_created(&o.view.uid, w.now);
                 if w.mutant == Some(Mutant::FlagForEver) && w.was_recovered(m) {
                     return Some(ApiCall::CreateRecoveryPod { m, instruction, blueprint });
                 }
@@ -558,7 +564,7 @@ impl Operator {
             }
             MemberAction::EvictPod { pod_uid, .. } => ApiCall::EvictPod { m, uid: pod_uid },
             MemberAction::ClearPermit => ApiCall::ClearPermit { m, rv },
-            MemberAction::RecordRestore => ApiCall::RecordRestore { m, rv },
+            MemberAction::RecordRestore { quota } => ApiCall::RecordRestore { m, rv, quota },
             MemberAction::GrowPvc { .. } => ApiCall::GrowPvc { m, size: o.view.blueprint.size },
             MemberAction::PatchPvc { pvc_uid } => ApiCall::PatchPvc { m, uid: pvc_uid },
             MemberAction::ClaimPvc { pvc_uid } => ApiCall::ClaimPvc { m, uid: pvc_uid },

@@ -46,6 +46,7 @@ pub(crate) enum ApiCall {
     RecordRestore {
         m: M,
         rv: u64,
+        quota: Option<u64>,
     },
     /// A create without a version, else a patch.
     Adopt {

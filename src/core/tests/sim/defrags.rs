@@ -310,7 +310,9 @@ impl World {
         if down > 0 && !truth.nospace {
             self.violated(|| format!("{id} is defragmented while {down} voters do not serve"));
         }
-        if truth.leader == Some(id) && list.voters().count() > 1 {
+        let mut links = self.server.cluster.iter().flat_map(|c| &c.view.recorded.broken_links);
+        let must_stay = truth.nospace && links.next().is_some();
+        if truth.leader == Some(id) && list.voters().count() > 1 && !must_stay {
             self.violated(|| format!("{id} is defragmented while it is the leader"));
         }
     }

@@ -17,8 +17,11 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     defrags::Defrags,
-    kube::{CRASHES, M, Server},
-    load::{Flaw, Load, MEMORY, NO_IMAGE, NO_NODE, REFUSES_PEERS, USUAL_MEMORY},
+    kube::{CRASHES, ClusterObj, M, Server, name_of},
+    load::{
+        Breakdown, Flaw, Load, MEMORY, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED, REFUSES_PEERS,
+        USUAL_MEMORY,
+    },
     schedule::round,
     world::World,
 };
@@ -46,7 +49,8 @@ impl World {
     pub(crate) fn begin_edits(&mut self, outages: bool) {
         let original = self.server.target().map(|target| (self.spec(), target));
         let (memory, links) = (USUAL_MEMORY, Default::default());
-        self.load = Some(Load { memory, links, outages, original, padded: 0, cluster_version: 6 });
+        self.load =
+            Some(Load { memory, links, broken: None, outages, original, padded: 0, cluster_version: 6 });
         self.defrags = Some(Defrags::default());
         self.set_data(20 * MIB);
         self.run_for(2);
@@ -96,23 +100,20 @@ impl World {
 
     fn edit_spec(&mut self) {
         let (mut spec, mut has_quota) = (self.spec(), self.server.cluster.as_ref().unwrap().view.has_quota);
-        let replicas = self.server.cluster.as_ref().unwrap().view.replicas;
         let mut pick = |of: &[u64]| self.chance.pick(of).unwrap();
         for _ in 0..pick(&[1, 1, 1, 2]) {
             match pick(&[0, 0, 0, 1, 1, 2, 3, 3, 4, 5, 5, 6, 7, 8]) {
                 0 => {
-                    spec.pod =
-                        [CRASHES, NO_IMAGE, NO_NODE, REFUSES_PEERS][pick(&[0, 1, 2, 3, 3]) as usize].into()
+                    let flaws = [CRASHES, NO_IMAGE, NO_NODE, NOT_ADMITTED, NO_SANDBOX, REFUSES_PEERS];
+                    spec.pod = flaws[pick(&[0, 1, 2, 3, 4, 5, 5]) as usize].into();
                 }
-                // Not covered: a member in memory is promoted between two kills for its memory limit.
-                1 => spec.pod = format!("{MEMORY}{}", if self.server.memory { 4 } else { pick(&[1, 1, 4]) }),
+                1 => spec.pod = format!("{MEMORY}{}", pick(&[1, 1, 4])),
                 2 => spec.pod = "u".into(),
                 3 => (spec.quota, has_quota) = (pick(&[16, 60, 120, 300]) * MIB, true),
                 4 => (spec.quota, has_quota) = (DEFAULT_QUOTA, false),
                 5 => spec.size = Some(pick(&[700, 700, 850, 1_024, 2_048]) * MIB),
                 6 => (spec.pod, spec.max_request) = ("large requests".into(), 10 * MIB),
-                // Not covered: the last Pod with a new minor starts in the moment in which that is taken back.
-                7 if replicas > 2 => spec.version = Some(EtcdVersion::new(3, pick(&[5, 6, 7, 7]) as u32, 40)),
+                7 => spec.version = Some(EtcdVersion::new(3, pick(&[5, 6, 7, 7]) as u32, 40)),
                 _ if pick(&[0, 1]) == 0 => spec.metadata.push('m'),
                 _ => spec.class = Some("other".into()).filter(|_| !self.server.memory),
             }
@@ -212,8 +213,7 @@ impl World {
 
     fn break_something(&mut self) {
         let (one, other) = (self.some_voter(), self.some_voter());
-        // Not covered: members in memory that get a bad spec while a link is broken. It is not taken back.
-        if one == other || self.server.memory || self.chance.percent(30) {
+        if one == other || self.chance.percent(30) {
             return self.send_away(one);
         }
         self.log(|| format!("fault: packets between m{one} and m{other} are dropped"));
@@ -239,10 +239,32 @@ impl World {
         }
     }
 
+    fn break_down(&mut self, m: M, how: Breakdown) {
+        self.log(|| format!("fault: m{m} does not start again: {how:?}"));
+        self.load().broken = Some((m, how));
+        self.server.edit_pod(m, |p| p.view.deleting = true);
+    }
+
+    /// A rollback ends only by an edit, or because its member fails with the last good spec too.
+    pub(crate) fn check_rollback(&mut self, before: Option<&ClusterObj>) {
+        let rollback = |c: &ClusterObj| {
+            let rollback = c.view.recorded.last_good.as_ref()?.rollback.clone();
+            rollback.filter(|rollback| rollback.generation == c.view.generation)
+        };
+        let Some(ended) = before.and_then(rollback) else { return };
+        let is_calm = self.load.as_ref().is_some_and(|load| !load.outages);
+        let is_away = self.server.pods.iter().any(|p| {
+            name_of(p.m) == ended.member && (p.node_lost || self.server.pvc(p.m).is_some_and(|v| v.node_gone))
+        });
+        if is_calm && !is_away && self.server.cluster.as_deref().and_then(rollback).is_none() {
+            self.violated(|| format!("harm: the spec that {} failed with is tried again", ended.member));
+        }
+    }
+
     fn mend(&mut self) {
         self.log(|| "world: nodes and links are back".into());
         self.heal_nodes();
-        self.load().links.dropped = None;
+        (self.load().links.dropped, self.load().broken) = (None, None);
     }
 
     /// Without outages, the cluster takes writes at every moment.
@@ -272,6 +294,12 @@ impl World {
             Some((_, was)) => {
                 self.take_back();
                 self.run_for(10);
+                // A quota falls only while every member answers.
+                for _ in 0..CURE_ROUNDS {
+                    if self.server.target().unwrap().quota > was.quota {
+                        self.run_for(1);
+                    }
+                }
                 let target = self.server.target().unwrap();
                 if self.load().original.is_some() && target != was {
                     self.violated(|| format!("trace: the target was {was:?}, and is {target:?}"));
@@ -299,13 +327,25 @@ impl World {
         let size = Some(20_480 * MIB).filter(|_| !frees || moves).or(target.size);
         let pod = format!("{MEMORY}{}", USUAL_MEMORY + 2);
         self.set_spec(
-            Blueprint { pod, quota, size, version: newest, class: target.class, ..self.spec() },
+            Blueprint {
+                pod,
+                quota,
+                size,
+                max_request: 3 * MIB / 2,
+                version: newest,
+                class: target.class,
+                ..self.spec()
+            },
             true,
         );
         let voters = self.etcd.instances[index].voters().count();
         if outages && voters > 2 && self.chance.percent(60) {
             let m = self.some_voter();
-            self.send_away(m);
+            match self.chance.below(4) {
+                0 => self.break_down(m, Breakdown::VolumeDoesNotAttach),
+                1 => self.break_down(m, Breakdown::DamagedData),
+                _ => self.send_away(m),
+            }
             self.coverage.hit("cure", "while a member is away");
         }
         let cause = if self.has_alarm() {

@@ -12,7 +12,7 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     etcd::{Listed, NEIGHBOUR, Process},
-    kube::{CLIENT, CRASHES, ClusterObj, M, PdbObj, PodObj, PvcObj, blueprint_of, name_of, pvc_view},
+    kube::{CLIENT, CRASHES, ClusterObj, M, PdbObj, PodObj, PvcObj, name_of, pvc_view},
     mutants::Mutant,
     world::{CutOff, World},
 };
@@ -237,7 +237,7 @@ impl World {
         let rolls = !self.chance.percent(15);
         self.log(|| format!("user: template {template}, restarts allowed: {rolls}"));
         self.server.edit_cluster(|c| {
-            c.view.blueprint = blueprint_of(template);
+            c.view.blueprint.pod = template.into();
             c.view.rolls = rolls;
         });
     }
@@ -251,7 +251,7 @@ impl World {
         self.kill(&p.view.uid);
         self.server.edit_pod(p.m, |p| {
             (p.view.ended, p.view.ready) = (true, false);
-            p.view.restore.take_if(|restore| *restore != Restore::Done);
+            p.view.restore.take_if(|restore| !matches!(restore, Restore::Done(_)));
         });
     }
 
@@ -508,7 +508,7 @@ impl World {
         {
             self.log(|| "person: corrects the spec that etcd does not start with".into());
             self.server.edit_cluster(|c| {
-                (c.view.blueprint, c.view.rolls) = (blueprint_of("t"), true);
+                (c.view.blueprint.pod, c.view.rolls) = ("t".into(), true);
             });
             return true;
         }

@@ -23,14 +23,27 @@ pub(crate) enum Flaw {
     Crashes,
     NoImage,
     NoNode,
+    /// Admission refuses the Pod, as for an exceeded ResourceQuota.
+    NotAdmitted,
+    /// The kubelet cannot set up the Pod, and says so only in Events.
+    NoSandbox,
     /// It rejects every peer that dials it, as when DNS does not know their SANs.
     RefusesPeers,
     /// The limit suffices for a start, but not for the clients.
     TooLittleMemory,
 }
 
+/// A fault of one member, whatever its spec.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Breakdown {
+    VolumeDoesNotAttach,
+    DamagedData,
+}
+
 pub(crate) const NO_IMAGE: &str = "no image";
 pub(crate) const NO_NODE: &str = "no node";
+pub(crate) const NOT_ADMITTED: &str = "not admitted";
+pub(crate) const NO_SANDBOX: &str = "no sandbox";
 pub(crate) const REFUSES_PEERS: &str = "refuses peers";
 /// Followed by the limit. Any other setting has the limit [`USUAL_MEMORY`].
 pub(crate) const MEMORY: &str = "memory ";
@@ -45,6 +58,8 @@ pub(crate) struct Load {
     /// The memory that etcd needs for its clients.
     pub(crate) memory: u64,
     pub(crate) links: Links,
+    /// A member that no spec can start.
+    pub(crate) broken: Option<(M, Breakdown)>,
     /// Whether any fault may happen. Otherwise only those do that leave the cluster its writes.
     pub(crate) outages: bool,
     /// The spec and the target before the first edit. None once something has happened that cannot be undone.
@@ -62,6 +77,8 @@ impl World {
             CRASHES => Some(Flaw::Crashes),
             NO_IMAGE => Some(Flaw::NoImage),
             NO_NODE => Some(Flaw::NoNode),
+            NOT_ADMITTED => Some(Flaw::NotAdmitted),
+            NO_SANDBOX => Some(Flaw::NoSandbox),
             REFUSES_PEERS => Some(Flaw::RefusesPeers),
             _ => (limit < self.load.as_ref()?.memory).then_some(Flaw::TooLittleMemory),
         }
@@ -73,9 +90,12 @@ impl World {
 
     /// Keeps a Pod from starting. Returns whether that is news, or None if the Pod may start.
     pub(crate) fn hold_pod(&mut self, pod: &PodObj) -> Option<bool> {
-        self.load.as_ref()?;
+        if self.load.as_ref()?.broken == Some((pod.m, Breakdown::VolumeDoesNotAttach)) {
+            return Some(false);
+        }
         let trouble = match self.flaw(&pod.made_from) {
             Some(Flaw::NoNode) => PodFailure::Unschedulable("Insufficient cpu".into()),
+            Some(Flaw::NoSandbox) => return Some(false),
             Some(Flaw::NoImage) if pod.view.ip.is_some() => PodFailure::ImagePull("no such image".into()),
             _ => return pod.killed.filter(|at| self.now.since(*at) < UNTIL_RESTARTED).map(|_| false),
         };
@@ -84,6 +104,10 @@ impl World {
             self.server.edit_pod(pod.m, |p| p.view.trouble = Some(trouble));
         }
         Some(news)
+    }
+
+    pub(crate) fn is_damaged(&self, m: M) -> bool {
+        self.load.as_ref().is_some_and(|load| load.broken == Some((m, Breakdown::DamagedData)))
     }
 
     /// The kernel kills the members whose limit is too low.
@@ -154,6 +178,8 @@ impl World {
         let fills = |p: &&Process| {
             let has = &self.server.pod(p.m).unwrap().made_from;
             let volume = self.server.pvc(p.m).map_or(has.size, |pvc| pvc.view.capacity).unwrap();
+            // A Pod may get the settings for a larger volume just before that has grown.
+            let volume = volume.max(self.server.target().and_then(|target| target.size).unwrap());
             let entries = has.snapshot_count.unwrap_or(disk::SNAPSHOT_COUNT) * has.max_request;
             // The status warns of a quota that the volume does not hold, and of a count that cannot fall while a voter is away.
             let is_held = has.max_request > 2 * MIB && has.snapshot_count == Some(170);

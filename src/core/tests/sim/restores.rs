@@ -217,7 +217,8 @@ impl World {
                 self.etcd.volumes[volume] = Some(data);
             }
             self.restores.iter_mut().for_each(|restores| restores.filled.extend([m]));
-            self.server.edit_pod(m, |p| (p.view.restore, p.view.ended) = (Some(Restore::Done), true));
+            self.server
+                .edit_pod(m, |p| (p.view.restore, p.view.ended) = (Some(Restore::Done(Some(1))), true));
         }
         true
     }

@@ -66,8 +66,11 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         if seed % 7 == 3 {
             w.server.with_certificates();
         }
+        if seed.is_multiple_of(4) {
+            w.server.with_real_sizes();
+        }
         if seed.is_multiple_of(3) {
-            w.server.edit_cluster(|c| c.view.from_snapshot = true);
+            w.server.edit_cluster(|c| (c.view.from_snapshot, c.view.restores) = (true, true));
         } else {
             fair(&mut w);
         }

@@ -179,7 +179,7 @@ pub(crate) fn member(decision: &MemberDecision) -> String {
         MemberAction::ClearPermit => "is back, and its permit to restart ends".into(),
         MemberAction::GrowPvc { .. } => "asks for a larger volume".into(),
         MemberAction::DeletePvc { .. } => "deletes its PVC: etcd has let go of it".into(),
-        MemberAction::RecordRestore => "records that its data is restored".into(),
+        MemberAction::RecordRestore { .. } => "records that its data is restored".into(),
         MemberAction::Release => "takes off its finalizer".into(),
         MemberAction::RepairMetadata(Owned::Pod) => "puts labels of its Pod right".into(),
         MemberAction::RepairMetadata(_) => "puts labels of its PVC right".into(),

@@ -13,6 +13,7 @@ use etcd_operator_core::{
     guard::{Call, Change},
     ids::Uid,
     time::{Time, timeouts},
+    version::EtcdVersion,
     view::PodFailure,
 };
 
@@ -231,6 +232,8 @@ impl World {
         let mut probe = self.etcd.probe(p, self.now);
         if let Probe::Answered { status, .. } = &mut probe {
             status.version = self.version_of(p.m);
+            status.storage_version =
+                self.load.as_ref().map(|load| EtcdVersion::new(3, load.cluster_version, 0));
         }
         probe
     }
@@ -259,6 +262,7 @@ impl World {
         }
         if done {
             self.after_write(call);
+            self.check_rollback(cluster.as_deref());
             self.note_recovery(recovery);
             self.check_restore(call, cluster.as_deref());
         }
@@ -436,6 +440,9 @@ impl World {
         }
         if pod.view.deleting {
             self.kill(&pod.view.uid);
+            if self.load.is_some() && self.chance.percent(50) {
+                return true;
+            }
             self.log(|| format!("kubelet: Pod m{m} is gone"));
             self.server.pods.retain(|p| p.m != m);
             return true;
@@ -519,6 +526,8 @@ impl World {
         let cursed = self.server.pvcs.iter().any(|v| v.view.uid == *mounted && v.cursed);
         let boot = if cursed || pod.made_from.pod == CRASHES {
             Boot::Exits(ENDED)
+        } else if self.is_damaged(m) {
+            Boot::Exits("walpb: crc mismatch")
         } else if !had_data && self.cannot_join(&pod.view.uid) {
             Boot::Exits("cannot fetch cluster info from peer urls")
         } else if pod.view.rewrites {

@@ -106,9 +106,12 @@ impl Server {
                 self.insert_member(member);
                 true
             }
-            ApiCall::RecordRestore { m, rv } => {
-                self.guarded(*m, *rv, |s| s.edit_member(*m, |o| (o.view.restores, o.source) = (false, None)))
-            }
+            ApiCall::RecordRestore { m, rv, quota } => self.guarded(*m, *rv, |s| {
+                s.edit_member(*m, |o| {
+                    (o.view.restores, o.source) = (false, None);
+                    o.view.blueprint.quota = quota.unwrap_or(o.view.blueprint.quota);
+                })
+            }),
             ApiCall::Adopt { m, rv } => self.adopt(*m, *rv, now),
             ApiCall::RemoveVoterLabel { m, rv } => {
                 let right = self.pod(*m).is_some_and(|o| o.rv == *rv);

@@ -46,8 +46,13 @@ pub(crate) fn blueprint(s: &ClusterSituation) -> (Blueprint, Derived) {
 /// The seed of an unformed cluster, if the spec has changed since the seed was created. The old target stays recorded until
 /// the seed is being deleted (see [`crate::status`]), so a restarted operator notices the change too.
 pub(crate) fn outdated_seed(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let changed = !s.is_formed() && !s.target()?.equals_without_tls(&blueprint(s).0);
-    s.members.iter().find(|m| changed && m.member.stays() && !m.member.had_data())
+    let (target, wanted) = (s.target().filter(|_| !s.is_formed())?, blueprint(s).0);
+    // A restored seed gets its quota before the target does.
+    let is_outdated = |m: &MemberFacts| {
+        let quota = budget::of_restored(s, m).unwrap_or(target.quota);
+        !Blueprint { quota, ..target.clone() }.equals_without_tls(&wanted)
+    };
+    s.staying().find(|m| is_outdated(m) && !m.member.had_data())
 }
 
 /// A second seed of an unformed cluster. A create from a previous operator process may land after this process has created

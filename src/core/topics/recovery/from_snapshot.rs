@@ -9,6 +9,7 @@ use crate::{
         Time,
         timeouts::{HELPER_SLOW, HELPER_START},
     },
+    topics::rollout::budget::is_near,
     view::{PodFailure, PodView, Restore},
 };
 
@@ -22,7 +23,10 @@ pub(crate) fn fill(s: &MemberSituation) -> Option<MemberDecision> {
             Some(MemberDecision::Act(delete_pod(pod, why)))
         }
         Restore::Waiting | Restore::Running => Some(wait(Reason::Restoring)),
-        Restore::Done => s.facts.member.restores.then_some(MemberDecision::Act(MemberAction::RecordRestore)),
+        Restore::Done(bytes) => {
+            let quota = s.restore_quota.filter(|quota| bytes.is_some_and(|bytes| !is_near(bytes, *quota)));
+            s.facts.member.restores.then_some(MemberDecision::Act(MemberAction::RecordRestore { quota }))
+        }
     }
 }
 

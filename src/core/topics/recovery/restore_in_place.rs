@@ -19,7 +19,7 @@ use crate::{
         membership::teardown,
         recovery::{from_snapshot, quorum_loss::FENCING},
         resources::{pod, storage},
-        rollout::drift,
+        rollout::{budget, drift},
     },
     view::{InPlaceRequest, PodFailure, Presence, SnapshotState},
 };
@@ -153,7 +153,8 @@ fn matches_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.target().is_some_and(|target| {
         let spec = s.cluster.blueprint.clone();
         let snapshot_count = spec.snapshot_count.or(m.member.blueprint.snapshot_count);
-        !drift::differs(s, &Blueprint { tls: target.tls.clone(), snapshot_count, ..spec }, m)
+        let quota = budget::of_restored(s, m).unwrap_or(spec.quota);
+        !drift::differs(s, &Blueprint { tls: target.tls.clone(), snapshot_count, quota, ..spec }, m)
     })
 }
 

@@ -69,7 +69,10 @@ fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
     if s.members.iter().any(|m| m.defragmenting) {
         return Some("a member is being defragmented");
     }
-    (!health::broken_links(s).is_empty()).then_some("a link between voters is broken")
+    health::broken_links(s)
+        .iter()
+        .any(|link| health::has_both_ends(s, link))
+        .then_some("a link between voters is broken")
 }
 
 /// Whether this member's Pod may get the voter label: `minAvailable` must be a quorum of the voters including this one. A

@@ -45,10 +45,26 @@ pub(crate) fn of_new_cluster(s: &ClusterSituation) -> Derived {
     if s.target().is_some() && had.snapshot_count.is_none() {
         return had;
     }
-    // The size of a snapshot is not known before it is restored.
-    let quota = quota_for(spec.size, spec.wal).filter(|quota| *quota < DEFAULT_QUOTA && !s.cluster.restores);
+    let quota = if s.cluster.restores {
+        s.staying().find_map(|seed| of_restored(s, seed))
+    } else {
+        quota_for(spec.size, spec.wal).filter(|quota| *quota < DEFAULT_QUOTA)
+    };
     let with_quota = Blueprint { quota: asked_quota(s, quota), ..spec.clone() };
     Derived { quota, snapshot_count: snapshot_count_for(&with_quota) }
+}
+
+/// The derived quota for the volume onto which a snapshot is restored. The member gets it once the data is known to fit. None
+/// in a cluster that derives nothing.
+pub(crate) fn for_restore(s: &ClusterSituation, m: &MemberFacts) -> Option<u64> {
+    let derives = s.cluster.recorded.derived != Derived::default() && !s.cluster.has_quota;
+    quota_for(m.member.blueprint.size, m.member.blueprint.wal)
+        .filter(|quota| derives && *quota < DEFAULT_QUOTA)
+}
+
+/// The derived quota, if the member has got it for its restored data.
+pub(crate) fn of_restored(s: &ClusterSituation, m: &MemberFacts) -> Option<u64> {
+    for_restore(s, m).filter(|quota| *quota == m.member.blueprint.quota)
 }
 
 /// The derived settings of a cluster that adopts its members. It takes their largest quota, because a database may have grown

@@ -2,8 +2,6 @@
 //!
 //! The guard judges each restart of a working member once more, on a fresh member list.
 
-use std::time::Duration;
-
 use super::{
     downgrade, log_padding,
     step::{
@@ -13,20 +11,12 @@ use super::{
     },
 };
 use crate::{
-    evidence::canary,
+    evidence::{canary, trial::Trial},
     health::{self, is_on_trial},
-    lost::lost_volume,
     reason::Reason,
-    running::{
-        STUCK, fails, has_settings, is_stuck, is_up_to_date, quorum_is_up, stalled_for, time_to_load, up_with,
-    },
+    running::{fails, has_settings, is_up_to_date, quorum_is_up, up_with},
     situation::{ClusterSituation, MemberFacts},
-    termination_message::{Cause, cause},
-    view::PodFailure,
 };
-
-/// The Pod of a member that is down terminates faster than this, unless its node is down too.
-const TERMINATION: Duration = Duration::from_secs(10);
 
 type Check = fn(&ClusterSituation, &Step<'_>) -> Option<String>;
 
@@ -105,30 +95,8 @@ pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
     s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && !is_away(s, m))
 }
 
-/// Whether the member is down for a cause that says nothing about the target, such as a lost node.
 fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let good = s.cluster.recorded.last_good.as_deref();
-    let failed_before = good.is_none_or(|good| good.failing.contains(&m.member.name));
-    let absent = match m.pod.present() {
-        Some(pod) if pod.deleting => {
-            is_stuck(s, m) || m.stranded.is_some_and(|since| s.now.since(since) >= TERMINATION)
-        }
-        // The Pod is about to be replaced.
-        _ if !is_up_to_date(m) => m.receiving,
-        _ if m.trouble().is_some() => failed_before && !fails_by_spec(m),
-        Some(pod) if !pod.started => stalled_for(s, m) >= STUCK + time_to_load(s),
-        _ => m.receiving || (is_stuck(s, m) && (failed_before || !health::has_left_good(s, m))),
-    };
-    lost_volume(m).is_some() || (!m.probe.serves() && absent)
-}
-
-/// Whether the Pod fails in a way that any Pod with the same spec probably would.
-fn fails_by_spec(m: &MemberFacts) -> bool {
-    match m.trouble() {
-        Some(PodFailure::ImagePull(_) | PodFailure::CannotStart(_)) => true,
-        Some(PodFailure::CrashLooping(message)) => cause(message) == Cause::Configuration,
-        _ => false,
-    }
+    Trial::of_target(s, m) == Trial::Away
 }
 
 /// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
@@ -168,19 +136,20 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     }
     // The guard grants no restart while this member is down, nor before the cluster has grown.
     let is_blocked = |other: &MemberFacts| {
-        !is_up_to_date(other) && other.probe.serves() && (fails(s, m) || s.grows_first())
+        !is_up_to_date(other) && other.probe.status().is_some() && (fails(s, m) || s.grows_first())
     };
     let has_it =
         |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
     // A new member joins only with a quorum.
     let can_start = |other: &MemberFacts| s.is_voter(other) || s.has_quorum();
-    let mut trials = others(s, step)
-        .filter(|other| has_it(other) && can_start(other) && !is_away(s, other) && !is_blocked(other));
-    // Two members that fail in different ways say nothing about each other.
-    let may_come_back = matches!(m.trouble(), None | Some(PodFailure::Unschedulable(_)));
-    let is_hopeless = is_stuck(s, m) || m.refused.is_some() || m.trouble() == Some(&PodFailure::OutOfMemory);
-    let has_failed = |other: &MemberFacts| fails(s, other) && !(fails_by_spec(other) && may_come_back);
-    if let Some(other) = trials.find(|other| step.changes_spec() && !(is_hopeless && has_failed(other))) {
+    let is_awaited = |other: &&MemberFacts| match Trial::of_target(s, other) {
+        Trial::Open => can_start(other) && !is_blocked(other),
+        Trial::Away => false,
+        // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
+        Trial::Failed(_) => !Trial::of(s, m).is_failed(),
+    };
+    if let Some(other) = others(s, step).filter(|other| step.changes_spec() && has_it(other)).find(is_awaited)
+    {
         return Some(format!("the spec has not worked on member {} yet", other.member.name));
     }
     let is_needed = s.is_voter(m) && !s.has_quorum() && !fails(s, m);

@@ -11,6 +11,7 @@
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
     etcd::Downgrade,
+    running::{fails, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::Drift,
     version::EtcdVersion,
@@ -30,6 +31,15 @@ fn ran(m: &MemberFacts) -> Option<EtcdVersion> {
     reported.or(m.member.recorded.version).map(EtcdVersion::minor_release)
 }
 
+/// The newest minor that a member may have run. Unless it fails, a new Pod starts the version of its spec at any moment.
+pub(super) fn may_run(s: &ClusterSituation, m: &MemberFacts) -> Option<EtcdVersion> {
+    let starts = match m.pod.present().filter(|pod| !pod.deleting) {
+        Some(pod) => is_up_to_date(m) && (pod.ready || !fails(s, m)),
+        None => !m.member.dormant && !fails(s, m),
+    };
+    ran(m).max(m.member.blueprint.version.map(EtcdVersion::minor_release).filter(|_| starts))
+}
+
 fn storage(m: &MemberFacts) -> Option<EtcdVersion> {
     m.probe.status()?.storage_version
 }
@@ -45,12 +55,12 @@ fn listed(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
 /// The target's minor, while that minor cannot start in this cluster yet.
 fn pending(s: &ClusterSituation) -> Option<EtcdVersion> {
     let to = target(&s.cluster)?;
-    if !s.members.iter().any(|m| ran(m) > Some(to) && s.is_listed(m)) {
+    if !listed(s).any(|m| may_run(s, m) > Some(to)) {
         return None;
     }
     // A member on the older minor keeps the cluster version low, as in the middle of an upgrade.
-    let mixed =
-        listed(s).any(|m| ran(m).is_some_and(|ran| ran <= to)) && listed(s).all(|m| storage(m) <= Some(to));
+    let is_older = |m: &MemberFacts| ran(m).is_some() && may_run(s, m) <= Some(to);
+    let mixed = listed(s).any(is_older) && listed(s).all(|m| storage(m) <= Some(to));
     let migrated = listed(s).all(|m| enabled(m) == Some(to) && storage(m) == Some(to));
     (!mixed && !migrated).then_some(to)
 }

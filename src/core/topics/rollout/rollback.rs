@@ -4,42 +4,35 @@
 //! new ones first, the recorded settings are the target again, until the user edits the spec. Sizes, labels and the quota are
 //! not taken back: no member fails because of them, and the data may need them by now.
 
-use std::time::Duration;
-
 use super::{drift, plan};
 use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    health::{self, directions, is_on_trial},
-    ids::MemberName,
-    lost::lost_volume,
+    evidence::trial::Trial,
+    health::{self, Direction, directions, is_on_trial},
     reason::Reason,
     record::{LastGood, Rollback},
-    running::{STUCK, fails, is_stuck, is_up_to_date, quorum_is_up, stalled_for, time_to_load},
+    running::{STUCK, is_stuck, is_up, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
-    spec::Blueprint,
-    termination_message::{Cause, cause},
+    spec::{Blueprint, Drift},
     view::PodFailure,
 };
 
-/// How long a Pod may wait for a node or a sandbox while the cluster takes writes. An autoscaler needs minutes to add one.
-const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// What the next status records beside the target `next`.
-pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<Box<LastGood>> {
+/// What the next status records beside the target `next` and the mode `drift`.
+pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<Box<LastGood>> {
     let target = s.target().filter(|_| s.is_formed() && s.cluster.rolls)?;
-    let mut good = match s.cluster.recorded.last_good.clone() {
-        Some(good) => good,
-        None => Box::new(LastGood { blueprint: target.clone(), failing: Vec::new(), rollback: None }),
+    let recorded = s.cluster.recorded.last_good.clone();
+    let is_new = recorded.is_none();
+    let begin = |had: &Blueprint| {
+        Box::new(LastGood {
+            broken_links: s.cluster.recorded.broken_links.clone(),
+            ..LastGood::of(had.clone())
+        })
     };
+    let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     let has_good = |m: &MemberFacts| !good.blueprint.differs_reversibly(&m.member.blueprint);
-    let not_begun = s.staying().all(has_good);
-    let is_new = s.cluster.recorded.last_good.is_none();
-    if is_new && !(target.differs_reversibly(next) && not_begun) {
-        return None;
-    }
-    if not_begun && s.rollback().is_none() && are_apart(s) {
+    if s.staying().all(has_good) && s.rollback().is_none() && finds_no_leader(s) {
         return None;
     }
     // A rollback may have had to keep the version.
@@ -49,95 +42,76 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint) -> Option<Box<LastG
         let before = good.failing.contains(&m.member.name) && !m.probe.serves();
         before || ((has_good(m) || is_back(m)) && fails_anyway(s, m))
     };
-    good.failing = s.staying().filter(failing).map(|m| m.member.name.clone()).collect();
+    (good.failing, good.broken_links) = (
+        s.staying().filter(failing).map(|m| m.member.name.clone()).collect(),
+        health::broken_anyway(s, &good),
+    );
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since.
     let failed = || failure(s, &good).filter(|_| !target.differs_reversibly(next));
-    // Once the member has served again, a later failure does not clear the spec.
-    let has_not_served = |name: &MemberName| s.member(name).is_some_and(|m| m.member.permit.is_some());
-    let is_cleared =
-        |rollback: &Rollback| good.failing.contains(&rollback.member) && has_not_served(&rollback.member);
-    good.rollback = stands.or_else(failed).filter(|rollback| !is_cleared(rollback));
+    good.rollback = stands.or_else(failed).filter(|rollback| !is_cleared(s, &good, rollback));
     let is_over =
         !is_new && s.rollback().is_none() && next == target && drift::is_over(s) && unproved(s).is_none();
     (!is_over || good.rollback.is_some()).then_some(good)
 }
 
-/// Whether members that run do not reach each other. Then the rollout may be the cure, and the settings before it are not good.
-fn are_apart(s: &ClusterSituation) -> bool {
+/// The settings that members leave for `next`. After a takeover they may never have had the recorded target.
+fn before_edit<'a>(s: &'a ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<&'a Blueprint> {
+    if (s.cluster.recorded.drift, drift) == (Some(Drift::Accepted), Some(Drift::Rolled)) {
+        let work = s.staying().filter(|m| m.probe.serves() || m.pod.present().is_some_and(|pod| pod.ready));
+        return work.map(|m| &m.member.blueprint).find(|has| has.differs_reversibly(next));
+    }
+    let is_settled =
+        |target: &Blueprint| s.staying().all(|m| !target.differs_reversibly(&m.member.blueprint));
+    s.target().filter(|target| target.differs_reversibly(next) && is_settled(target))
+}
+
+/// Whether enough members run for a quorum, and have none. Their settings are no good ones, and the rollout may be the cure.
+fn finds_no_leader(s: &ClusterSituation) -> bool {
     let runs_unready = |m: &&MemberFacts| {
-        let unready = m.pod.present().is_some_and(|pod| pod.started && !pod.ready && pod.trouble.is_none());
+        let unready = is_up(m) && m.pod.present().is_some_and(|pod| !pod.ready);
         // After a restart, etcd answers nobody until it has reached a leader.
         unready && m.probe.status().is_none_or(|status| status.leader.is_none())
     };
-    directions(s).any(|link| link.stays_down())
-        || s.voters().filter(runs_unready).count() >= quorum(s.voters().count())
+    s.voters().filter(runs_unready).count() >= quorum(s.voters().count())
 }
 
-/// Whether a member fails although it has the last good settings.
+/// Whether a member fails although it has the last good settings. One that waits for a node gets the target at once, so there
+/// is no time to see whether it would have found one. After a rollback, the failure may still be that of the failed spec.
 fn fails_anyway(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let lasts = match m.trouble().filter(|_| is_up_to_date(m)) {
-        Some(PodFailure::OutOfMemory) => true,
-        // A Pod that a rollback has just created may still find a node.
-        Some(PodFailure::Unschedulable(_)) => s.rollback().is_none() || is_stuck(s, m),
-        Some(_) => is_stuck(s, m),
-        // After a rollback, the refusal may still be that of the failed spec.
-        None => m.pod.present().is_none() && s.rollback().is_none() && fails(s, m),
-    };
-    lasts || m.stranded.is_some_and(|since| s.now.since(since) >= STUCK)
+    let lacks_node = matches!(m.trouble(), Some(PodFailure::Unschedulable(_))) && is_up_to_date(m);
+    let is_stranded = m.stranded.is_some_and(|since| s.now.since(since) >= STUCK);
+    let fails = lacks_node || Trial::of(s, m).is_failed() || is_stranded;
+    fails && (s.rollback().is_none() || is_stuck(s, m))
+}
+
+/// Whether the spec was blamed wrongly: the member has not served since, and fails with the last good settings in the same way.
+/// While no write is taken, any way counts, because the spec may be the cure of the others.
+fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
+    let differs = |m: &MemberFacts| matches!(Trial::of(s, m), Trial::Failed(why) if why != rollback.why);
+    let member = s.member(&rollback.member).filter(|m| good.failing.contains(&m.member.name));
+    member.is_some_and(|m| m.member.permit.is_some() && !(s.takes_writes() && differs(m)))
 }
 
 /// The first member that has failed with the target.
 fn failure(s: &ClusterSituation, good: &LastGood) -> Option<Rollback> {
     let target = s.target().filter(|_| is_on_trial(s))?;
     let tries = |m: &&MemberFacts| {
-        !target.differs_reversibly(&m.member.blueprint)
-            && !good.failing.contains(&m.member.name)
-            && lost_volume(m).is_none()
+        !target.differs_reversibly(&m.member.blueprint) && !good.failing.contains(&m.member.name)
     };
-    let (m, why) = s.staying().filter(tries).find_map(|m| Some((m, how_it_failed(s, m)?)))?;
+    let breaks = |m: &MemberFacts| {
+        let mut links = directions(s).filter(|link| link.touches(m) && link.stays_down());
+        links
+            .find(|link| !link.has_third_end(s) && !link.is_in(&good.broken_links))
+            .map(|link| link.message())
+    };
+    let (m, why) = s.staying().filter(tries).find_map(|m| match Trial::of(s, m) {
+        Trial::Failed(why) => Some((m, why)),
+        Trial::Open => Some((m, breaks(m)?)),
+        Trial::Away => None,
+    })?;
     let (generation, restart) = (s.cluster.generation, s.cluster.restart.clone());
     Some(Rollback { generation, restart, member: m.member.name.clone(), why })
-}
-
-fn how_it_failed(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
-    let Some(pod) = m.pod.present() else {
-        let rejected = (m.failed_pods.pods > 3).then(|| "its node rejects the Pod".to_owned());
-        return m.refused.clone().or(rejected);
-    };
-    if pod.deleting || !is_up_to_date(m) {
-        return None;
-    }
-    let takes_writes = s.has_quorum() && !s.has_alarm("NOSPACE");
-    let is_overdue = stalled_for(s, m) >= if takes_writes { SCHEDULING_TIMEOUT } else { STUCK };
-    let Some(trouble) = &pod.trouble else {
-        if pod.ip.is_none() && !pod.started && m.member.permit.is_some() {
-            return is_overdue
-                .then(|| "its node does not set up the Pod, as the Pod's Events explain".to_owned());
-        }
-        let link = directions(s).find(|link| link.touches(m) && link.stays_down() && !link.has_third_end(s));
-        // It cannot serve while the quorum lacks other members too.
-        let could_serve = s.has_quorum() || quorum_is_up(s);
-        let hangs = m.member.permit.is_some()
-            && pod.started
-            && !pod.ready
-            && stalled_for(s, m) >= STUCK + time_to_load(s);
-        let hangs =
-            (hangs && could_serve && s.is_voter(m)).then(|| "etcd runs, but does not serve".to_owned());
-        return link.map(|link| link.message()).or(hangs);
-    };
-    let is_final = match trouble {
-        PodFailure::OutOfMemory => true,
-        PodFailure::CrashLooping(message) => match cause(message) {
-            Cause::Configuration => true,
-            // One crash may be an accident.
-            Cause::Unknown => pod.restarts > 1 || is_stuck(s, m),
-            Cause::EmptyDataDirectory | Cause::Damaged | Cause::Inconsistent => false,
-        },
-        PodFailure::Unschedulable(_) => is_overdue,
-        _ => is_stuck(s, m),
-    };
-    is_final.then(|| trouble.message().to_owned())
 }
 
 /// Why the rollout is not finished although every member has the target.
@@ -149,11 +123,11 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
 /// as after a restart. And a restart may be what mends a broken link.
 pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_unproved = |m: &MemberFacts| {
-        let unhealthy = || {
-            health::unhealthy_without(s, m, |link| !link.from.member.stays() || !link.to.member.stays())
-                .is_some()
+        let is_beside = |link: &Direction<'_>| {
+            !link.from.member.stays() || !link.to.member.stays() || link.has_third_end(s)
         };
-        m.member.stays() && health::has_left_good(s, m) && m.probe.serves() && unhealthy()
+        let tries = health::has_left_good(s, m) && !health::has_third_spec(s, m);
+        m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, is_beside).is_some()
     };
     let waits = is_on_trial(s) && s.voters().any(is_unproved);
     let mends = !s.cluster.recorded.broken_links.is_empty();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
+    ids::MemberName,
     reason::Reason,
     running::{all_serve, fails, is_stuck, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
@@ -36,8 +37,8 @@ fn running(m: &MemberFacts) -> Option<EtcdVersion> {
 /// Gives `next` its version. Returns why that differs from the spec.
 pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
     let recorded = s.target()?.version;
-    if let Some((good, _)) = s.rollback() {
-        next.version = if can_go_back(s, good) { good.version } else { recorded };
+    if let Some((good, rollback)) = s.rollback() {
+        next.version = if can_go_back(s, good, &rollback.member) { good.version } else { recorded };
         return None;
     }
     let (version, why) = match (refused(s), awaits_voters(s)) {
@@ -50,7 +51,7 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
 }
 
 /// Whether the minor of `good` can still start. etcd raises its cluster version once every member has run the newer minor.
-fn can_go_back(s: &ClusterSituation, good: &Blueprint) -> bool {
+fn can_go_back(s: &ClusterSituation, good: &Blueprint, failed: &MemberName) -> bool {
     let is_good = |version: Option<EtcdVersion>| {
         version.map(EtcdVersion::minor_release) == good.version.map(EtcdVersion::minor_release)
     };
@@ -60,7 +61,13 @@ fn can_go_back(s: &ClusterSituation, good: &Blueprint) -> bool {
             && pod.restarts == 0
             && pod.trouble.as_ref().is_some_and(PodFailure::precedes_start)
     };
-    let starts_no_pod = |m: &MemberFacts| m.pod.present().map_or_else(|| fails(s, m), never_ran);
+    // After a further edit, the member may have run the newer minor in an earlier Pod.
+    let is_first_try = |m: &MemberFacts| {
+        m.member.name == *failed
+            && m.member.permit.as_ref().is_some_and(|p| p.reason == Reason::VersionDiffers)
+    };
+    let starts_no_pod =
+        |m: &MemberFacts| is_first_try(m) && m.pod.present().map_or_else(|| fails(s, m), never_ran);
     let holds_it_down =
         |m: &MemberFacts| is_good(running(m)) && (is_good(m.member.blueprint.version) || starts_no_pod(m));
     s.voters().any(holds_it_down)
@@ -105,18 +112,22 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
     let all: Vec<(&MemberFacts, EtcdVersion)> = members.filter_map(|m| Some((m, running(m)?))).collect();
     let oldest = all.iter().map(|(_, version)| *version).min()?;
     let (has, wants) = ((oldest.major, oldest.minor), (wanted.major, wanted.minor));
+    // The last member that starts a newer minor raises the cluster version before it has answered.
+    let is_raised = all.iter().all(|(m, _)| downgrade::may_run(s, m) > Some(wanted.minor_release()));
     let message = if has.0 != wants.0 || wants.1 > has.1 + 1 {
         format!(
             "etcd {oldest} cannot be upgraded to {wanted}: etcd moves one minor at a time. Set version to a {}.{} release first",
             has.0,
             has.1 + 1
         )
-    } else if wants < has {
+    } else if wants < has || is_raised {
         let configured = all.iter().filter_map(|(m, _)| m.member.blueprint.version);
         let newest = all.iter().map(|(_, version)| *version).chain(configured).max()?;
         downgrade_refused(s, newest, wanted)?
     } else if wants > has {
-        upgrade_refused(&all, wanted).or_else(|| log_too_long(&all, wanted))?
+        let has_begun = all.iter().any(|(_, version)| version.minor == wanted.minor);
+        upgrade_refused(&all, wanted, has_begun)
+            .or_else(|| log_too_long(&all, wanted).filter(|_| !has_begun))?
     } else {
         return None;
     };
@@ -140,7 +151,11 @@ fn downgrade_refused(s: &ClusterSituation, newest: EtcdVersion, wanted: EtcdVers
     downgrade::unconfirmed(&s.cluster, newest, wanted)
 }
 
-fn upgrade_refused(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> Option<String> {
+fn upgrade_refused(
+    all: &[(&MemberFacts, EtcdVersion)],
+    wanted: EtcdVersion,
+    has_begun: bool,
+) -> Option<String> {
     let (m, oldest) = all.iter().min_by_key(|(_, version)| *version)?;
     let (name, least) = (&m.member.name, min_patch(*oldest)?);
     if *oldest < SAFE_FOR_3_6 {
@@ -149,7 +164,6 @@ fn upgrade_refused(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> 
         ));
     }
     // An upgrade that began under older rules can be corrected and finished.
-    let has_begun = all.iter().any(|(_, version)| version.minor == wanted.minor);
     (!has_begun).then(|| {
         format!(
             "member {name} runs etcd {oldest}. etcd supports an upgrade to 3.{} only from {least} or newer. Set version to {least} or a newer 3.{} first",
@@ -161,8 +175,7 @@ fn upgrade_refused(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> 
 /// Padding has a limit, so that no spec makes the operator write without end.
 fn log_too_long(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> Option<String> {
     let count = all.iter().filter_map(|(m, _)| m.member.blueprint.snapshot_count).max()?;
-    let has_begun = all.iter().any(|(_, version)| version.minor == wanted.minor);
-    (count > SNAPSHOT_COUNT_3_5 && !has_begun).then(|| {
+    (count > SNAPSHOT_COUNT_3_5).then(|| {
         format!(
             "members have a snapshotCount of {count}, and etcd {wanted} can crash on the older entries of so long a log. Set options.snapshotCount to {SNAPSHOT_COUNT_3_5} or less. The upgrade begins when all members have that"
         )

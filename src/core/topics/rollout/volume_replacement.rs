@@ -6,12 +6,11 @@
 //! The cluster gets one extra member, the successor, and an old member is deleted once the successor votes.
 //! The deletion comes last because it cannot be undone: a StorageClass that never binds costs only the successor.
 
-use std::time::Duration;
-
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
     condition::ReasonMessage,
     disk::{self, MIB},
+    evidence::trial::SCHEDULING_TIMEOUT,
     evidence::volume_drift::{is_to_be_replaced, needs_another_volume, needs_larger_tmpfs},
     reason::Reason,
     record::VolumeReplacement,
@@ -21,9 +20,6 @@ use crate::{
     topics::rollout::{drift, plan},
     view::{PodFailure, PodView, Presence},
 };
-
-/// A successor that is unscheduled after this long no longer blocks restarts. Provisioning a volume takes seconds.
-const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The voters that would have to be replaced.
 fn affected<'a>(s: &'a ClusterSituation, wanted: &'a Blueprint) -> impl Iterator<Item = &'a MemberFacts> {

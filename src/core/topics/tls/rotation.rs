@@ -49,8 +49,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// Writes a renewed certificate into a copy. This restarts no member and changes no trusted CA.
 pub(crate) fn renew(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let ports = if s.cluster.paused { &[] } else { Port::ALL.as_slice() };
-    ports.iter().find_map(|port| unless_held(s, ClusterAction::PutCertificates(renewal(s, *port)?)))
+    Port::ALL.iter().find_map(|port| unless_held(s, ClusterAction::PutCertificates(renewal(s, *port)?)))
 }
 
 /// The Secrets that members are to mount. None while there are no usable certificates at all. If new certificates are

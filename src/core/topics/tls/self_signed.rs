@@ -26,13 +26,15 @@ use crate::{
 /// The validity of a CA, as a multiple of the validity of a certificate.
 pub const CA_VALIDITY_FACTOR: u32 = 20;
 
-/// The next certificate or CA to issue. This restarts no member.
+/// The next certificate or CA to issue. This restarts no member. While reconciliation is paused, only certificates are renewed.
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let ports = if s.cluster.paused { &[] } else { Port::ALL.as_slice() };
-    ports.iter().find_map(|port| {
+    Port::ALL.iter().find_map(|port| {
         let view = s.cluster.tls.port(*port)?;
         let Issuer::Operator(signing) = &view.issuer else { return None };
-        let sign = |signature| unless_held(s, ClusterAction::Sign(*port, signature));
+        let sign = |signature| {
+            let is_due = !s.cluster.paused || matches!(signature, IssuanceStep::Certificate(_));
+            unless_held(s, ClusterAction::Sign(*port, signature)).filter(|_| is_due)
+        };
         let may = |signature| may(s, *port, view, signing, signature) && sign(signature).is_some();
         next(signing, s.now, may).and_then(sign)
     })

@@ -562,8 +562,10 @@ fn a_snapshot_is_being_restored_only_while_something_runs() {
     assert_eq!((runs.restore, runs.trouble), (Some(Restore::Running), None));
     // An injected sidecar keeps the Pod running.
     let done = restoring("Running", ended.clone(), ended.clone());
-    assert_eq!((done.restore, done.ended), (Some(Restore::Done), true));
+    assert_eq!((done.restore, done.ended), (Some(Restore::Done(None)), true));
     let failed = restoring("Running", ended.clone(), json!({"terminated": {"exitCode": 1}}));
     assert_eq!((failed.restore, failed.ended), (Some(Restore::Waiting), false));
-    assert_eq!(restoring("Succeeded", ended.clone(), ended).restore, Some(Restore::Done));
+    let message = etcd_operator_core::termination_message::of_restore("a.db is restored", 4_096);
+    let sized = json!({"terminated": {"exitCode": 0, "message": message}});
+    assert_eq!(restoring("Succeeded", ended, sized).restore, Some(Restore::Done(Some(4_096))));
 }

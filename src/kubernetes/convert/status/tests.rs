@@ -402,3 +402,14 @@ fn the_removal_of_mtls_and_its_acknowledgement_outlive_the_operator_process() {
         assert_eq!((read.removal, read.acknowledgement.as_deref()), (removal, Some("today")));
     }
 }
+
+#[test]
+fn a_field_that_an_older_crd_prunes_is_named() {
+    let mut stored = object();
+    stored.status = Some(cluster(&stored, &report(&stored), Time(0)));
+    assert_eq!(pruned(&json!({"leader": "db-x7k2p", "lastGood": null}), &stored), None);
+    let message = pruned(&json!({"leader": "db-x7k2p", "derivedSnapshotCount": 170}), &stored).unwrap();
+    assert!(message.contains("status.derivedSnapshotCount"), "{message}");
+    let message = pruned(&json!({"observed": {"version": "3.6.16", "tls": {}}}), &stored).unwrap();
+    assert!(message.contains("status.observed.tls"), "{message}");
+}

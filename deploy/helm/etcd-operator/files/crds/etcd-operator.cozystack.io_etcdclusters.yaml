@@ -2030,6 +2030,22 @@ spec:
               lastGood:
                 description: The spec that members go back to if the current rollout fails. Absent once all members are healthy with `observed`.
                 properties:
+                  brokenLinks:
+                    description: The links that are broken with this template too. They cause no rollback.
+                    items:
+                      description: A voter that cannot connect to another voter.
+                      properties:
+                        from:
+                          description: The EtcdMember that dials.
+                          type: string
+                        to:
+                          description: The EtcdMember that it does not reach.
+                          type: string
+                      required:
+                      - from
+                      - to
+                      type: object
+                    type: array
                   failingMembers:
                     description: The members that fail with this template too. Their failure causes no rollback.
                     items:

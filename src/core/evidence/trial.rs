@@ -1,0 +1,111 @@
+//! What a member shows about the settings in its spec. The plan and the rollback act on this one verdict.
+
+use std::time::Duration;
+
+use crate::{
+    health::has_left_good,
+    lost::lost_volume,
+    running::{STUCK, is_stuck, is_up_to_date, quorum_is_up, stalled_for, time_to_load},
+    situation::{ClusterSituation, MemberFacts},
+    termination_message::{Cause, cause},
+    view::{PodFailure, PodView},
+};
+
+/// How long a Pod may wait for a node or a sandbox. An autoscaler needs minutes to add a node.
+pub(crate) const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The Pod of a member that is down terminates faster than this, unless its node is down too.
+const TERMINATION: Duration = Duration::from_secs(10);
+
+/// The verdict on one member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Trial {
+    /// It serves, is starting, or has yet to get a Pod with these settings.
+    Open,
+    /// It is down for a cause that says nothing about them, such as a lost node.
+    Away,
+    /// It does not work with them, for this reason.
+    Failed(String),
+}
+
+impl Trial {
+    pub(crate) fn of(s: &ClusterSituation, m: &MemberFacts) -> Self {
+        if lost_volume(m).is_some() || m.trouble().is_some_and(follows_from_data) {
+            return Self::Away;
+        }
+        let Some(pod) = m.pod.present() else {
+            let rejected = || "its node rejects the Pod, as the Pod's Events explain".to_owned();
+            let why = m.refused.clone().or_else(|| (m.failed_pods.pods > 3).then(rejected));
+            return why.map_or(Self::Open, Self::Failed);
+        };
+        let tries = !pod.deleting && is_up_to_date(m);
+        if let Some(why) = failure(s, m, pod).filter(|_| tries) {
+            return Self::Failed(why);
+        }
+        let is_away = if pod.deleting {
+            is_stuck(s, m) || m.stranded.is_some_and(|since| s.now.since(since) >= TERMINATION)
+        } else {
+            m.receiving || (tries && pod.trouble.is_none() && hangs(s, m))
+        };
+        if is_away && !m.probe.serves() { Self::Away } else { Self::Open }
+    }
+
+    /// The verdict on the target. A member that failed before it got the target is away, unless any Pod would fail as its own does.
+    pub(crate) fn of_target(s: &ClusterSituation, m: &MemberFacts) -> Self {
+        let good = s.cluster.recorded.last_good.as_deref();
+        let failed_before = good.is_none_or(|good| good.failing.contains(&m.member.name));
+        let trial = Self::of(s, m);
+        let is_own = m.trouble().map_or(trial.is_failed(), |trouble| !follows_from_spec(trouble));
+        if failed_before && is_own && is_up_to_date(m) && !m.probe.serves() { Self::Away } else { trial }
+    }
+
+    pub(crate) fn is_failed(&self) -> bool {
+        matches!(self, Self::Failed(_))
+    }
+}
+
+fn hangs(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    stalled_for(s, m) >= STUCK + time_to_load(s)
+}
+
+fn follows_from_data(trouble: &PodFailure) -> bool {
+    let PodFailure::CrashLooping(message) = trouble else { return false };
+    matches!(cause(message), Cause::EmptyDataDirectory | Cause::Damaged | Cause::Inconsistent)
+}
+
+fn follows_from_spec(trouble: &PodFailure) -> bool {
+    match trouble {
+        PodFailure::ImagePull(_) | PodFailure::CannotStart(_) => true,
+        PodFailure::CrashLooping(message) => cause(message) == Cause::Configuration,
+        _ => false,
+    }
+}
+
+/// How the Pod has failed, once waiting longer is unlikely to help.
+fn failure(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<String> {
+    let is_overdue = stalled_for(s, m) >= if s.takes_writes() { SCHEDULING_TIMEOUT } else { STUCK };
+    let (is_final, why) = match &pod.trouble {
+        Some(trouble) => {
+            let is_final = match trouble {
+                PodFailure::OutOfMemory => true,
+                PodFailure::Unschedulable(_) => is_overdue,
+                PodFailure::CrashLooping(_) if follows_from_spec(trouble) => true,
+                // One crash may be an accident, and an old Pod may have had several.
+                PodFailure::CrashLooping(_) if pod.restarts > 1 && has_left_good(s, m) => true,
+                _ => is_stuck(s, m),
+            };
+            (is_final, trouble.message())
+        }
+        // Without a restart, a silent Pod may be one on a lost node.
+        None if m.member.permit.is_none() => return None,
+        None if pod.ip.is_none() && !pod.started => {
+            (is_overdue, "its node does not set up the Pod, as the Pod's Events explain")
+        }
+        None => {
+            // It cannot serve while the quorum lacks other members too.
+            let could_serve = s.is_voter(m) && (s.has_quorum() || quorum_is_up(s));
+            (pod.started && !pod.ready && could_serve && hangs(s, m), "etcd runs, but does not serve")
+        }
+    };
+    is_final.then(|| why.to_owned())
+}
