@@ -255,6 +255,7 @@ fn member_of(voters: u64) -> MemberSituation {
         departure: RemovalCheck::Hold(Reason::InProgress),
         removed: false,
         restore_quota: None,
+        spec_unproved: false,
         pdb_covers_label: true,
         restart: RestartMethod::Evict,
         from_snapshot: false,

@@ -73,7 +73,8 @@ fn follows_from_data(trouble: &PodFailure) -> bool {
     matches!(cause(message), Cause::EmptyDataDirectory | Cause::Damaged | Cause::Inconsistent)
 }
 
-fn follows_from_spec(trouble: &PodFailure) -> bool {
+/// Whether any Pod with the same spec would probably fail in this way.
+pub(crate) fn follows_from_spec(trouble: &PodFailure) -> bool {
     match trouble {
         PodFailure::ImagePull(_) | PodFailure::CannotStart(_) => true,
         PodFailure::CrashLooping(message) => cause(message) == Cause::Configuration,

@@ -412,6 +412,8 @@ pub struct MemberSituation {
     pub awaited: bool,
     /// See [`ClusterView::from_snapshot`].
     pub from_snapshot: bool,
+    /// Whether a voter has yet to be healthy with a new spec, which a learner may have too.
+    pub spec_unproved: bool,
     /// The quota that the cluster derives for restored data on this member's volume.
     pub restore_quota: Option<u64>,
     /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the

@@ -382,6 +382,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         recovery: None,
         removed: false,
         restore_quota: None,
+        spec_unproved: false,
         pdb_covers_label: true,
     }
 }

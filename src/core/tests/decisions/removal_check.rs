@@ -1,7 +1,8 @@
 //! Which member may be removed, and in which order.
 
 use etcd_operator_core::{
-    reason::Reason, situation::*, time::Time, topics::membership::removal_check::departure,
+    reason::Reason, record::BrokenLink, situation::*, time::Time,
+    topics::membership::removal_check::departure,
 };
 
 use crate::fixtures::*;
@@ -86,4 +87,12 @@ fn when_all_are_to_leave_each_waits_for_a_replacement() {
     assert_eq!(may_leave(&s, 0), hold(Reason::ReplacementFirst));
     assert_eq!(may_leave(&s, 1), hold(Reason::AnotherMemberFirst));
     assert_eq!(may_leave(&s, 2), hold(Reason::AnotherMemberFirst));
+}
+
+#[test]
+fn beside_a_broken_link_the_leader_leaves_last() {
+    let mut s = cluster(3, vec![leaving(voter(0)), leaving(voter(1)), voter(2), voter(3)]);
+    assert_eq!(may_leave(&s, 0), RemovalCheck::Go);
+    s.cluster.recorded.broken_links = vec![BrokenLink { from: "m1".into(), to: "m2".into() }];
+    assert_eq!([may_leave(&s, 0), may_leave(&s, 1)], [hold(Reason::AnotherMemberFirst), RemovalCheck::Go]);
 }

@@ -1,7 +1,7 @@
 //! A spec that a member fails with is taken back.
 
 use etcd_operator_core::{
-    action::{ClusterDecision, Wait},
+    action::{ClusterDecision, MemberDecision, Wait},
     cluster::decide,
     condition::ConditionStatus,
     etcd::Probe,
@@ -302,6 +302,43 @@ fn a_minor_is_reverted_while_the_restart_of_the_last_member_is_only_permitted() 
 }
 
 #[test]
+fn after_a_takeover_the_last_good_spec_is_that_of_a_quorum_and_no_upgrade() {
+    let mut s = healthy(3);
+    s.cluster.recorded.drift = Some(Drift::Accepted);
+    s.members[0].member.blueprint.version = NEXT_MINOR;
+    let mut most = s.clone();
+    most.members[1].member.blueprint.version = NEXT_MINOR;
+    [&mut s, &mut most].into_iter().for_each(|s| edit(s, bad));
+    assert_eq!(
+        (s.cluster.recorded.last_good.unwrap().blueprint, most.cluster.recorded.last_good),
+        (blueprint(), None)
+    );
+}
+
+#[test]
+fn a_rollback_stands_while_the_good_pod_waits_for_a_node() {
+    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    record(&mut s);
+    record(&mut s);
+    restart(&mut s);
+    stop(&mut s, 1, Some(PodFailure::Unschedulable("no node".into())));
+    for _ in 0..10 {
+        pass(&mut s, 60);
+        assert!(s.rollback().is_some());
+    }
+}
+
+#[test]
+fn a_member_that_failed_before_does_not_excuse_an_image_that_cannot_be_pulled() {
+    let mut s = healthy(3);
+    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
+    edit(&mut s, bad);
+    restart(&mut s);
+    stop(&mut s, 1, Some(PodFailure::ImagePull("typo".into())));
+    assert_eq!(takes(s), Some(60));
+}
+
+#[test]
 fn nothing_is_taken_back_with_on_delete() {
     let mut s = tried(bad, Some(PodFailure::OutOfMemory));
     s.cluster.rolls = false;
@@ -325,4 +362,13 @@ fn a_rollout_can_be_taken_back_until_its_last_member_has_been_healthy() {
         stop(&mut s, 0, Some(PodFailure::OutOfMemory));
         assert_eq!(takes(s), seconds);
     }
+}
+
+#[test]
+fn no_learner_is_promoted_while_a_voter_has_yet_to_be_healthy_with_the_spec() {
+    let asks = |spec_unproved| {
+        let s = MemberSituation { spec_unproved, ..situation(joined(3)) };
+        matches!(etcd_operator_core::member::decide(&s), MemberDecision::Ask(_))
+    };
+    assert_eq!([true, false].map(asks), [false, true]);
 }

@@ -256,7 +256,9 @@ impl World {
         let is_away = self.server.pods.iter().any(|p| {
             name_of(p.m) == ended.member && (p.node_lost || self.server.pvc(p.m).is_some_and(|v| v.node_gone))
         });
-        if is_calm && !is_away && self.server.cluster.as_deref().and_then(rollback).is_none() {
+        let dropped = self.load.as_ref().and_then(|load| load.links.dropped);
+        let is_cut = dropped.is_some_and(|(one, other, _)| [one, other].map(name_of).contains(&ended.member));
+        if is_calm && !is_away && !is_cut && self.server.cluster.as_deref().and_then(rollback).is_none() {
             self.violated(|| format!("harm: the spec that {} failed with is tried again", ended.member));
         }
     }
@@ -324,7 +326,9 @@ impl World {
         let quota = if frees { self.quotas().max().unwrap() } else { 4 * DEFAULT_QUOTA };
         // A member moves to another class only if the data fits there.
         let moves = self.server.members.iter().any(|o| o.view.blueprint.class != target.class);
-        let size = Some(20_480 * MIB).filter(|_| !frees || moves).or(target.size);
+        let largest =
+            self.server.members.iter().map(|o| o.view.blueprint.size).fold(target.size, Option::max);
+        let size = Some(20_480 * MIB).filter(|_| !frees || moves).or(largest);
         let pod = format!("{MEMORY}{}", USUAL_MEMORY + 2);
         self.set_spec(
             Blueprint {

@@ -602,7 +602,10 @@ impl World {
             return Some(format!("m{} has {:?}", o.m, o.view.blueprint));
         }
         if let Some(pod) = self.server.pods.iter().find(old) {
-            return Some(format!("the Pod of m{} is made from {:?}", pod.m, pod.made_from));
+            return Some(format!(
+                "the Pod of m{} is made from {:?}, and the spec is {:?}",
+                pod.m, pod.made_from, cluster.view.blueprint
+            ));
         }
         let asked = &cluster.view.restart;
         if let Some(o) = self.server.members.iter().find(|o| asked.is_some() && o.view.restart != *asked) {

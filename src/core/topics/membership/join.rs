@@ -1,7 +1,7 @@
 //! How a member joins etcd: its bootstrap flags, the add as a learner, the promotion, and what its status records.
 
 use crate::{
-    action::{MemberAction, MemberDecision, wait},
+    action::{MemberAction, MemberDecision, wait, wait_soon},
     etcd::Probe,
     guard::Change,
     ids::MemberId,
@@ -116,5 +116,9 @@ fn is_me(recorded: Option<MemberId>, answered: MemberId, s: &MemberSituation) ->
 pub(crate) fn promote(s: &MemberSituation) -> Option<MemberDecision> {
     let learns = s.facts.probe.status().is_some_and(|status| status.is_learner) && s.facts.member.stays();
     let peer_url = s.facts.member.peer_url.clone();
-    learns.then_some(MemberDecision::Ask(Change::Promote { peer_url }))
+    let next = match s.spec_unproved {
+        true => wait_soon(Reason::RollingUpdate),
+        false => MemberDecision::Ask(Change::Promote { peer_url }),
+    };
+    learns.then_some(next)
 }

@@ -29,7 +29,10 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     if !s.is_listed(facts) {
         return RemovalCheck::Go;
     }
-    let rank = |m: &MemberFacts| (s.is_voter(m), !m.is_down(), m.member.deleting, m.member.name.clone());
+    // Beside broken links the leader may have no successor until others have been replaced.
+    let is_hub = |m: &MemberFacts| s.is_leader(m) && !s.cluster.recorded.broken_links.is_empty();
+    let rank =
+        |m: &MemberFacts| (s.is_voter(m), !m.is_down(), is_hub(m), m.member.deleting, m.member.name.clone());
     let first = s.members.iter().filter(|m| !m.member.stays() && s.is_listed(m)).min_by_key(|m| rank(m));
     if first.is_some_and(|f| f.member.name != *name) {
         return RemovalCheck::Hold(Reason::AnotherMemberFirst);

@@ -9,7 +9,7 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::trial::Trial,
+    evidence::trial::{Trial, follows_from_spec},
     health::{self, Direction, directions, is_on_trial},
     reason::Reason,
     record::{LastGood, Rollback},
@@ -55,11 +55,18 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     (!is_over || good.rollback.is_some()).then_some(good)
 }
 
-/// The settings that members leave for `next`. After a takeover they may never have had the recorded target.
+/// The settings that members leave for `next`. After a takeover they may never have had the recorded target, so it is
+/// what a quorum works with.
 fn before_edit<'a>(s: &'a ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<&'a Blueprint> {
     if (s.cluster.recorded.drift, drift) == (Some(Drift::Accepted), Some(Drift::Rolled)) {
-        let work = s.staying().filter(|m| m.probe.serves() || m.pod.present().is_some_and(|pod| pod.ready));
-        return work.map(|m| &m.member.blueprint).find(|has| has.differs_reversibly(next));
+        let works = |m: &&MemberFacts| m.probe.serves() || m.pod.present().is_some_and(|pod| pod.ready);
+        let had = || s.voters().filter(works).map(|m| &m.member.blueprint);
+        let is_common = |one: &&Blueprint| {
+            had().filter(|other| !one.differs_reversibly(other)).count() >= quorum(s.voters().count())
+        };
+        let minor = |blueprint: &Blueprint| blueprint.version.map(|version| version.minor);
+        // A rollback must not upgrade.
+        return had().find(is_common).filter(|has| has.differs_reversibly(next) && minor(has) <= minor(next));
     }
     let is_settled =
         |target: &Blueprint| s.staying().all(|m| !target.differs_reversibly(&m.member.blueprint));
@@ -85,20 +92,23 @@ fn fails_anyway(s: &ClusterSituation, m: &MemberFacts) -> bool {
     fails && (s.rollback().is_none() || is_stuck(s, m))
 }
 
+/// Whether the member's failure is put down to the member. While writes are taken, one that any Pod would share never is.
+fn is_excused(s: &ClusterSituation, good: &LastGood, m: &MemberFacts) -> bool {
+    good.failing.contains(&m.member.name) && !(s.takes_writes() && m.trouble().is_some_and(follows_from_spec))
+}
+
 /// Whether the spec was blamed wrongly: the member has not served since, and fails with the last good settings in the same way.
 /// While no write is taken, any way counts, because the spec may be the cure of the others.
 fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
-    let differs = |m: &MemberFacts| matches!(Trial::of(s, m), Trial::Failed(why) if why != rollback.why);
-    let member = s.member(&rollback.member).filter(|m| good.failing.contains(&m.member.name));
-    member.is_some_and(|m| m.member.permit.is_some() && !(s.takes_writes() && differs(m)))
+    let is_same = |m: &MemberFacts| matches!(Trial::of(s, m), Trial::Failed(why) if why == rollback.why);
+    let member = s.member(&rollback.member).filter(|m| is_excused(s, good, m));
+    member.is_some_and(|m| m.member.permit.is_some() && (!s.takes_writes() || is_same(m)))
 }
 
 /// The first member that has failed with the target.
 fn failure(s: &ClusterSituation, good: &LastGood) -> Option<Rollback> {
     let target = s.target().filter(|_| is_on_trial(s))?;
-    let tries = |m: &&MemberFacts| {
-        !target.differs_reversibly(&m.member.blueprint) && !good.failing.contains(&m.member.name)
-    };
+    let tries = |m: &&MemberFacts| !target.differs_reversibly(&m.member.blueprint) && !is_excused(s, good, m);
     let breaks = |m: &MemberFacts| {
         let mut links = directions(s).filter(|link| link.touches(m) && link.stays_down());
         links
@@ -119,9 +129,8 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
     s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
 }
 
-/// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
-/// as after a restart. And a restart may be what mends a broken link.
-pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
+/// Whether a voter serves with the target, and has yet to be healthy with it. No further member becomes a voter meanwhile.
+pub(crate) fn is_proving(s: &ClusterSituation) -> bool {
     let is_unproved = |m: &MemberFacts| {
         let is_beside = |link: &Direction<'_>| {
             !link.from.member.stays() || !link.to.member.stays() || link.has_third_end(s)
@@ -129,8 +138,13 @@ pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision>
         let tries = health::has_left_good(s, m) && !health::has_third_spec(s, m);
         m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, is_beside).is_some()
     };
-    let waits = is_on_trial(s) && s.voters().any(is_unproved);
-    let mends = !s.cluster.recorded.broken_links.is_empty();
+    is_on_trial(s) && s.voters().any(is_unproved)
+}
+
+/// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
+/// as after a restart. And a restart may be what mends a broken link.
+pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let (waits, mends) = (is_proving(s), !s.cluster.recorded.broken_links.is_empty());
     let restart = (waits || mends)
         .then(|| plan::routine(s))
         .flatten()
@@ -146,7 +160,7 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// The message of a rollback.
 pub(crate) fn message(s: &ClusterSituation, version: Option<&str>) -> Option<ReasonMessage> {
     let (_, Rollback { member, why, .. }) = s.rollback()?;
-    let kept = version.map(|version| format!(", but stay at etcd {version}, which the data needs by now"));
+    let kept = version.map(|version| format!(", but stay at etcd {version}, which the data may need by now"));
     let message = format!(
         "member {member} failed with this spec: {why}. Members go back to the last good spec{}. Correct the spec, or run kubectl etcd restart to try again",
         kept.unwrap_or_default()
