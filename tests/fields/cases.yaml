@@ -113,7 +113,7 @@ intended:
   - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
     lines: ["+*.conditions[SpecWarnings].*"]
     page: docs/concepts.md
-    says: Settings that can fill the volumes are applied
+    says: accepts your own values even if they can fill the volumes
   - edits: [EtcdCluster.storage.whenDeleted=*]
     lines: ["+*.annotations.argocd.argoproj.io/*"]
     page: docs/disasters.md
