@@ -17,6 +17,9 @@ pub(crate) const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(300);
 /// The Pod of a member that is down terminates faster than this, unless its node is down too.
 const TERMINATION: Duration = Duration::from_secs(10);
 
+/// A ResourceQuota counts a deleted Pod until kube-controller-manager has seen it go. A failover of that takes 15 s.
+const QUOTA_LAG: Duration = Duration::from_secs(20);
+
 /// The verdict on one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Trial {
@@ -35,7 +38,8 @@ impl Trial {
         }
         let Some(pod) = m.pod.present() else {
             let rejected = || "its node rejects the Pod, as the Pod's Events explain".to_owned();
-            let why = m.refused.clone().or_else(|| (m.failed_pods.pods > 3).then(rejected));
+            let is_final = |why: &String| !why.contains("exceeded quota") || stalled_for(s, m) >= QUOTA_LAG;
+            let why = m.refused.clone().filter(is_final).or_else(|| (m.failed_pods.pods > 3).then(rejected));
             return why.map_or(Self::Open, Self::Failed);
         };
         let tries = !pod.deleting && is_up_to_date(m);

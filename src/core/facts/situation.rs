@@ -49,7 +49,8 @@ pub struct MemberFacts {
     pub stranded: Option<Time>,
     /// The restart count at which the member last served.
     pub last_up: Option<LastUp>,
-    /// Since when this process has seen the member come no closer to serving. None if the member serves or has no Pod.
+    /// Since when this process has seen the member come no closer to serving. None if the member serves, or has no Pod and none
+    /// is refused.
     pub no_progress_since: Option<Time>,
     /// Whether the member is being defragmented. It does not answer meanwhile, so its silence proves nothing.
     pub defragmenting: bool,

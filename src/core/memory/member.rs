@@ -55,6 +55,8 @@ pub(super) struct MemberMemory {
     pods: Option<Backoff>,
     failed_pods: FailedPods,
     pub(super) refused: Option<String>,
+    /// Since when that has kept the member without a Pod.
+    refused_since: Option<Time>,
     /// The generation of the spec that `pods`, `failed_pods` and `refused` are about.
     pod_generation: Option<u64>,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
@@ -103,6 +105,8 @@ impl MemberMemory {
             same.filter(|_| !receiving && !self.received).unwrap_or_else(|| (pod.uid.clone(), progress, now))
         });
         self.received = receiving;
+        self.refused_since =
+            (pod.is_none() && self.refused.is_some()).then(|| self.refused_since.unwrap_or(now));
         self.peers.take_if(|(uid, _)| pod.is_none_or(|pod| pod.uid != *uid));
         let mut facts = MemberFacts {
             peers: self.peers.as_ref().map(|(_, peers)| peers.clone()),
@@ -117,7 +121,7 @@ impl MemberMemory {
             failed_pods: self.failed_pods,
             stranded: None,
             last_up: self.last_up.clone(),
-            no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since),
+            no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
             defragmenting,
             metadata_drift: observed.metadata_drift.clone(),
         };

@@ -63,6 +63,8 @@ fn each_kind_of_failure_has_its_own_time_until_the_rollback() {
     pod_of(&mut third.members[1]).restarts = 2;
     let mut refused = tried(bad, None);
     (refused.members[1].pod, refused.members[1].refused) = (Presence::Absent, Some("exceeded quota".into()));
+    assert_eq!(takes(refused.clone()), Some(20), "the quota may still count the old Pod");
+    refused.members[1].refused = Some("no PriorityClass".into());
     let mut no_sandbox = tried(bad, None);
     let pod = pod_of(&mut no_sandbox.members[1]);
     (pod.ip, pod.started) = (None, false);
@@ -336,6 +338,24 @@ fn a_member_that_failed_before_does_not_excuse_an_image_that_cannot_be_pulled() 
     restart(&mut s);
     stop(&mut s, 1, Some(PodFailure::ImagePull("typo".into())));
     assert_eq!(takes(s), Some(60));
+}
+
+#[test]
+fn a_minor_that_never_started_is_taken_back_after_a_further_edit_and_one_that_did_is_not() {
+    let typo = || Some(PodFailure::ImagePull("typo".into()));
+    for (first, version) in [(typo(), blueprint().version), (None, NEXT_MINOR)] {
+        let mut s = healthy(1);
+        s.members[0].member.recorded.version = blueprint().version;
+        edit(&mut s, |b| b.version = NEXT_MINOR);
+        restart(&mut s);
+        stop(&mut s, 0, first);
+        edit(&mut s, |b| b.pod = "a pull secret".into());
+        restart(&mut s);
+        stop(&mut s, 0, typo());
+        pass(&mut s, 60);
+        record(&mut s);
+        assert_eq!(target(&s).version, version);
+    }
 }
 
 #[test]

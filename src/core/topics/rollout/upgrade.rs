@@ -55,22 +55,22 @@ fn can_go_back(s: &ClusterSituation, good: &Blueprint, failed: &MemberName) -> b
     let is_good = |version: Option<EtcdVersion>| {
         version.map(EtcdVersion::minor_release) == good.version.map(EtcdVersion::minor_release)
     };
+    let starts_no_pod = |m: &MemberFacts| m.member.name == *failed && never_started(s, m);
+    let holds_it_down =
+        |m: &MemberFacts| is_good(running(m)) && (is_good(m.member.blueprint.version) || starts_no_pod(m));
+    s.voters().any(holds_it_down)
+}
+
+/// Whether no container has started since the member got another version. Its permit keeps that reason for just as long.
+pub(super) fn never_started(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let never_ran = |pod: &PodView| {
         !pod.started
             && !pod.runs_again
             && pod.restarts == 0
             && pod.trouble.as_ref().is_some_and(PodFailure::precedes_start)
     };
-    // After a further edit, the member may have run the newer minor in an earlier Pod.
-    let is_first_try = |m: &MemberFacts| {
-        m.member.name == *failed
-            && m.member.permit.as_ref().is_some_and(|p| p.reason == Reason::VersionDiffers)
-    };
-    let starts_no_pod =
-        |m: &MemberFacts| is_first_try(m) && m.pod.present().map_or_else(|| fails(s, m), never_ran);
-    let holds_it_down =
-        |m: &MemberFacts| is_good(running(m)) && (is_good(m.member.blueprint.version) || starts_no_pod(m));
-    s.voters().any(holds_it_down)
+    m.member.permit.as_ref().is_some_and(|permit| permit.reason == Reason::VersionDiffers)
+        && m.pod.present().map_or_else(|| fails(s, m), never_ran)
 }
 
 /// Whether all voters serve and no learner is stuck. A learner that is just joining does not count, or each would call for
