@@ -109,9 +109,11 @@ pub(crate) fn is_up(m: &MemberFacts) -> bool {
     m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none())
 }
 
-/// Whether etcd is up in enough voters for a quorum.
+/// Whether etcd is up in enough voters for a quorum. Without a member list, a learner may have been promoted.
 pub(crate) fn quorum_is_up(s: &ClusterSituation) -> bool {
-    s.voters().filter(|m| is_up(m) && m.stranded.is_none()).count() >= crate::etcd::quorum(s.voters().count())
+    let may_vote = |m: &&MemberFacts| s.is_voter(m) || (s.list.list().is_none() && s.is_listed(m));
+    let voters = || s.members.iter().filter(may_vote);
+    voters().filter(|m| is_up(m) && m.stranded.is_none()).count() >= crate::etcd::quorum(voters().count())
 }
 
 /// The other members in whose Pods etcd is up with the settings of `blueprint`.

@@ -123,8 +123,8 @@ fn planted_faults_that_harm_or_hold_back_the_cure_are_caught() {
 #[test]
 fn rare_schedules_converge() {
     // A restored member's Pod loses its annotations. A learner gets wrong SANs after the canary has passed. Both copies have wrong
-    // SANs, and members mount both.
-    for seed in [RESTORES.start + 1_606, ROTATIONS.start + 4_436, ROTATIONS.start + 5_501] {
+    // SANs, and members mount both. A member fails just after a promotion that the operator has not seen.
+    for seed in [RESTORES.start + 1_606, ROTATIONS.start + 4_436, ROTATIONS.start + 5_501, 80_323] {
         passes(seed, 1, &[]);
     }
 }
