@@ -134,7 +134,7 @@ pub(crate) fn unhealthy_without<'a>(
 ) -> Option<String> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
-    let good = s.cluster.recorded.last_good.as_deref().filter(|_| is_on_trial(s) && s.rollback().is_none());
+    let good = s.cluster.recorded.last_good.as_deref().filter(|_| is_on_trial(s));
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.stays_down());
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);

@@ -8,6 +8,7 @@ use etcd_operator_core::{
     situation::*,
     status::report,
     time::Time,
+    view::PdbState,
 };
 
 use crate::{fixtures::*, steps::*, update_checks::assert_held};
@@ -84,6 +85,9 @@ fn a_spec_that_breaks_a_link_reaches_one_member_and_is_taken_back() {
     assert_held(&s, "member m1 cannot connect to member m2");
     pass(&mut s, 1);
     read(&mut s, &[(1, 2)], NOW);
+    record(&mut s);
+    s.pdb = PdbState::Present { min_available: 3, right: true };
+    assert_eq!(next(&s), None, "the rollback is recorded before the target goes back");
     assert_eq!((settle(&mut s), target(&s)), (1, blueprint()));
     assert_has(&report(&s).progressing.message, &["m1 failed", "cannot connect to member m2"]);
 }

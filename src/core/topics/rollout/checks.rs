@@ -135,9 +135,8 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
         return None;
     }
     // The guard grants no restart while this member is down, nor before the cluster has grown.
-    let is_blocked = |other: &MemberFacts| {
-        !is_up_to_date(other) && !other.is_down() && (fails(s, m) || s.grows_first())
-    };
+    let is_blocked =
+        |other: &MemberFacts| !is_up_to_date(other) && !other.is_down() && (fails(s, m) || s.grows_first());
     let has_it =
         |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
     // A new member joins only with a quorum.
