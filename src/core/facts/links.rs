@@ -16,6 +16,8 @@ use crate::{ids::MemberId, time::Time};
 const HEALTHY_PERIOD: u64 = 30;
 /// The time between two checks of an unhealthy peer, with a second for a busy process.
 const UNHEALTHY_PERIOD: u64 = 6;
+/// A check reports a probe that may have begun this long before it.
+const PROBE_AGE: Duration = Duration::from_secs(10);
 /// etcd has one prober for raft messages and one for snapshots. Both add to the same histogram.
 const PROBERS: u64 = 2;
 
@@ -55,6 +57,9 @@ pub struct Link {
     pub since: Time,
     /// Whether the prober keeps failing.
     fails: bool,
+    /// Whether etcd calls the peer inactive although the prober has passed since. A late timeout of a dial to a restarted
+    /// peer's old address leaves it so for good.
+    stale: bool,
     /// The reading from which checks are counted, and the count at that time.
     window: (Time, u64),
     /// The reading in which the count last changed, and that count.
@@ -64,7 +69,14 @@ pub struct Link {
 impl Link {
     fn new(active: bool, checks: u64, now: Time) -> Self {
         let state = if active { LinkState::Active } else { LinkState::Down };
-        Self { state, since: now, fails: false, window: (now, checks), last_check: (now, checks) }
+        Self {
+            state,
+            since: now,
+            fails: false,
+            stale: false,
+            window: (now, checks),
+            last_check: (now, checks),
+        }
     }
 
     /// Whether the link does not work.
@@ -80,6 +92,9 @@ impl Link {
         let last_check = if checks == self.last_check.1 { self.last_check } else { (now, checks) };
         let (seconds, added) = (now.since(self.window.0).as_secs(), checks - self.window.1);
         let quiet = now.since(last_check.0).as_secs() >= UNHEALTHY_PERIOD;
+        let disproved = self.is_down() && quiet && last_check.0.since(self.since) >= PROBE_AGE;
+        let stale = !active && (self.stale || disproved);
+        let active = active || stale;
         let passed = quiet || added < seconds / UNHEALTHY_PERIOD;
         let failed = added.saturating_sub(PROBERS * (seconds / HEALTHY_PERIOD + 1));
         // One failed check may be a lost packet.
@@ -93,7 +108,7 @@ impl Link {
         };
         let since = if (state == LinkState::Down) == self.is_down() { self.since } else { now };
         let window = if passed || state == LinkState::Down { (now, checks) } else { self.window };
-        Self { state, since, fails, window, last_check }
+        Self { state, since, fails, stale, window, last_check }
     }
 }
 

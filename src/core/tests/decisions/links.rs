@@ -4,6 +4,7 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
     cluster::decide,
     condition::ConditionStatus,
+    links::{PeerMetrics, Peers},
     reason::Reason,
     situation::*,
     status::report,
@@ -112,6 +113,25 @@ fn a_recorded_link_is_excused_although_one_end_is_down_at_the_edit() {
     stop(&mut s, 2, None);
     edit(&mut s, |b| b.pod = "more memory".into());
     assert_eq!(s.cluster.recorded.last_good.unwrap().broken_links.len(), 2);
+}
+
+#[test]
+fn an_inactive_peer_is_linked_once_the_prober_has_passed_and_not_while_it_fails() {
+    let down_at = |first: u64, period: u64, last: u64| {
+        let read = |before: Option<Peers>, second: u64| {
+            let checks =
+                [(id(1), 2 * (second.checked_sub(first).map_or(0, |late| late / period + 1) + 1))].into();
+            Some(Peers::read(
+                before.as_ref(),
+                &PeerMetrics { checks, ..PeerMetrics::default() },
+                Time(second * 1_000),
+            ))
+        };
+        (0..=last).fold(None, read).unwrap().to(id(1)).is_down()
+    };
+    assert!(down_at(3, 30, 30), "that check may report an earlier probe");
+    assert!((1..=30).all(|first| !down_at(first, 30, 50) && !down_at(first, 30, 300)));
+    assert!((1..=300).all(|last| down_at(30, 5, last)));
 }
 
 #[test]
