@@ -34,7 +34,7 @@ impl<'a> Direction<'a> {
     /// The link and the time of its reading. None if it was not read since both ends serve.
     fn read(&self) -> Option<(Link, Time)> {
         let peers = self.from.peers.as_ref().filter(|peers| peers.at >= self.began)?;
-        Some((peers.to(self.to.probe.status()?.member_id), peers.at))
+        Some((peers.to(self.to.probe.status()?.member_id).since_start(self.to.serving_since?), peers.at))
     }
 
     fn state(&self) -> Option<LinkState> {

@@ -57,9 +57,9 @@ pub struct Link {
     pub since: Time,
     /// Whether the prober keeps failing.
     fails: bool,
-    /// Whether etcd calls the peer inactive although the prober has passed since. A late timeout of a dial to a restarted
+    /// When the prober last passed, if etcd calls the peer inactive all the same. A late timeout of a dial to a restarted
     /// peer's old address leaves it so for good.
-    stale: bool,
+    overruled: Option<Time>,
     /// The reading from which checks are counted, and the count at that time.
     window: (Time, u64),
     /// The reading in which the count last changed, and that count.
@@ -73,7 +73,7 @@ impl Link {
             state,
             since: now,
             fails: false,
-            stale: false,
+            overruled: None,
             window: (now, checks),
             last_check: (now, checks),
         }
@@ -84,6 +84,12 @@ impl Link {
         self.state == LinkState::Down
     }
 
+    /// The link to a peer that serves since `began`. A check of its previous process overrules nothing.
+    pub(crate) fn since_start(self, began: Time) -> Self {
+        let is_outdated = self.overruled.is_some_and(|passed| passed.since(began) < PROBE_AGE);
+        if is_outdated { Self { state: LinkState::Down, ..self } } else { self }
+    }
+
     fn after(self, active: bool, checks: u64, now: Time) -> Self {
         // A new process counts from zero.
         if checks < self.last_check.1 {
@@ -92,9 +98,10 @@ impl Link {
         let last_check = if checks == self.last_check.1 { self.last_check } else { (now, checks) };
         let (seconds, added) = (now.since(self.window.0).as_secs(), checks - self.window.1);
         let quiet = now.since(last_check.0).as_secs() >= UNHEALTHY_PERIOD;
-        let disproved = self.is_down() && quiet && last_check.0.since(self.since) >= PROBE_AGE;
-        let stale = !active && (self.stale || disproved);
-        let active = active || stale;
+        let disproved =
+            self.overruled.is_some() || (self.is_down() && last_check.0.since(self.since) >= PROBE_AGE);
+        let overruled = (quiet && disproved).then_some(last_check.0).or(self.overruled).filter(|_| !active);
+        let active = active || overruled.is_some();
         let passed = quiet || added < seconds / UNHEALTHY_PERIOD;
         let failed = added.saturating_sub(PROBERS * (seconds / HEALTHY_PERIOD + 1));
         // One failed check may be a lost packet.
@@ -108,7 +115,7 @@ impl Link {
         };
         let since = if (state == LinkState::Down) == self.is_down() { self.since } else { now };
         let window = if passed || state == LinkState::Down { (now, checks) } else { self.window };
-        Self { state, since, fails, stale, window, last_check }
+        Self { state, since, fails, overruled, window, last_check }
     }
 }
 

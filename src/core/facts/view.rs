@@ -319,6 +319,13 @@ pub enum Restore {
 }
 
 impl PodView {
+    /// Whether etcd's container has been started in this Pod, as far as the kubelet has reported.
+    pub fn has_run(&self) -> bool {
+        self.started
+            || self.restarts > 0
+            || self.trouble.as_ref().is_some_and(|trouble| !trouble.precedes_start())
+    }
+
     /// Whether this Pod is the result of the restart that `permit` allows.
     pub fn fulfils(&self, permit: &Permit) -> bool {
         permit.pod_uid.as_ref() != Some(&self.uid) && self.made_from >= permit.generation

@@ -52,8 +52,7 @@ pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
     let mut rolled_back = None;
     if let Some((good, _)) = s.rollback() {
         (next.pod, next.wal, next.max_request) = (good.pod.clone(), good.wal, good.max_request);
-        let kept = next.version.filter(|_| next.version != good.version).map(|version| version.to_string());
-        rolled_back = rollback::message(s, kept.as_deref());
+        rolled_back = rollback::message(s, next.version);
     }
     let storage = volume_replacement::apply(s, &mut next);
     let volume_replacement = volume_replacement::record(s, &next);

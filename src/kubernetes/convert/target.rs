@@ -64,13 +64,11 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
         ObservedClusterSpec { replicas, ..spelled(&target.blueprint, record.derived, &spec, &sources) }
     });
     status.last_good = record.last_good.as_deref().map(|last| {
+        // After a takeover, members may have Pod settings that no spec has.
+        let base = good.as_ref().or(observed.as_ref()).unwrap_or(&spec);
+        let own = spec_diff::with_pod_settings(base, &last.blueprint.pod);
         Box::new(LastGoodStatus {
-            spec: good.clone().unwrap_or_else(|| {
-                // After a takeover, members may have Pod settings that no spec has.
-                let base = observed.as_ref().unwrap_or(&spec);
-                let own = spec_diff::with_pod_settings(base, &last.blueprint.pod);
-                spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>())
-            }),
+            spec: spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>()),
             broken_links: link_statuses(&last.broken_links),
             failing_members: last.failing.iter().map(ToString::to_string).collect(),
             rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {

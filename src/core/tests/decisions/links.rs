@@ -9,7 +9,6 @@ use etcd_operator_core::{
     situation::*,
     status::report,
     time::Time,
-    view::PdbState,
 };
 
 use crate::{fixtures::*, steps::*, update_checks::assert_held};
@@ -87,8 +86,7 @@ fn a_spec_that_breaks_a_link_reaches_one_member_and_is_taken_back() {
     pass(&mut s, 1);
     read(&mut s, &[(1, 2)], NOW);
     record(&mut s);
-    s.pdb = PdbState::Present { min_available: 3, right: true };
-    assert_eq!(next(&s), None, "the rollback is recorded before the target goes back");
+    assert_eq!(target(&s), blueprint(), "the target goes back in the write that records the rollback");
     assert_eq!((settle(&mut s), target(&s)), (1, blueprint()));
     assert_has(&report(&s).progressing.message, &["m1 failed", "cannot connect to member m2"]);
 }
@@ -144,4 +142,30 @@ fn an_edit_may_cure_a_link_that_was_broken_before_it() {
     first.members[n].pod = s.members[n].pod.clone();
     assert_eq!(member_in(&first, n).restart, RestartMethod::Delete, "the PDB allows no eviction");
     assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (3, None));
+}
+
+#[test]
+fn a_check_from_before_its_restart_does_not_link_an_inactive_peer() {
+    let mut s = healthy(3);
+    edit(&mut s, |b| b.pod = "other DNS settings".into());
+    step(&mut s);
+    let mut peers = None;
+    let mut read_until = |s: &mut ClusterSituation, seconds: std::ops::Range<u64>| {
+        for second in seconds {
+            pass(s, 1);
+            read(s, &[], Time(0));
+            let checks = [(id(1), second / 30)].into();
+            let metrics = PeerMetrics { active: [id(2)].into(), checks, ..PeerMetrics::default() };
+            peers = Some(Peers::read(peers.as_ref(), &metrics, s.now));
+            s.members[0].peers.clone_from(&peers);
+        }
+    };
+    s.members[1].serving_since = Some(s.now);
+    read_until(&mut s, 0..61);
+    assert_eq!(next(&s), Some(2));
+    s.members[1].serving_since = Some(s.now);
+    read_until(&mut s, 61..85);
+    assert_held(&s, "member m0 cannot connect to member m1");
+    read_until(&mut s, 85..100);
+    assert_eq!(next(&s), Some(2));
 }

@@ -6,9 +6,11 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     etcd::Probe,
     reason::Reason,
+    record::LastGood,
     situation::*,
     spec::{Blueprint, Drift},
     status::report,
+    time::Time,
     version::EtcdVersion,
     view::*,
 };
@@ -173,7 +175,7 @@ fn a_minor_is_taken_back_only_while_a_member_has_never_run_it() {
         pass(&mut s, 60);
         record(&mut s);
         assert_eq!(target(&s).version, version);
-        assert_eq!(report(&s).progressing.message.contains("stay at etcd 3.7.3"), version == NEXT_MINOR);
+        assert_eq!(report(&s).progressing.reason == Reason::RolledBack, version != NEXT_MINOR);
     }
 }
 
@@ -391,4 +393,98 @@ fn no_learner_is_promoted_while_a_voter_has_yet_to_be_healthy_with_the_spec() {
         matches!(etcd_operator_core::member::decide(&s), MemberDecision::Ask(_))
     };
     assert_eq!([true, false].map(asks), [false, true]);
+}
+
+/// The last member has started the next minor with `change`, and has not answered.
+fn upgraded(voters: u64, change: fn(&mut Blueprint)) -> ClusterSituation {
+    let mut s = healthy(voters);
+    s.members.iter_mut().for_each(|m| m.member.recorded.version = blueprint().version);
+    change(&mut s.cluster.blueprint);
+    edit(&mut s, |b| b.version = NEXT_MINOR);
+    for n in 1..s.members.len() {
+        step(&mut s);
+        s.members[n].member.recorded.version = NEXT_MINOR;
+    }
+    assert_eq!(restart(&mut s), 0);
+    stop(&mut s, 0, None);
+    record(&mut s);
+    record(&mut s);
+    s
+}
+
+#[test]
+fn a_mistyped_version_after_an_upgrade_goes_back_to_the_release_that_has_started() {
+    for voters in [1, 3] {
+        let mut s = upgraded(voters, |_| {});
+        edit(&mut s, |b| b.version = Some(EtcdVersion::new(3, 7, 333)));
+        assert_eq!(restart(&mut s), 0);
+        stop(&mut s, 0, Some(PodFailure::ImagePull("typo".into())));
+        pass(&mut s, 60);
+        assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
+        assert_has(&report(&s).progressing.message, &["with etcd 3.7.3"]);
+    }
+}
+
+#[test]
+fn a_link_that_breaks_after_a_rollback_that_kept_the_minor_blocks_no_new_member() {
+    let mut s = upgraded(3, bad);
+    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    assert_eq!((settle(&mut s), target(&s)), (3, Blueprint { version: NEXT_MINOR, ..blueprint() }));
+    crate::links::read(&mut s, &[(1, 2), (2, 1)], Time(0));
+    s.cluster.replicas = 4;
+    settle(&mut s);
+    assert_eq!(s.members.len(), 4);
+}
+
+#[test]
+fn a_minor_that_has_started_can_be_set_again_after_a_revert_that_fails() {
+    let mut s = upgraded(1, |_| {});
+    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    edit(&mut s, |b| *b = blueprint());
+    restart(&mut s);
+    stop(&mut s, 0, Some(PodFailure::CrashLooping("exit 2".into())));
+    pass(&mut s, 5);
+    edit(&mut s, |b| (b.version, b.pod) = (NEXT_MINOR, "more memory".into()));
+    s.padding = 100;
+    assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
+}
+
+#[test]
+fn a_minor_is_taken_back_while_the_old_pod_of_the_last_member_serves() {
+    let mut s = healthy(3);
+    s.members[0].member.recorded.version = blueprint().version;
+    edit(&mut s, |b| b.version = NEXT_MINOR);
+    step(&mut s);
+    step(&mut s);
+    let old = s.members[0].pod.clone();
+    restart(&mut s);
+    s.members[0].pod = old;
+    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
+    record(&mut s);
+    assert_eq!((target(&s), next(&s)), (blueprint(), Some(0)));
+}
+
+#[test]
+fn a_rollback_ends_if_the_minor_starts_after_all() {
+    let mut s = healthy(1);
+    s.members[0].member.recorded.version = blueprint().version;
+    edit(&mut s, |b| b.version = NEXT_MINOR);
+    restart(&mut s);
+    stop(&mut s, 0, Some(PodFailure::ImagePull("timeout".into())));
+    pass(&mut s, 60);
+    assert!(s.rollback().is_some());
+    serve(&mut s, 0);
+    record(&mut s);
+    assert_eq!((s.rollback(), target(&s).version), (None, NEXT_MINOR));
+}
+
+#[test]
+fn an_older_minor_that_fails_at_its_start_is_taken_back() {
+    let mut s = healthy(1);
+    let newer = Blueprint { version: NEXT_MINOR, ..blueprint() };
+    s.cluster.recorded.last_good = Some(Box::new(LastGood::of(newer)));
+    s.members[0].member.recorded.version = NEXT_MINOR;
+    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    record(&mut s);
+    assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
 }

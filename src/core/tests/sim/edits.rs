@@ -19,7 +19,7 @@ use super::{
     defrags::Defrags,
     kube::{CRASHES, ClusterObj, M, Server, name_of},
     load::{
-        Breakdown, Flaw, Load, MEMORY, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED, REFUSES_PEERS,
+        Breakdown, Flaw, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED, REFUSES_PEERS,
         USUAL_MEMORY,
     },
     schedule::round,
@@ -113,7 +113,13 @@ impl World {
                 4 => (spec.quota, has_quota) = (DEFAULT_QUOTA, false),
                 5 => spec.size = Some(pick(&[700, 700, 850, 1_024, 2_048]) * MIB),
                 6 => (spec.pod, spec.max_request) = ("large requests".into(), 10 * MIB),
-                7 => spec.version = Some(EtcdVersion::new(3, pick(&[5, 6, 7, 7]) as u32, 40)),
+                7 => {
+                    spec.version = Some(EtcdVersion::new(
+                        3,
+                        pick(&[5, 6, 7, 7]) as u32,
+                        pick(&[40, 40, MISTYPED.into()]) as u32,
+                    ))
+                }
                 _ if pick(&[0, 1]) == 0 => spec.metadata.push('m'),
                 _ => spec.class = Some("other".into()).filter(|_| !self.server.memory),
             }
@@ -336,7 +342,7 @@ impl World {
                 quota,
                 size,
                 max_request: 3 * MIB / 2,
-                version: newest,
+                version: newest.map(|newest| EtcdVersion::new(3, newest.minor, 40)),
                 class: target.class,
                 ..self.spec()
             },

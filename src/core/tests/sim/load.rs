@@ -45,6 +45,8 @@ pub(crate) const NO_NODE: &str = "no node";
 pub(crate) const NOT_ADMITTED: &str = "not admitted";
 pub(crate) const NO_SANDBOX: &str = "no sandbox";
 pub(crate) const REFUSES_PEERS: &str = "refuses peers";
+/// A patch release that has no image.
+pub(crate) const MISTYPED: u32 = 400;
 /// Followed by the limit. Any other setting has the limit [`USUAL_MEMORY`].
 pub(crate) const MEMORY: &str = "memory ";
 pub(crate) const USUAL_MEMORY: u64 = 2;
@@ -74,11 +76,12 @@ impl World {
     pub(crate) fn flaw(&self, blueprint: &Blueprint) -> Option<Flaw> {
         let limit = blueprint.pod.strip_prefix(MEMORY).map_or(USUAL_MEMORY, |limit| limit.parse().unwrap());
         match blueprint.pod.as_str() {
-            CRASHES => Some(Flaw::Crashes),
             NO_IMAGE => Some(Flaw::NoImage),
             NO_NODE => Some(Flaw::NoNode),
             NOT_ADMITTED => Some(Flaw::NotAdmitted),
             NO_SANDBOX => Some(Flaw::NoSandbox),
+            _ if blueprint.version.is_some_and(|version| version.patch == MISTYPED) => Some(Flaw::NoImage),
+            CRASHES => Some(Flaw::Crashes),
             REFUSES_PEERS => Some(Flaw::RefusesPeers),
             _ => (limit < self.load.as_ref()?.memory).then_some(Flaw::TooLittleMemory),
         }

@@ -9,6 +9,7 @@ use super::{
         Urgency::{self, Down, NoRestart, NoSpace, Permitted, Routine},
         must_run,
     },
+    upgrade,
 };
 use crate::{
     evidence::{canary, trial::Trial},
@@ -52,7 +53,10 @@ fn downgrade_not_enabled(s: &ClusterSituation, step: &Step<'_>) -> Option<String
 /// Padding needs all members to serve. If a member has the target already, or has run its minor, a previous operator process has padded the log.
 fn log_not_padded(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let target = s.target().filter(|_| s.padding > 0 && step.reason != Reason::RestartRequested)?;
-    let needs = |m: &MemberFacts| log_padding::is_needed(m, target);
+    let needs = |m: &MemberFacts| match upgrade::has_run(s, target.version) {
+        true => log_padding::count_falls(&m.member.blueprint, target),
+        false => log_padding::is_needed(m, target),
+    };
     (needs(step.member) && others(s, step).all(needs)).then(|| "etcd's raft log is not padded yet".into())
 }
 

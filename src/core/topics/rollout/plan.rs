@@ -5,7 +5,6 @@ use super::{
     checks,
     drift::{followed, pod_drift},
     step::{Step, Urgency},
-    upgrade,
     volume_expansion::{is_growing, is_smaller},
 };
 use crate::{
@@ -33,7 +32,7 @@ fn steps(s: &ClusterSituation) -> Vec<Step<'_>> {
     steps
 }
 
-fn take(s: &ClusterSituation, step: &Step<'_>) -> ClusterDecision {
+fn take(step: &Step<'_>) -> ClusterDecision {
     let m = step.member;
     let part = if step.reason == Reason::RestartRequested { Part::Restart } else { Part::Pod };
     let pod = m.pod.present();
@@ -47,8 +46,7 @@ fn take(s: &ClusterSituation, step: &Step<'_>) -> ClusterDecision {
     // The permit is written together with the spec, so it names the next generation. A member without a Pod gets a permit
     // too, because a Pod with the old spec may be in flight.
     let generation = if step.changes_spec() { m.member.generation + 1 } else { 0 };
-    let reason = if upgrade::never_started(s, m) { Reason::VersionDiffers } else { step.reason };
-    update(m, part, Some(Permit { reason, pod_uid: pod.map(|pod| pod.uid.clone()), generation }))
+    update(m, part, Some(Permit { reason: step.reason, pod_uid: pod.map(|pod| pod.uid.clone()), generation }))
 }
 
 /// Updates labels and sizes, whatever the members' health.
@@ -67,7 +65,7 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// The next update that stops no working member, or that can bring writes back.
 pub(crate) fn urgent(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_due = |step: &&Step<'_>| step.urgency < Urgency::Routine && checks::holds(s, step).is_none();
-    in_place(s).or_else(|| steps(s).iter().find(is_due).map(|step| take(s, step)))
+    in_place(s).or_else(|| steps(s).iter().find(is_due).map(take))
 }
 
 /// The next restart of a working member, or the wait for it.
@@ -75,7 +73,7 @@ pub(crate) fn routine(s: &ClusterSituation) -> Option<ClusterDecision> {
     let steps = steps(s);
     let mut routine = steps.iter().filter(|step| step.urgency == Urgency::Routine).peekable();
     let waits = s.restarting().is_some() || routine.peek().is_some();
-    let next = routine.find(|step| checks::holds(s, step).is_none()).map(|step| take(s, step));
+    let next = routine.find(|step| checks::holds(s, step).is_none()).map(take);
     next.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
@@ -84,7 +82,7 @@ pub(crate) fn for_survivor(s: &ClusterSituation, m: &MemberFacts) -> Option<Clus
     let reason =
         pod_drift(s, followed(s)?, m).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
     let step = Step { member: m, reason, urgency: Urgency::NoRestart };
-    checks::holds(s, &step).is_none().then(|| take(s, &step))
+    checks::holds(s, &step).is_none().then(|| take(&step))
 }
 
 /// Which check holds the next step back. None if there is no step, or one can be taken.

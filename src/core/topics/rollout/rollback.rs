@@ -4,7 +4,7 @@
 //! new ones first, the recorded settings are the target again, until the user edits the spec. Sizes, labels and the quota are
 //! not taken back: no member fails because of them, and the data may need them by now.
 
-use super::{drift, plan};
+use super::{drift, plan, upgrade};
 use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
@@ -16,6 +16,7 @@ use crate::{
     running::{STUCK, is_stuck, is_up, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
+    version::EtcdVersion,
     view::PodFailure,
 };
 
@@ -32,15 +33,14 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
     let has_good = |m: &MemberFacts| !good.blueprint.differs_reversibly(&m.member.blueprint);
-    if s.staying().all(has_good) && s.rollback().is_none() && finds_no_leader(s) {
+    let is_upgraded =
+        |m: &MemberFacts| m.member.recorded.version.is_some_and(|ran| Some(ran) < good.blueprint.version);
+    if s.staying().all(|m| has_good(m) && !is_upgraded(m)) && s.rollback().is_none() && finds_no_leader(s) {
         return None;
     }
-    // A rollback may have had to keep the version.
-    let took_back = s.rollback().is_some() && target == next && target.pod != s.cluster.blueprint.pod;
-    let is_back = |m: &MemberFacts| took_back && !target.differs_reversibly(&m.member.blueprint);
     let failing = |m: &&MemberFacts| {
         let before = good.failing.contains(&m.member.name) && !m.probe.serves();
-        before || ((has_good(m) || is_back(m)) && fails_anyway(s, m))
+        before || (has_good(m) && fails_anyway(s, m))
     };
     (good.failing, good.broken_links) = (
         s.staying().filter(failing).map(|m| m.member.name.clone()).collect(),
@@ -49,7 +49,13 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since.
     let failed = || failure(s, &good).filter(|_| !target.differs_reversibly(next));
-    good.rollback = stands.or_else(failed).filter(|rollback| !is_cleared(s, &good, rollback));
+    let rollback = stands.or_else(failed).filter(|rollback| !is_cleared(s, &good, rollback));
+    let version = upgrade::way_back(s, &good.blueprint, rollback.as_ref().map(|rollback| &rollback.member));
+    let has_moved = std::mem::replace(&mut good.blueprint.version, version) != version;
+    // If only the minor has changed and must stay, there is nothing to take back.
+    let is_spec = has_moved
+        && (&good.blueprint.pod, version) == (&s.cluster.blueprint.pod, s.cluster.blueprint.version);
+    good.rollback = rollback.filter(|_| !is_spec);
     let is_over =
         !is_new && s.rollback().is_none() && next == target && drift::is_over(s) && unproved(s).is_none();
     (!is_over || good.rollback.is_some()).then_some(good)
@@ -158,12 +164,12 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 }
 
 /// The message of a rollback.
-pub(crate) fn message(s: &ClusterSituation, version: Option<&str>) -> Option<ReasonMessage> {
+pub(crate) fn message(s: &ClusterSituation, version: Option<EtcdVersion>) -> Option<ReasonMessage> {
     let (_, Rollback { member, why, .. }) = s.rollback()?;
-    let kept = version.map(|version| format!(", but stay at etcd {version}, which the data may need by now"));
+    let version = version.map(|version| format!(", with etcd {version}"));
     let message = format!(
         "member {member} failed with this spec: {why}. Members go back to the last good spec{}. Correct the spec, or run kubectl etcd restart to try again",
-        kept.unwrap_or_default()
+        version.unwrap_or_default()
     );
     Some((Reason::RolledBack, message))
 }

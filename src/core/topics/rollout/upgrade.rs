@@ -8,13 +8,13 @@ use crate::{
     disk::SNAPSHOT_COUNT_3_5,
     ids::MemberName,
     reason::Reason,
-    running::{all_serve, fails, is_stuck, is_up_to_date},
+    running::{all_serve, is_stuck, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     time::Time,
     topics::rollout::{downgrade, log_padding},
     version::EtcdVersion,
-    view::{PodFailure, PodView, PreUpgradeSnapshot, SnapshotState},
+    view::{PodView, PreUpgradeSnapshot, SnapshotState},
 };
 
 /// The first 3.5 release that keeps the membership the same in its v2 and v3 stores (etcd 3.5.26). 3.6 reads the v3 store,
@@ -38,7 +38,7 @@ fn running(m: &MemberFacts) -> Option<EtcdVersion> {
 pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
     let recorded = s.target()?.version;
     if let Some((good, rollback)) = s.rollback() {
-        next.version = if can_go_back(s, good, &rollback.member) { good.version } else { recorded };
+        next.version = way_back(s, good, Some(&rollback.member));
         return None;
     }
     let (version, why) = match (refused(s), awaits_voters(s)) {
@@ -50,27 +50,41 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
     Some(why)
 }
 
-/// Whether the minor of `good` can still start. etcd raises its cluster version once every member has run the newer minor.
-fn can_go_back(s: &ClusterSituation, good: &Blueprint, failed: &MemberName) -> bool {
-    let is_good = |version: Option<EtcdVersion>| {
-        version.map(EtcdVersion::minor_release) == good.version.map(EtcdVersion::minor_release)
+/// The version that members can go back to. That is the version of `good`, until all serve with another minor or have started a
+/// newer one, after which etcd raises its cluster version.
+///
+/// `failed` is the member that causes a rollback. Any other member's new Pod may start at any moment.
+pub(super) fn way_back(
+    s: &ClusterSituation,
+    good: &Blueprint,
+    failed: Option<&MemberName>,
+) -> Option<EtcdVersion> {
+    let minor = good.version?.minor_release();
+    let is_newer = |version: &EtcdVersion| version.minor_release() > minor;
+    let moved_to = |m: &MemberFacts| {
+        let may_start =
+            failed.is_some_and(|failed| m.member.name != *failed) && downgrade::may_run(s, m) > Some(minor);
+        let has_run = is_up_to_date(m) && m.pod.present().is_some_and(PodView::has_run);
+        let has_started = may_start || has_run || running(m).as_ref().is_some_and(is_newer);
+        let is_lowered = |version: &EtcdVersion| *version < minor && has_run && m.probe.serves();
+        m.member.blueprint.version.filter(|version| (is_newer(version) && has_started) || is_lowered(version))
     };
-    let starts_no_pod = |m: &MemberFacts| m.member.name == *failed && never_started(s, m);
-    let holds_it_down =
-        |m: &MemberFacts| is_good(running(m)) && (is_good(m.member.blueprint.version) || starts_no_pod(m));
-    s.voters().any(holds_it_down)
+    if !stores_newer(s, minor) && s.voters().any(|m| moved_to(m).is_none()) {
+        return good.version;
+    }
+    let answered = s.voters().filter_map(|m| m.member.recorded.version).find(is_newer);
+    answered.or_else(|| s.voters().find_map(moved_to)).or(good.version)
 }
 
-/// Whether no container has started since the member got another version. Its permit keeps that reason for just as long.
-pub(super) fn never_started(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let never_ran = |pod: &PodView| {
-        !pod.started
-            && !pod.runs_again
-            && pod.restarts == 0
-            && pod.trouble.as_ref().is_some_and(PodFailure::precedes_start)
-    };
-    m.member.permit.as_ref().is_some_and(|permit| permit.reason == Reason::VersionDiffers)
-        && m.pod.present().map_or_else(|| fails(s, m), never_ran)
+/// Whether all members have started this minor before. Their data may need it, so nothing holds it back.
+pub(super) fn has_run(s: &ClusterSituation, version: Option<EtcdVersion>) -> bool {
+    let good = s.cluster.recorded.last_good.as_ref().and_then(|good| good.blueprint.version);
+    good.zip(version).is_some_and(|(good, version)| good.minor == version.minor)
+}
+
+/// Whether a voter reports data that this minor cannot read.
+fn stores_newer(s: &ClusterSituation, minor: EtcdVersion) -> bool {
+    s.voters().any(|m| m.probe.status().is_some_and(|status| status.storage_version > Some(minor)))
 }
 
 /// Whether all voters serve and no learner is stuck. A learner that is just joining does not count, or each would call for
@@ -87,7 +101,8 @@ fn awaits_voters(s: &ClusterSituation) -> Option<(EtcdVersion, ReasonMessage)> {
         s.members.iter().filter(|m| !s.is_replaced(&m.member.name)).filter_map(|m| m.member.blueprint.version)
     };
     let has_begun =
-        versions().chain(s.members.iter().filter_map(running)).any(|has| has.minor == wanted.minor);
+        versions().chain(s.members.iter().filter_map(running)).any(|has| has.minor == wanted.minor)
+            || has_run(s, Some(wanted));
     let accepted = log_padding::accepts(s, can_begin(s), recorded.minor == wanted.minor);
     let has = if recorded.minor == wanted.minor { versions().max()? } else { recorded };
     let message = || {
@@ -113,7 +128,8 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
     let oldest = all.iter().map(|(_, version)| *version).min()?;
     let (has, wants) = ((oldest.major, oldest.minor), (wanted.major, wanted.minor));
     // The last member that starts a newer minor raises the cluster version before it has answered.
-    let is_raised = all.iter().all(|(m, _)| downgrade::may_run(s, m) > Some(wanted.minor_release()));
+    let is_raised = stores_newer(s, wanted.minor_release())
+        || all.iter().all(|(m, _)| downgrade::may_run(s, m) > Some(wanted.minor_release()));
     let message = if has.0 != wants.0 || wants.1 > has.1 + 1 {
         format!(
             "etcd {oldest} cannot be upgraded to {wanted}: etcd moves one minor at a time. Set version to a {}.{} release first",
