@@ -154,7 +154,7 @@ pub struct DefragMemory {
     /// That member's Pod.
     pod: Option<Uid>,
     /// That member, if a killed defragmentation leaves a file on its volume.
-    leaks: Option<MemberId>,
+    leaks: Option<Attempt>,
     /// The failures since the last defragmentation that helped against the alarm.
     backoff: Option<DefragBackoff>,
 }
@@ -170,14 +170,21 @@ struct DefragBackoff {
     retry_at: u64,
     /// The Pod in which it failed.
     pod: Option<Uid>,
-    /// The member for which the delay does not expire.
-    given_up: Option<MemberId>,
+    /// The member for which the delay does not expire until an edit reaches its Pod.
+    given_up: Option<Attempt>,
+}
+
+/// A member, and the generation of the spec in its Pod.
+type Attempt = (MemberId, u64);
+
+fn attempt(m: &MemberFacts) -> Option<Attempt> {
+    Some((m.member.recorded.member_id?, m.pod.present()?.made_from))
 }
 
 impl DefragBackoff {
     fn holds(&self, s: &ClusterSituation, m: &MemberFacts) -> bool {
         let in_use = m.probe.status().map_or(u64::MAX, |status| status.db_size_in_use);
-        let given_up = self.given_up.is_some() && self.given_up == m.member.recorded.member_id;
+        let given_up = self.given_up.is_some() && self.given_up == attempt(m);
         let same_pod = s.members.iter().any(|m| m.pod.present().map(|pod| &pod.uid) == self.pod.as_ref());
         (given_up || (s.now < self.until && same_pod)) && in_use > self.retry_at
     }
@@ -223,7 +230,7 @@ impl DefragMemory {
         self.pod = s.member(member).and_then(|m| m.pod.present()).map(|pod| pod.uid.clone());
         self.leaks = status
             .filter(|status| status.version.is_some_and(|v| v.minor >= 7))
-            .map(|status| status.member_id);
+            .and(s.member(member).and_then(attempt));
         if self.current.as_ref().is_none_or(|(name, _)| name != member) {
             let leads = s.member(member).is_some_and(|m| s.is_leader(m));
             self.current = Some((member.clone(), leads));
@@ -261,7 +268,7 @@ impl DefragMemory {
                 if backoff.given_up.is_some() {
                     return Some(format!(
                         "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. Each attempt can leave a file db.tmp on its \
-                         volume, so the next attempt waits until the data in use has halved. Raise options.quotaBackendBytes and storage.size, or correct the cause \
+                         volume, so the next attempt waits until an edit reaches its Pod or the data in use has halved. Raise options.quotaBackendBytes and storage.size, or correct the cause \
                          and create an EtcdDefrag"
                     ));
                 }
@@ -288,7 +295,7 @@ impl DefragMemory {
         None
     }
 
-    fn back_off(&mut self, retry_at: u64, leaks: Option<MemberId>, now: Time) -> &DefragBackoff {
+    fn back_off(&mut self, retry_at: u64, leaks: Option<Attempt>, now: Time) -> &DefragBackoff {
         let times = self.backoff.as_ref().map_or(0, |backoff| backoff.times);
         let until = now + FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(times)).min(MAX_BACKOFF);
         let times = times.saturating_add(1);
