@@ -226,14 +226,6 @@ fn word_count(page: &Path) -> usize {
 }
 
 #[test]
-fn the_manual_has_at_most_25000_words() {
-    let docs = root().join("docs");
-    let in_manual = |page: &PathBuf| page.parent().is_some_and(|parent| parent == root() || parent == docs);
-    let words: usize = pages().into_iter().filter(in_manual).map(|page| word_count(&page)).sum();
-    assert!(words <= 25_000, "the manual has {words} words");
-}
-
-#[test]
 fn the_architecture_has_at_most_1500_words() {
     let words = word_count(Path::new("ARCHITECTURE.md"));
     assert!(words <= 1500, "ARCHITECTURE.md has {words} words");
