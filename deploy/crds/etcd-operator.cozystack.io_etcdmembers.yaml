@@ -864,7 +864,7 @@ spec:
                             description: 'With latest: start an empty cluster if the folder is empty. A store that cannot be read never counts as empty.'
                             type: boolean
                           cluster:
-                            description: The EtcdCluster that was backed up, as name or namespace/name. Needed if the folder has backups of several.
+                            description: The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
                             maxLength: 317
                             minLength: 1
                             type: string

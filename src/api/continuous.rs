@@ -58,6 +58,9 @@ pub struct RecorderReport {
     pub recorded: Vec<RestorableWindow>,
     /// How long ago the cluster was last known to have no other writes than those.
     pub lag_milliseconds: u64,
+    /// Whether that is longer than the recorder's interval explains.
+    #[serde(default)]
+    pub behind: bool,
     /// The revision of users and roles. 0 without authentication.
     pub auth_revision: u64,
     /// Why it cannot read from etcd or write to the store.

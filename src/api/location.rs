@@ -76,7 +76,7 @@ pub struct RestoreTarget {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_empty: bool,
 
-    /// The EtcdCluster that was backed up, as name or namespace/name. Needed if the folder has backups of several.
+    /// The EtcdCluster that was backed up, as name, namespace/name or cluster ID. Needed if the folder has backups of several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 317))]
     pub cluster: Option<String>,

@@ -2,7 +2,9 @@
 
 pub(crate) mod chains;
 pub(crate) mod entry;
+pub(crate) mod numbers;
 pub(crate) mod plan;
+pub(crate) mod search;
 
 use std::sync::Arc;
 
@@ -24,6 +26,8 @@ use crate::{
 };
 
 const EXTENSIONS: [&str; 4] = [".db", ".db.zst", ".db.age", ".db.zst.age"];
+/// How other files with these extensions begin: the keys of a prefix, SQLite, and Windows' Thumbs.db.
+const OTHER_FILES: [&[u8]; 3] = [PREFIX_MAGIC, b"SQLite format 3", b"\xd0\xcf\x11\xe0"];
 
 /// The snapshot of a whole cluster. Without an entry in the catalog, only its name, size and time are known.
 #[derive(Debug, Clone, Default)]
@@ -67,7 +71,7 @@ impl StoredSnapshot {
         Base { cluster: self.revision.and(self.cluster_id), recovery: self.recovery, point }
     }
 
-    /// None for the keys of a prefix.
+    /// None if the file is known to be something else.
     async fn read(folder: &dyn Folder, listed: Listed) -> Result<Option<Self>, Failure> {
         // A copy of the folder has other modification times.
         let time = scheduled(&listed.path).map_or(listed.modified, |(_, due)| due);
@@ -79,8 +83,13 @@ impl StoredSnapshot {
             entry => entry?,
         };
         let Some(Entry { cluster, recovery, taken_at, recipients, artifact, .. }) = entry else {
-            let head = folder.get(&found.file, PREFIX_MAGIC.len()).await?;
-            return Ok(head.filter(|head| !head.starts_with(PREFIX_MAGIC)).map(|_| found));
+            return match folder.get(&found.file, PREFIX_MAGIC.len()).await {
+                // A restore that needs the file names the cause.
+                Err(Failure::Permanent(_)) => Ok(Some(found)),
+                head => Ok(head?
+                    .filter(|head| !OTHER_FILES.iter().any(|magic| head.starts_with(magic)))
+                    .map(|_| found)),
+            };
         };
         Ok(artifact.keys.is_none().then(|| Self {
             time: time::from_date(taken_at),
@@ -110,14 +119,30 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Reads the folder that `settings` name. With `RESTORE_CLUSTER`, only the backups of that cluster count.
+    /// Reads the folder that `settings` name, and lists every segment. With `RESTORE_CLUSTER`, only the backups of that cluster count.
     ///
     /// # Errors
     /// If the folder or one of its files cannot be read.
     pub async fn read(settings: &Settings) -> Result<Self, Failure> {
-        let folder = location::folder(settings).await?;
-        let mut files = Vec::new();
-        folder.list(None, &mut |file| files.push(file)).await?;
+        Self::of(location::folder(settings).await?, settings, u64::MAX).await
+    }
+
+    /// Reads enough to plan a restore. Whether the segments are there and can be read shows when they are needed.
+    pub(crate) async fn for_restore(folder: Arc<dyn Folder>, settings: &Settings) -> Result<Self, Failure> {
+        let mut catalog = Self::of(folder, settings, 0).await?;
+        let bases = catalog.bases();
+        for run in catalog.chains.runs.iter_mut().filter(|run| run.hides_start) {
+            let is_within = |base: &&Base| {
+                run.span.shares_history(base) && Some(base.point.time) >= chains::start(&run.chain)
+            };
+            run.span.from =
+                bases.iter().filter(is_within).map(|base| base.point).fold(run.span.from, Point::min);
+        }
+        Ok(catalog)
+    }
+
+    async fn of(folder: Arc<dyn Folder>, settings: &Settings, checked: u64) -> Result<Self, Failure> {
+        let mut files = folder.list("").await?;
         // Markers and unfinished files on a volume.
         files.retain(|file| {
             !file.path.starts_with('.') && !file.path.ends_with(".uid") && file.path != "lost+found/"
@@ -128,14 +153,33 @@ impl Catalog {
         let read: Vec<Option<StoredSnapshot>> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
         let mut snapshots: Vec<StoredSnapshot> = read.into_iter().flatten().collect();
         snapshots.sort_by(|a, b| (a.time, &a.file).cmp(&(b.time, &b.file)));
-        let mut chains = Chains::read(&*folder).await?;
+        let chains = Chains::read(&*folder, &chains::names(&*folder).await?, checked).await?;
         let wanted = settings.trimmed("RESTORE_CLUSTER");
+        let mut catalog = Self { folder, snapshots, chains, anything, filtered: wanted.is_some() };
         if let Some(wanted) = &wanted {
-            let is_wanted = |cluster: &str| cluster == wanted || cluster.ends_with(&format!("/{wanted}"));
-            snapshots.retain(|found| found.cluster.as_deref().is_none_or(is_wanted));
-            chains.retain(is_wanted);
+            // The plugin puts its namespace before any name.
+            let id = wanted.rsplit('/').next().and_then(|last| last.parse::<ClusterId>().ok());
+            match id.filter(|id| catalog.has_snapshot_of(*id)) {
+                Some(id) => catalog.retain(id),
+                None => {
+                    let is_wanted =
+                        |cluster: &str| cluster == wanted || cluster.ends_with(&format!("/{wanted}"));
+                    catalog.snapshots.retain(|found| found.cluster.as_deref().is_none_or(is_wanted));
+                    catalog.chains.retain(|run| is_wanted(&run.cluster));
+                }
+            }
         }
-        Ok(Self { folder, snapshots, chains, anything, filtered: wanted.is_some() })
+        Ok(catalog)
+    }
+
+    fn has_snapshot_of(&self, id: ClusterId) -> bool {
+        self.usable().any(|found| found.cluster_id == Some(id))
+    }
+
+    /// Drops the backups of other clusters.
+    fn retain(&mut self, id: ClusterId) {
+        self.snapshots.retain(|found| found.cluster_id.is_none_or(|own| own == id));
+        self.chains.retain(|run| run.span.cluster == id);
     }
 
     /// The folder's address.
@@ -167,3 +211,6 @@ impl Catalog {
         self.snapshots.iter().filter_map(|found| found.doubt.as_ref()).chain(breaks).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

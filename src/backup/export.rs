@@ -5,16 +5,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use etcd_operator_core::kinds::windows::Target;
+use etcd_operator_core::{kinds::windows::Target, time::Time};
 
 use crate::{
     catalog::{Catalog, StoredSnapshot, entry::HashKv, plan::Plan},
     failure::Failure,
     fetch::{Fetched, fetch},
     keys::Identities,
+    location,
     rebuild::{Rebuild, Recorded},
     settings::Settings,
-    time,
+    time, users,
 };
 
 /// Reads `latest`, a revision, or a time in RFC 3339.
@@ -31,8 +32,20 @@ pub fn parse_target(text: &str) -> Option<Target> {
 /// # Errors
 /// If the folder cannot be read, does not have the target, or has it only in damaged files.
 pub async fn export(settings: &Settings, target: Target, file: &Path) -> Result<String, Failure> {
-    let catalog = Catalog::read(settings).await?;
-    Ok(write(&catalog, &catalog.plan(target).await?, settings, None, file).await?.source)
+    let catalog = Catalog::for_restore(location::folder(settings).await?, settings).await?;
+    let mut fetched = write_target(catalog, target, settings, file).await?;
+    fetched.check().await?;
+    Ok(fetched.source + &fetched.remarks)
+}
+
+pub(crate) async fn write_target(
+    mut catalog: Catalog,
+    target: Target,
+    settings: &Settings,
+    file: &Path,
+) -> Result<Fetched, Failure> {
+    catalog.choose_cluster(target)?;
+    write(&catalog, &catalog.plan(target).await?, settings, None, file).await
 }
 
 /// The file that holds the snapshot while `file` is written from it.
@@ -48,38 +61,74 @@ pub(crate) async fn write(
     hash: Option<HashKv>,
     file: &Path,
 ) -> Result<Fetched, Failure> {
-    let at = plan.time.map(|time| format!(" ({})", time::show(time))).unwrap_or_default();
-    let Some(revision) = plan.revision else {
-        let fetched = fetch_one(catalog, &plan.bases, settings, file).await?;
-        return Ok(Fetched { source: format!("{}{at}", fetched.source), ..fetched });
-    };
-    let base = scratch(file);
-    let written = async {
-        let uri = fetch_one(catalog, &plan.bases, settings, &base).await?.source;
-        let mut rebuild = Rebuild::begin(&base, &uri, revision, hash, file)?;
-        if let Some(run) = plan.run {
-            let identities = &Identities::read(settings);
-            rebuild.apply(Recorded { folder: &catalog.folder, run, identities }).await?;
+    let (mut fetched, snapshot, time) = match (plan.revision, &plan.bases[..]) {
+        (None, [snapshot]) => {
+            let (mut fetched, time) =
+                (fetch_stored(catalog, snapshot, settings, file).await?, plan.time.unwrap_or(snapshot.time));
+            fetched.source += &format!(" ({})", time::show(time));
+            (fetched, *snapshot, time)
         }
-        rebuild.finish().await?;
-        Ok(Fetched { source: format!("revision {revision}{at} from {uri}"), has_hash: true })
+        (revision, _) => {
+            let rebuilt = rebuild(catalog, plan, revision.unwrap_or_default(), settings, hash, file).await;
+            let _ = fs::remove_file(scratch(file));
+            rebuilt?
+        }
     };
-    let written = written.await;
-    let _ = fs::remove_file(&base);
-    written
+    fetched.remarks = snapshot.cluster_id.map(|id| format!(". It is from cluster {id}")).unwrap_or_default();
+    if let Some(run) = plan.run {
+        fetched.remarks += &users::describe(&*catalog.folder, run, file, snapshot.time, time).await?;
+    }
+    Ok(fetched)
 }
 
-/// The first of `bases`. If that fails, the second, which leads to the same state with more segments.
-async fn fetch_one(
+/// Also returns the snapshot that was used, and the time of the state.
+async fn rebuild<'a>(
     catalog: &Catalog,
-    bases: &[&StoredSnapshot],
+    plan: &Plan<'a>,
+    revision: i64,
+    settings: &Settings,
+    hash: Option<HashKv>,
+    file: &Path,
+) -> Result<(Fetched, &'a StoredSnapshot, Time), Failure> {
+    let base = scratch(file);
+    let (mut fetched, snapshot) = fetch_base(catalog, &plan.bases, settings, &base).await?;
+    let (mut rebuild, mut time) =
+        (Rebuild::begin(&base, &fetched.source, revision, hash, file)?, snapshot.time);
+    if let Some(run) = plan.run {
+        let identities = &Identities::read(settings);
+        time = rebuild.apply(Recorded { folder: &catalog.folder, run, identities, since: time }).await?;
+    }
+    rebuild.finish().await?;
+    let at = plan.time.map_or_else(|| format!("{} or later", time::show(time)), time::show);
+    (fetched.source, fetched.has_hash) =
+        (format!("revision {revision} ({at}) from {}", fetched.source), true);
+    Ok((fetched, snapshot, plan.time.unwrap_or(time)))
+}
+
+async fn fetch_stored(
+    catalog: &Catalog,
+    snapshot: &StoredSnapshot,
     settings: &Settings,
     file: &Path,
 ) -> Result<Fetched, Failure> {
+    fetch(&catalog.folder.file(&snapshot.file)?, settings, snapshot.checksum.as_deref(), file).await
+}
+
+/// The first of `bases`, checked. If that fails, the second, which leads to the same state with more segments.
+async fn fetch_base<'a>(
+    catalog: &Catalog,
+    bases: &[&'a StoredSnapshot],
+    settings: &Settings,
+    file: &Path,
+) -> Result<(Fetched, &'a StoredSnapshot), Failure> {
     let mut first = None;
     for base in bases.iter().take(2) {
-        match fetch(&catalog.folder.file(&base.file)?, settings, base.checksum.as_deref(), file).await {
-            Ok(fetched) => return Ok(fetched),
+        let checked = async {
+            let mut fetched = fetch_stored(catalog, base, settings, file).await?;
+            fetched.check().await.map(|()| fetched)
+        };
+        match checked.await {
+            Ok(fetched) => return Ok((fetched, base)),
             Err(failure) => first = first.or(Some(failure)),
         }
     }

@@ -81,6 +81,11 @@ pub(crate) fn recognise(head: &[u8]) -> Result<Kind, IntegrityError> {
     }
 }
 
+/// Whether a snapshot of this size ends with a hash.
+pub(crate) fn has_hash(size: u64) -> bool {
+    size % PAGE == Checksum::LENGTH as u64
+}
+
 /// Checks the format, size and checksum of a snapshot as it streams by.
 #[derive(Default)]
 pub(crate) struct IntegrityCheck {
@@ -93,11 +98,6 @@ impl IntegrityCheck {
         let missing = bolt::HEAD.saturating_sub(self.head.len()).min(chunk.len());
         self.head.extend_from_slice(&chunk[..missing]);
         self.checksum.update(chunk);
-    }
-
-    /// A lower bound for the size of the whole file.
-    pub(crate) fn least_size(&self) -> u64 {
-        bolt::size(&self.head).unwrap_or_default().max(self.checksum.size())
     }
 
     /// The size and `sha256:…` of the file, if the file is an undamaged snapshot.

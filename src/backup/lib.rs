@@ -36,6 +36,7 @@ mod settings;
 mod time;
 mod unpack;
 mod upload;
+mod users;
 #[cfg(target_os = "linux")]
 mod verify;
 

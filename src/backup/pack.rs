@@ -79,9 +79,11 @@ impl Packer {
         written.map_err(failure)
     }
 
-    /// What has come out since the last call.
-    pub(crate) fn take(&self) -> Vec<u8> {
-        self.packed.take()
+    /// What has come out since it was last taken, once that has `least` bytes.
+    pub(crate) fn take(&self, least: usize) -> Option<Vec<u8>> {
+        let mut packed = self.packed.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let size = packed.len();
+        (size >= least).then(|| mem::replace(&mut *packed, Vec::with_capacity(size)))
     }
 
     /// The rest.

@@ -15,7 +15,7 @@ use std::{
     sync::Arc,
 };
 
-use etcd_operator_core::version::EtcdVersion;
+use etcd_operator_core::{time::Time, version::EtcdVersion};
 use etcd_operator_etcd::KeyValue;
 use futures::{StreamExt as _, stream};
 use prost::Message as _;
@@ -23,10 +23,7 @@ use prost::Message as _;
 use self::{hash::Hash, survivors::Survivors};
 use crate::{
     bolt::{self, Bucket, Writer},
-    catalog::{
-        chains::{self, Run},
-        entry::HashKv,
-    },
+    catalog::{chains::Run, entry::HashKv, search},
     failure::{Failure, failure},
     keys::Identities,
     location::{Folder, PARALLEL},
@@ -46,6 +43,8 @@ pub(crate) struct Recorded<'a> {
     pub(crate) folder: &'a Arc<dyn Folder>,
     pub(crate) run: &'a Run,
     pub(crate) identities: &'a Identities,
+    /// When the snapshot was taken.
+    pub(crate) since: Time,
 }
 
 pub(crate) struct Rebuild {
@@ -110,27 +109,30 @@ impl Rebuild {
         })
     }
 
-    /// Takes the revisions above the snapshot. Each segment must be the one whose digest its successor names.
+    /// Takes the revisions above the snapshot. Each segment must be the one whose digest its successor names. Returns the last
+    /// time at which the cluster is known not to have passed the target.
     pub(crate) async fn apply(
         &mut self,
-        Recorded { folder, run, identities }: Recorded<'_>,
-    ) -> Result<(), Failure> {
+        Recorded { folder, run, identities, since }: Recorded<'_>,
+    ) -> Result<Time, Failure> {
         if self.boundary == self.target {
-            return Ok(());
+            return Ok(since);
         }
-        let first = run.find(&**folder, |end| end.revision >= self.boundary).await?;
-        let last = run.find(&**folder, |end| end.revision >= self.target).await?;
+        let (first, mut time) = (*run.numbers.start(), since);
+        let last = run.find(&**folder, since, |end| end.revision >= self.target).await?;
         // Tasks, so that downloads go on while a segment is applied.
         let download = |number: u64| {
             let (folder, chain) = (folder.clone(), run.chain.clone());
-            tokio::spawn(async move { chains::segment(&*folder, &chain, number).await })
+            tokio::spawn(async move { search::segment(&*folder, &chain, number).await })
         };
         let mut segments = stream::iter((first..=last).rev()).map(download).buffered(PARALLEL);
         let (mut reached, mut expected) = (self.target, None);
-        while let Some(segment) = segments.next().await {
+        while reached > self.boundary
+            && let Some(segment) = segments.next().await
+        {
             let segment = segment.map_err(|error| Failure::Transient(error.to_string()))??;
             let header = &segment.header;
-            let refused = |why: &str| chains::unusable(&**folder, &run.chain, header.number, why);
+            let refused = |why: &str| search::unusable(&**folder, &run.chain, header.number, why);
             let follows = match &expected {
                 Some(digest) => *digest == segment.digest && header.last == reached,
                 None => header.last >= reached,
@@ -147,14 +149,36 @@ impl Rebuild {
             for (id, ttl) in ttls {
                 self.leases.entry(id).and_modify(|known| *known = if *known > 0 { *known } else { ttl });
             }
+            let marks = header.marks.iter().filter(|(_, revision)| *revision <= self.target);
+            time = marks.map(|(time, _)| Time(*time)).fold(time, Time::max);
             (reached, expected) = (header.after, Some(header.previous.clone()));
         }
         if reached > self.boundary {
             let why =
                 format!("it begins after revision {reached}, and {} ends at {}", self.uri, self.boundary);
-            return Err(chains::unusable(&**folder, &run.chain, first, &why));
+            return Err(search::unusable(&**folder, &run.chain, first, &why));
         }
-        Ok(())
+        if reached == self.boundary {
+            self.compare_last_write(&**folder, run, identities).await?;
+        }
+        Ok(time)
+    }
+
+    /// The snapshot's last write is in a segment that the restore does not need, so it may be deleted or archived.
+    async fn compare_last_write(
+        &mut self,
+        folder: &dyn Folder,
+        run: &Run,
+        identities: &Identities,
+    ) -> Result<(), Failure> {
+        let number = run.find(folder, Time(0), |end| end.revision >= self.boundary).await?;
+        let changes = match search::segment(folder, &run.chain, number).await {
+            Err(Failure::Permanent(_)) => return Ok(()),
+            segment => segment?.open(identities).unwrap_or_default().0,
+        };
+        let boundary = self.boundary;
+        let mut earlier = changes.iter().filter(|change| change.pair.mod_revision <= boundary);
+        earlier.try_for_each(|change| self.take_change(change, &run.chain))
     }
 
     fn take_change(&mut self, Change { event, pair, sub }: &Change, chain: &str) -> Result<(), Failure> {

@@ -4,13 +4,14 @@
 //! there, so a store that is down costs nothing until the spool is full. A segment is only ever created, under its number. If two
 //! recorders run, the one that loses a number drops its spool and continues after the other's segments.
 
+mod backlog;
 mod follow;
 mod report;
 mod spool;
 mod store;
 mod writer;
 
-use std::{convert::Infallible, pin::pin, time::Duration};
+use std::{cell::Cell, convert::Infallible, pin::pin, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
@@ -42,16 +43,22 @@ pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<Strin
     };
     // A bad key is named now, and not at the first write.
     config.packing.begin()?;
-    let (spool, report) = (Spool::open(required("SPOOL_DIR")?.into())?, Report::new(&config.timeline));
+    let (spool, report) = (Spool::open(required("SPOOL_DIR")?.into())?, Report::new(config.interval));
     let listener = report::listen().await?;
-    let store = Store { folder: location::folder(env()).await?, spool: &spool, report: &report };
+    let store = Store {
+        folder: location::folder(env()).await?,
+        timeline: &config.timeline,
+        marked: Cell::default(),
+        spool: &spool,
+        report: &report,
+    };
     let mut writer = None;
     let recording = async {
         loop {
             // What is in the spool continues the store's chain, unless another recorder was faster.
             let last = match spool.last()? {
                 Some(last) => Some(last),
-                None => store.last(&config.timeline).await?,
+                None => store.last().await?,
             };
             writer = last.map(|last| Writer::after(&config, &spool, last.header, last.digest));
             tokio::select! {

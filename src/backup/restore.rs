@@ -45,7 +45,7 @@ pub(crate) async fn restore() -> Result<String, Failure> {
     let member = data.join("member");
     let had_data = exists(&member)?;
     let done = match restore_from(&data, obtain).await? {
-        Some(source) => format!("{source} is restored"),
+        Some(Fetched { source, remarks, .. }) => format!("{source} is restored{remarks}"),
         None if had_data => format!("{} exists, so nothing is restored", member.display()),
         None => "the folder has no backup, so the cluster starts empty".to_owned(),
     };
@@ -62,11 +62,12 @@ async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
             .map(Some);
     };
     let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
-    let (target, catalog) = (parse_target(&target).ok_or_else(invalid)?, Catalog::read(env()).await?);
+    let target = parse_target(&target).ok_or_else(invalid)?;
+    let catalog = Catalog::for_restore(location::folder(env()).await?, env()).await?;
     if catalog.anything.is_none() && env().is_true("RESTORE_ALLOW_EMPTY") && optional(REVISION).is_none() {
         return Ok(None);
     }
-    export::write(&catalog, &catalog.plan(target).await?, env(), None, file).await.map(Some)
+    export::write_target(catalog, target, env(), file).await.map(Some)
 }
 
 /// Restores the snapshot that `obtain` writes to a file, and returns where that is from. None if there is nothing to restore,
@@ -74,7 +75,7 @@ async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
 pub(crate) async fn restore_from(
     data: &Path,
     obtain: impl AsyncFnOnce(&Path) -> Result<Option<Fetched>, Failure>,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<Fetched>, Failure> {
     let member = data.join("member");
     let (file, stage) = (data.join(".snapshot.db"), data.join(".restore"));
     let clean = || [&file, &export::scratch(&file), &stage].into_iter().try_for_each(|path| remove(path));
@@ -85,19 +86,28 @@ pub(crate) async fn restore_from(
     }
     let etcdutl = Etcdutl::find().await?;
     let restored = async {
-        let Some(Fetched { source, has_hash }) = obtain(&file).await? else { return Ok(None) };
+        let Some(mut fetched) = obtain(&file).await? else { return Ok(None) };
+        let (source, has_hash) = (fetched.source.clone(), fetched.has_hash);
         if !has_hash {
+            fetched.check().await?;
             etcdutl.check(&file, &source).await?;
         }
-        let has_auth = etcdutl.accepts(&file, &source)?;
+        let staged = async {
+            let has_auth = etcdutl.accepts(&file, &source)?;
+            etcdutl.rebuild(&file, &stage, has_hash).await.map(|()| has_auth)
+        };
+        // Damage is the cause of any other failure.
+        let staged = staged.await;
+        let has_auth = fetched.check().await.and(staged)?;
         if optional(REVISION).is_some() {
-            etcdutl.rebuild(&file, &stage, has_hash).await?;
             dry_run(&stage, &source, has_auth).await?;
             remove(&stage)?;
+            etcdutl.rebuild(&file, &stage, has_hash).await?;
         }
-        etcdutl.rebuild(&file, &stage, has_hash).await?;
+        // Otherwise it would be written to disk too.
+        remove(&file)?;
         publish(&stage, &member).map_err(|error| failure("move the restored data to", &member, &error))?;
-        Ok(Some(source))
+        Ok(Some(fetched))
     };
     let restored = restored.await;
     // A failed cleanup must not fail a finished restore. The next attempt cleans up too.

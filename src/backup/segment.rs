@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     io::{self, BufRead, BufReader, ErrorKind, Read as _},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::keys::Identities;
+use crate::{keys::Identities, location::numbered};
 
 /// The subfolder that has a folder for each chain.
 pub(crate) const FOLDER: &str = "segments";
@@ -53,7 +54,19 @@ pub(crate) struct Header {
     /// The [`fingerprint`] of revision `last`, unless the chain begins after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fingerprint: Option<u16>,
+    /// The revision of users and roles, as last read. 0 if it is unknown, or authentication is off.
+    #[serde(default)]
+    pub(crate) auth_revision: u64,
+    /// A member's ID, and its `dbSizeInUse` at about revision `last`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) in_use: Option<(u64, u64)>,
+    /// The unpacked size of about the last 1,000 revisions.
+    #[serde(default)]
+    pub(crate) recent_bytes: u64,
 }
+
+/// How often the revision of users and roles is read. That call goes through raft.
+pub(crate) const AUTH_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Adds an event to the fingerprint of its revision. It shows whether a cluster still has the history that was recorded. It is
 /// not encrypted, so it is short, and has only the length of the value.
@@ -67,7 +80,7 @@ pub(crate) fn fingerprint(before: Option<u16>, event: &Event, pair: &KeyValue) -
 }
 
 pub(crate) fn path(chain: &str, number: u64) -> String {
-    format!("{FOLDER}/{chain}/{number:012}")
+    format!("{FOLDER}/{chain}/{}", numbered(number))
 }
 
 impl Header {

@@ -9,6 +9,10 @@ pub(crate) fn now() -> Time {
     Time(0) + UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
+pub(crate) fn modified(file: &std::fs::Metadata) -> Time {
+    file.modified().map_or(Time(0), |time| from_date(time.into()))
+}
+
 pub(crate) fn from_date(date: DateTime<Utc>) -> Time {
     Time(u64::try_from(date.timestamp_millis()).unwrap_or_default())
 }

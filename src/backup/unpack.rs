@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use etcd_operator_core::time::Time;
 use flate2::read::DeflateDecoder;
 use futures::{StreamExt, stream};
 use rawzip::{CompressionMethod, RangeReader};
@@ -26,7 +27,7 @@ use crate::{
     failure::Failure,
     integrity::{IntegrityError, recognise},
     keys::{self, Identities},
-    location::{Chunks, Location},
+    location::{Chunks, Location, Metadata},
     settings::Settings,
 };
 
@@ -41,6 +42,7 @@ const DEPTH: usize = 4;
 pub(crate) struct Content {
     /// None if it is packed.
     pub(crate) size: Option<u64>,
+    pub(crate) modified: Time,
     pub(crate) chunks: Chunks,
 }
 
@@ -88,8 +90,8 @@ pub(crate) async fn open(location: &Arc<dyn Location>, settings: &Settings) -> R
     } else {
         ""
     };
-    let size =
-        found.ok_or_else(|| Failure::Transient(format!("there is no snapshot at {uri}{advice}")))?.size;
+    let Metadata { size, modified, .. } =
+        found.ok_or_else(|| Failure::Transient(format!("there is no snapshot at {uri}{advice}")))?;
     let (mut rest, mut head) = (location.read(0).await?.fuse(), Vec::new());
     while head.len() < HEAD
         && let Some(chunk) = rest.next().await
@@ -98,7 +100,7 @@ pub(crate) async fn open(location: &Arc<dyn Location>, settings: &Settings) -> R
     }
     let format = Format::of(&head);
     let chunks = stream::iter([Ok(Bytes::from(head))]).chain(rest).boxed();
-    let Some(format) = format else { return Ok(Content { size: Some(size), chunks }) };
+    let Some(format) = format else { return Ok(Content { size: Some(size), modified, chunks }) };
 
     let source = Source::new(location.clone(), size, chunks);
     let (out, mut unpacked) = mpsc::channel(2);
@@ -111,7 +113,11 @@ pub(crate) async fn open(location: &Arc<dyn Location>, settings: &Settings) -> R
         }
     });
     started.map_err(|error| Failure::Transient(format!("cannot start a thread: {error}")))?;
-    Ok(Content { size: None, chunks: stream::poll_fn(move |context| unpacked.poll_recv(context)).boxed() })
+    Ok(Content {
+        size: None,
+        modified,
+        chunks: stream::poll_fn(move |context| unpacked.poll_recv(context)).boxed(),
+    })
 }
 
 /// An error whose text is the whole reason.

@@ -10,6 +10,9 @@ use crate::{
     settings::{env, number, optional, required},
 };
 
+/// Bytes that are passed on at once. Each write to a volume is handed to another thread.
+const BLOCK: usize = 1 << 20;
+
 /// Where the file of the EtcdSnapshot that the environment names belongs.
 pub(crate) struct Destination {
     pub(crate) location: Arc<dyn Location>,
@@ -84,7 +87,7 @@ pub(crate) struct Upload<'a> {
 impl Upload<'_> {
     pub(crate) async fn write(&mut self, chunk: &[u8]) -> Result<(), Failure> {
         self.packer.write(chunk)?;
-        let packed = self.packer.take();
+        let Some(packed) = self.packer.take(BLOCK) else { return Ok(()) };
         self.stored += packed.len() as u64;
         self.sink.write(packed).await
     }

@@ -10,11 +10,11 @@ use std::{
 };
 
 use crate::{
-    catalog::{Catalog, chains::unusable, entry::Entry, plan::Plan},
+    catalog::{Catalog, entry::Entry, plan::Plan, search::unusable},
     export,
     failure::Failure,
     fetch::{Fetched, fetch},
-    local_etcd,
+    local_etcd, location,
     restore::{remove, restore_from},
     settings::{env, number, optional, required},
     upload::Destination,
@@ -38,7 +38,8 @@ async fn run(obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>) -> Res
     let data = PathBuf::from(required("ETCD_DATA_DIR")?);
     // Left by the check before, or by an earlier attempt.
     remove(&data.join("member"))?;
-    let source = restore_from(&data, async |path| obtain(path).await.map(Some)).await?.unwrap_or_default();
+    let restored = restore_from(&data, async |path| obtain(path).await.map(Some)).await?;
+    let source = restored.map(|fetched| fetched.source).unwrap_or_default();
     local_etcd::start_and_check(&data, number("ETCD_CLIENT_PORT")?, &source, async { Ok(()) }).await?;
     Ok(source)
 }
@@ -46,7 +47,7 @@ async fn run(obtain: impl AsyncFnOnce(&Path) -> Result<Fetched, Failure>) -> Res
 /// Restores the revision of the snapshot `file` from the snapshot `previous`.
 async fn segments(previous: &str, file: &str) -> Result<String, Failure> {
     for _ in 0..WAIT.0 {
-        let catalog = Catalog::read(env()).await?;
+        let catalog = Catalog::for_restore(location::folder(env()).await?, env()).await?;
         let find = |name: &str| {
             catalog.snapshots.iter().find(|found| found.file == name && found.revision.is_some())
         };

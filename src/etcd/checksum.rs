@@ -1,15 +1,20 @@
 //! Verifies the SHA-256 that etcd appends to a snapshot. The agent and the kubectl plugin both use it.
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 /// The checksum of a snapshot, computed chunk by chunk.
-#[derive(Debug, Default)]
 pub struct Checksum {
-    /// Covers everything except `tail`.
-    hash: Sha256,
+    /// Covers everything except `tail`. Without SHA instructions, ring is twice as fast as sha2.
+    hash: Context,
     /// The last [`Checksum::LENGTH`] bytes so far.
     tail: Vec<u8>,
     size: u64,
+}
+
+impl Default for Checksum {
+    fn default() -> Self {
+        Self { hash: Context::new(&SHA256), tail: Vec::new(), size: 0 }
+    }
 }
 
 impl Checksum {
@@ -19,9 +24,11 @@ impl Checksum {
     /// Adds the next chunk.
     pub fn update(&mut self, chunk: &[u8]) {
         self.size += chunk.len() as u64;
-        self.tail.extend_from_slice(chunk);
+        let (body, end) = chunk.split_at(chunk.len().saturating_sub(Self::LENGTH));
+        self.tail.extend_from_slice(end);
         let done = self.tail.len().saturating_sub(Self::LENGTH);
         self.hash.update(&self.tail[..done]);
+        self.hash.update(body);
         self.tail.drain(..done);
     }
 
@@ -33,18 +40,24 @@ impl Checksum {
     /// The size of the database before the hash. None if the database is empty, or the hash is missing or wrong.
     pub fn verify(&self) -> Option<u64> {
         let database = self.size.checked_sub(Self::LENGTH as u64).filter(|size| *size > 0)?;
-        (self.hash.clone().finalize().as_slice() == self.tail).then_some(database)
+        (self.hash.clone().finish().as_ref() == self.tail).then_some(database)
     }
 
     /// The SHA-256 of the whole file, including the appended hash, as `sha256:<hex>`.
-    pub fn file_digest(self) -> String {
-        let digest = self.hash.chain_update(&self.tail).finalize();
-        digest.iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    pub fn file_digest(mut self) -> String {
+        self.hash.update(&self.tail);
+        self.hash
+            .finish()
+            .as_ref()
+            .iter()
+            .fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
 
     fn with_hash(database: &[u8]) -> Vec<u8> {

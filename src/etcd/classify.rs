@@ -109,9 +109,12 @@ const LIST_TOO_LONG: &str = "etcd's member list is longer than 64 KiB and is not
 
 /// Replaces tonic's error for an oversized response, which would count as no answer.
 pub(crate) fn explain_oversized_list(status: Status) -> Status {
-    // tonic has no specific code for this.
-    let too_long = status.code() == Code::OutOfRange && status.message().contains("message length too large");
-    if too_long { Status::out_of_range(format!("etcdserver: {LIST_TOO_LONG}")) } else { status }
+    if is_oversized(&status) { Status::out_of_range(format!("etcdserver: {LIST_TOO_LONG}")) } else { status }
+}
+
+/// Whether an answer has exceeded our limit. tonic has no specific code for this.
+pub(crate) fn is_oversized(status: &Status) -> bool {
+    status.code() == Code::OutOfRange && status.message().contains("message length too large")
 }
 
 /// What an error of etcd-client means for the cluster.

@@ -55,8 +55,6 @@ struct WatchCreateRequest {
     range_end: Vec<u8>,
     #[prost(int64, tag = "3")]
     start_revision: i64,
-    #[prost(bool, tag = "8")]
-    fragment: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -69,21 +67,16 @@ struct WatchResponse {
     compact_revision: i64,
     #[prost(string, tag = "6")]
     cancel_reason: String,
-    #[prost(bool, tag = "7")]
-    fragment: bool,
     #[prost(message, repeated, tag = "11")]
     events: Vec<Event>,
 }
 
 /// A message of a watch.
 pub enum Changes {
-    /// Events, in order.
-    Events {
-        /// May be empty.
-        events: Vec<Event>,
-        /// Whether the last revision may continue in the next message.
-        fragment: bool,
-    },
+    /// The events of whole revisions, in order. May be empty.
+    Events(Vec<Event>),
+    /// The message is larger than the watch allows.
+    TooLarge,
     /// The next revision is gone.
     Compacted,
 }
@@ -100,13 +93,16 @@ impl Watch {
     /// # Errors
     /// If the watch has ended, for example because the member has lost its leader.
     pub async fn next(&mut self) -> Result<Changes, EtcdFailure> {
-        let response = self.stream.message().await.map_err(|status| classify::classify(&status.into()))?;
+        let response = match self.stream.message().await {
+            Err(status) if classify::is_oversized(&status) => return Ok(Changes::TooLarge),
+            response => response.map_err(|status| classify::classify(&status.into()))?,
+        };
         let response = response.ok_or_else(|| EtcdFailure::Unreachable("etcd ended the watch".to_owned()))?;
         if response.header.is_some_and(|header| header.cluster_id != self.cluster_id) {
             return Err(another_cluster());
         }
         match (response.compact_revision, response.canceled) {
-            (0, false) => Ok(Changes::Events { events: response.events, fragment: response.fragment }),
+            (0, false) => Ok(Changes::Events(response.events)),
             (0, true) => {
                 Err(EtcdFailure::Unreachable(format!("etcd ended the watch: {}", response.cancel_reason)))
             }
@@ -148,6 +144,14 @@ impl History {
         if responder.cluster_id == self.status.cluster_id { Ok(revision) } else { Err(another_cluster()) }
     }
 
+    /// The member's `dbSizeInUse`.
+    ///
+    /// # Errors
+    /// If the member does not answer.
+    pub async fn bytes_in_use(&self) -> Result<u64, EtcdFailure> {
+        Ok(self.connection.call(Rpc::status).await?.db_size_in_use)
+    }
+
     /// The revision of users and roles, or 0 if authentication is off. The call goes through raft.
     ///
     /// # Errors
@@ -177,20 +181,19 @@ impl History {
         Ok((answer.hash(), answer.compact_version()))
     }
 
-    /// Watches all keys from `revision` on.
+    /// Watches all keys from `revision` on, in messages of up to `largest` bytes. Not in fragments: to cut them, etcd needs time
+    /// that is quadratic in the number of events, and goes on when the watch has ended.
     ///
     /// # Errors
     /// If the member does not answer, or has no leader.
-    pub async fn watch(&self, revision: i64) -> Result<Watch, EtcdFailure> {
-        let create =
-            WatchCreateRequest { key: vec![0], range_end: vec![0], start_revision: revision, fragment: true };
+    pub async fn watch(&self, revision: i64, largest: usize) -> Result<Watch, EtcdFailure> {
+        let create = WatchCreateRequest { key: vec![0], range_end: vec![0], start_revision: revision };
         let requests = stream::iter([WatchRequest { create: Some(create) }]).chain(stream::pending());
         let mut request = tonic::Request::new(requests);
         // A member that is cut off would otherwise stay silent.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         let started = async |rpc: Rpc| {
-            // Messages that were queued before the watch was confirmed come whole.
-            let mut grpc = rpc.grpc().await?.max_decoding_message_size(usize::MAX);
+            let mut grpc = rpc.grpc().await?.max_decoding_message_size(largest);
             let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
             Ok::<_, etcd_client::Error>(
                 grpc.streaming(request, path, tonic_prost::ProstCodec::default()).await?,

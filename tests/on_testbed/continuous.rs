@@ -19,14 +19,14 @@ use crate::support::{LIMIT, SETTLE, Scene, VERSION, etcd, snapshots, tls};
 
 const KEY: &str = include_str!("../fixtures/age/old.txt");
 
-async fn run(scene: &Scene, line: &str) -> String {
+pub(crate) async fn run(scene: &Scene, line: &str) -> String {
     let (result, text) = plugin(scene, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()).await;
     assert_eq!(result.unwrap(), 0, "{line}: {text}");
     println!("$ kubectl etcd {line}\n{text}");
     text
 }
 
-async fn status(scene: &Scene, what: &str, test: impl Fn(&EtcdSnapshotScheduleStatus) -> bool) {
+pub(crate) async fn status(scene: &Scene, what: &str, test: impl Fn(&EtcdSnapshotScheduleStatus) -> bool) {
     let passes = |schedule: Option<&EtcdSnapshotSchedule>| {
         let status = schedule.and_then(|schedule| schedule.status.clone()).unwrap_or_default();
         if test(&status) { Ok(()) } else { Err(format!("{status:?}")) }
@@ -36,9 +36,12 @@ async fn status(scene: &Scene, what: &str, test: impl Fn(&EtcdSnapshotScheduleSt
 
 /// Backs up the cluster `db`, and returns when there is a window.
 pub(crate) async fn back_up(scene: &Scene, store: &ObjectStore) {
+    back_up_through(scene, &store.endpoint()).await;
+}
+
+pub(crate) async fn back_up_through(scene: &Scene, endpoint: &str) {
     create::<Secret>(scene, json!({"metadata": {"name": "age"}, "stringData": {"key.txt": KEY}})).await;
-    let (endpoint, recipient) =
-        (store.endpoint(), KEY.split_whitespace().find(|word| word.starts_with("age1")).unwrap());
+    let recipient = KEY.split_whitespace().find(|word| word.starts_with("age1")).unwrap();
     let flags =
         format!("--endpoint {endpoint} --secret s3 --keep-days 7 --recipient {recipient} --continuous");
     run(scene, &format!("backup schedule db --to s3://{}/prod {flags}", ObjectStore::BUCKET)).await;
@@ -93,7 +96,7 @@ async fn snapshot_now(scene: &Scene) {
     scene.api::<EtcdSnapshotSchedule>().patch_status("db", &PatchParams::default(), &due).await.unwrap();
 }
 
-fn restored(name: &str, source: Value) -> EtcdCluster {
+pub(crate) fn restored(name: &str, source: Value) -> EtcdCluster {
     let spec = json!({"version": VERSION, "replicas": 1, "bootstrap": {"restore": {"source": source}}});
     serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
 }

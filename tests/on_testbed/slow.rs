@@ -9,6 +9,7 @@ mod kube_apiserver;
 mod operation_failpoints;
 mod point_in_time;
 mod prefix_restore;
+mod recorder;
 mod releases;
 mod restore_in_place;
 mod snapshot_verification;

@@ -13,6 +13,7 @@ pub mod converged;
 pub mod data_dir;
 pub mod etcd;
 pub mod failpoint_chain;
+pub mod front;
 pub mod frozen;
 pub mod health;
 pub mod history;

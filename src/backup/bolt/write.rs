@@ -5,12 +5,12 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io::{self, BufWriter, Seek as _, Write as _},
+    io::{self, BufWriter, Read as _, Seek as _, Write as _},
     mem,
     path::Path,
 };
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 use super::{
     BRANCH, Entry, LEAF, MAGIC,
@@ -107,9 +107,11 @@ impl Writer {
         }
         let mut file = self.file.into_inner()?;
         file.rewind()?;
-        let mut hash = Sha256::new();
-        io::copy(&mut io::BufReader::with_capacity(1 << 20, &file), &mut hash)?;
-        file.write_all(&hash.finalize())
+        let (mut hash, mut block) = (Context::new(&SHA256), vec![0; 1 << 20]);
+        while let read @ 1.. = file.read(&mut block)? {
+            hash.update(&block[..read]);
+        }
+        file.write_all(hash.finish().as_ref())
     }
 }
 

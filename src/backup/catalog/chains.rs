@@ -1,30 +1,51 @@
 //! Finds the segments in a folder. A chain is what one recorder after the other has written without a gap. Its segments are
-//! numbered, so the listing shows where one is missing, and a few headers show the rest.
+//! numbered, so a few pages of a listing and a few headers show what it has.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
+use chrono::NaiveDateTime;
 use etcd_operator_core::{
     kinds::windows::{Point, Span},
     time::Time,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::{
+    numbers::{self, MARKED, Numbers},
+    search::{self, MISSING, nearest, unusable},
+};
 use crate::{
     failure::Failure,
-    location::{Folder, Listed, PARALLEL},
-    segment::{self, FOLDER, HEAD, Header, Segment},
+    location::{Folder, PARALLEL},
+    segment::{self, FOLDER},
     time,
 };
 
-/// How many damaged segments in a row are skipped in search of a header.
-const SKIPPED: usize = 8;
+/// How a chain's name begins.
+const START: &str = "%Y%m%dT%H%M%S%.3fZ";
+/// Stores refuse requests from a clock that differs more from theirs.
+const SKEW: Duration = Duration::from_secs(900);
 
 /// The name of a chain that begins now. Names sort by time.
 pub(crate) fn name(timeline: &str) -> String {
-    format!("{}-{timeline}", time::to_date(time::now()).format("%Y%m%dT%H%M%S%.3fZ"))
+    format!("{}-{timeline}", time::to_date(time::now()).format(START))
 }
 
-fn timeline(chain: &str) -> &str {
+/// When the chain began.
+pub(super) fn start(chain: &str) -> Option<Time> {
+    Some(time::from_date(NaiveDateTime::parse_and_remainder(chain, START).ok()?.0.and_utc()))
+}
+
+/// The names of all chains, oldest first.
+pub(crate) async fn names(folder: &dyn Folder) -> Result<Vec<String>, Failure> {
+    let listed = folder.list(FOLDER).await?;
+    let mut names: Vec<String> =
+        listed.iter().filter_map(|found| found.path.strip_suffix('/')).map(str::to_owned).collect();
+    names.sort_unstable();
+    Ok(names)
+}
+
+pub(crate) fn timeline(chain: &str) -> &str {
     chain.split_once('-').map_or("", |(_, timeline)| timeline)
 }
 
@@ -36,6 +57,8 @@ pub(crate) struct Run {
     /// namespace/name of the EtcdCluster.
     pub(crate) cluster: String,
     pub(crate) span: Span,
+    /// Whether its first segments cannot be read. `span` begins after them.
+    pub(crate) hides_start: bool,
 }
 
 #[derive(Default)]
@@ -56,31 +79,38 @@ struct End {
 }
 
 impl Chains {
-    pub(crate) async fn read(folder: &dyn Folder) -> Result<Self, Failure> {
-        let mut chains = BTreeMap::<String, (Vec<u64>, Time)>::new();
-        let mut add = |file: Listed| {
-            if let Some((chain, number)) = file.path.split_once('/')
-                && let Ok(number) = number.parse::<u32>()
-            {
-                let (numbers, stored) = chains.entry(chain.to_owned()).or_default();
-                numbers.push(number.into());
-                *stored = file.modified.max(*stored);
+    /// Reads these chains. A missing segment shows if it is among the last `checked` of its chain.
+    pub(crate) async fn read(folder: &dyn Folder, names: &[String], checked: u64) -> Result<Self, Failure> {
+        let reads: Vec<_> = names.iter().map(|chain| Self::of_one(folder, chain, checked)).collect();
+        let (mut reads, mut all) = (stream::iter(reads).buffered(PARALLEL), Self::default());
+        while let Some(one) = reads.try_next().await? {
+            all.runs.extend(one.runs);
+            all.breaks.extend(one.breaks);
+            all.ends.extend(one.ends);
+        }
+        Ok(all)
+    }
+
+    async fn of_one(folder: &dyn Folder, chain: &str, checked: u64) -> Result<Self, Failure> {
+        let Numbers { ranges, stored } = Numbers::read(folder, chain, checked).await?;
+        let (mut found, mut missing) = (Self::default(), None);
+        for (first, last) in ranges.into_iter().map(RangeInclusive::into_inner) {
+            let (end, damage) = nearest(folder, chain, last, first).await?;
+            let mut hidden = None;
+            if let Some(end) = end {
+                let start;
+                (start, hidden) = nearest(folder, chain, first, end.number).await?;
+                let span = Span { from: start.as_ref().unwrap_or(&end).span().from, ..end.span() };
+                let (numbers, hides_start) = (first..=end.number, hidden.is_some());
+                found.runs.push(Run { numbers, chain: end.chain, cluster: end.cluster, span, hides_start });
             }
-        };
-        folder.list(Some(FOLDER), &mut add).await?;
-        let mut found = Self::default();
-        for (chain, (mut numbers, stored)) in chains {
-            numbers.sort_unstable();
-            let mut expected = None;
-            for run in numbers.chunk_by(|a, b| a + 1 == *b) {
-                if let Some(missing) = expected {
-                    found
-                        .breaks
-                        .push((chain.clone(), unusable(folder, &chain, missing, MISSING).to_string()));
-                }
-                expected = run.last().map(|last| last + 1);
-                found.add(folder, &chain, run, stored).await?;
-            }
+            let breaks = [&missing, &hidden, &damage].into_iter().flatten();
+            found.breaks.extend(breaks.map(|why| (chain.to_owned(), why.to_string())));
+            found.ends.insert(
+                timeline(chain).to_owned(),
+                End { stored, damage: damage.map(|why| why.to_string()) },
+            );
+            missing = Some(unusable(folder, chain, last + 1, MISSING));
         }
         Ok(found)
     }
@@ -100,79 +130,12 @@ impl Chains {
     }
 
     /// Drops the chains of other clusters. One without a whole header may be anyone's, and stays.
-    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
-        for run in self.runs.extract_if(.., |run| !is_wanted(&run.cluster)) {
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&Run) -> bool) {
+        for run in self.runs.extract_if(.., |run| !is_wanted(run)) {
             self.ends.remove(timeline(&run.chain));
             self.breaks.retain(|(chain, _)| *chain != run.chain);
         }
     }
-
-    async fn add(
-        &mut self,
-        folder: &dyn Folder,
-        chain: &str,
-        numbers: &[u64],
-        stored: Time,
-    ) -> Result<(), Failure> {
-        let (last, damage) = first_header(folder, chain, numbers.iter().rev().copied()).await?;
-        let damage = damage.map(|damage| damage.to_string());
-        self.breaks.extend(damage.clone().map(|damage| (chain.to_owned(), damage)));
-        self.ends.insert(timeline(chain).to_owned(), End { stored, damage });
-        let Some(last) = last else { return Ok(()) };
-        let first =
-            first_header(folder, chain, numbers.iter().copied()).await?.0.unwrap_or_else(|| last.clone());
-        let span = Span { from: first.span().from, ..last.span() };
-        self.runs.push(Run {
-            numbers: first.number..=last.number,
-            chain: last.chain,
-            cluster: last.cluster,
-            span,
-        });
-        Ok(())
-    }
-}
-
-const MISSING: &str = "it is missing";
-
-pub(crate) fn unusable(folder: &dyn Folder, chain: &str, number: u64, why: &str) -> Failure {
-    Failure::Permanent(format!("{}{} cannot be restored: {why}", folder.uri(), segment::path(chain, number)))
-}
-
-fn in_place(header: &Header, chain: &str, number: u64) -> Result<(), &'static str> {
-    let stayed = header.chain == chain && header.number == number;
-    if stayed { Ok(()) } else { Err("it is another segment under this name") }
-}
-
-/// A failure is permanent if the segment is missing or damaged.
-async fn header(folder: &dyn Folder, chain: &str, number: u64) -> Result<Header, Failure> {
-    let head = folder.get(&segment::path(chain, number), HEAD).await?;
-    let header = head.ok_or(MISSING).and_then(|head| Header::parse(&head));
-    let header = header.and_then(|(header, _)| in_place(&header, chain, number).map(|()| header));
-    header.map_err(|why| unusable(folder, chain, number, why))
-}
-
-/// The same for the whole file.
-pub(crate) async fn segment(folder: &dyn Folder, chain: &str, number: u64) -> Result<Segment, Failure> {
-    let file = folder.get(&segment::path(chain, number), usize::MAX).await?;
-    let found = file.ok_or(MISSING).and_then(|file| Segment::parse(&file));
-    let found = found.and_then(|found| in_place(&found.header, chain, number).map(|()| found));
-    found.map_err(|why| unusable(folder, chain, number, why))
-}
-
-/// The first header of `numbers` that is whole, and what is wrong with the one before it.
-async fn first_header(
-    folder: &dyn Folder,
-    chain: &str,
-    numbers: impl Iterator<Item = u64>,
-) -> Result<(Option<Header>, Option<Failure>), Failure> {
-    let mut damage = None;
-    for number in numbers.take(SKIPPED) {
-        match header(folder, chain, number).await {
-            Err(failure @ Failure::Permanent(_)) => damage = Some(failure),
-            header => return Ok((Some(header?), damage)),
-        }
-    }
-    Ok((None, damage))
 }
 
 impl Run {
@@ -180,35 +143,42 @@ impl Run {
         timeline(&self.chain) == wanted
     }
 
-    /// The number of the first segment whose end `reaches` a point, or one more than the last. A damaged segment that might be
-    /// the answer is the answer.
+    /// See [`search::find`]. The last segment if none reaches the point.
     pub(crate) async fn find(
         &self,
         folder: &dyn Folder,
+        earliest: Time,
         reaches: impl Fn(Point) -> bool,
     ) -> Result<u64, Failure> {
-        let (mut low, mut high) = (*self.numbers.start(), self.numbers.end() + 1);
-        while low < high {
-            let middle = low.midpoint(high);
-            match first_header(folder, &self.chain, middle..high).await?.0 {
-                Some(header) if !reaches(header.span().to) => low = header.number + 1,
-                _ => high = middle,
-            }
-        }
-        Ok(low)
+        let (first, last) = self.numbers.clone().into_inner();
+        Ok(search::find(folder, &self.chain, first..last + 1, earliest, reaches).await?.min(last))
     }
 }
 
-/// Deletes the segments of `timeline` that end before `keep`, oldest first. Returns how many.
-pub(crate) async fn prune(folder: &dyn Folder, timeline: &str, keep: Point) -> Result<u64, Failure> {
-    let mut count = 0;
-    for run in Chains::read(folder).await?.runs.iter().filter(|run| run.is_of(timeline)) {
+/// Deletes the segments of a timeline that end before `keep`, oldest first. Returns how many.
+pub(crate) async fn prune(folder: &dyn Folder, of: &str, keep: Point) -> Result<u64, Failure> {
+    let (mut count, earliest) = (0, Time(0) + keep.time.since(Time(0) + SKEW));
+    for chain in
+        names(folder).await?.iter().filter(|chain| timeline(chain) == of && start(chain) < Some(keep.time))
+    {
+        let numbers = Numbers::read(folder, chain, 0).await?;
+        let mut from = numbers.ranges.first().map_or(0, |range| *range.start());
         // A cluster that has gone back stores lower revisions at a later time.
-        let obsolete =
-            *run.numbers.start()..run.find(folder, |end| end >= keep || end.time >= keep.time).await?;
-        count += obsolete.end - obsolete.start;
-        let remove = async |number| folder.remove(&segment::path(&run.chain, number)).await;
-        stream::iter(obsolete).map(&remove).buffered(PARALLEL).try_collect::<()>().await?;
+        let is_needed = |end: Point| end >= keep || end.time >= keep.time;
+        let kept = search::find(folder, chain, from..numbers.next(), earliest, is_needed).await?;
+        let remove = async |(number, _): (u64, Time)| {
+            if let Some(marker) = numbers::marker(chain, number).filter(|_| number.is_multiple_of(MARKED)) {
+                let _ = folder.remove(&marker).await;
+            }
+            folder.remove(&segment::path(chain, number)).await
+        };
+        while from < kept {
+            let mut page = numbers::page(folder, chain, from).await?;
+            from = page.last().map_or(kept, |(last, _)| last + 1);
+            page.retain(|(number, _)| *number < kept);
+            count += page.len() as u64;
+            stream::iter(page).map(&remove).buffered(PARALLEL).try_collect::<()>().await?;
+        }
     }
     Ok(count)
 }

@@ -3,14 +3,17 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use etcd_operator_core::{
-    kinds::windows::{Point, Span, Target, latest},
+    kinds::{
+        shared_folder::{Lifetime, candidates},
+        windows::{Point, Span, Target, latest},
+    },
     time::Time,
 };
 
 use super::{
     Catalog, StoredSnapshot,
     chains::{self, Run},
-    scheduled,
+    scheduled, search,
 };
 use crate::{failure::Failure, time::show};
 
@@ -25,7 +28,7 @@ pub(crate) struct Plan<'a> {
     /// None if the snapshot is restored as it is.
     pub(crate) revision: Option<i64>,
     pub(crate) run: Option<&'a Run>,
-    /// A time at which the cluster had that state, if one is known.
+    /// A time at which the cluster had that state. None if only the segments can tell.
     pub(crate) time: Option<Time>,
 }
 
@@ -35,7 +38,8 @@ fn describe(span: &Span) -> String {
 }
 
 impl Catalog {
-    pub(crate) async fn plan(&self, target: Target) -> Result<Plan<'_>, Failure> {
+    /// Drops all but the cluster that `target` means.
+    pub(crate) fn choose_cluster(&mut self, target: Target) -> Result<(), Failure> {
         let of_runs = self.chains.runs.iter().map(|run| run.cluster.as_str());
         let clusters: BTreeSet<&str> =
             self.usable().filter_map(|found| found.cluster.as_deref()).chain(of_runs).collect();
@@ -45,13 +49,39 @@ impl Catalog {
                 Vec::from_iter(clusters).join(", ")
             )));
         }
+        // A chain's name outlasts its first segments.
+        let whole = |Run { chain, span, .. }: &Run| Span {
+            from: Point { time: chains::start(chain).unwrap_or(span.from.time), ..span.from },
+            ..*span
+        };
+        let spans: Vec<Span> = self.chains.runs.iter().map(whole).collect();
+        match &candidates(&self.bases(), &spans, target)[..] {
+            [one] if self.has_snapshot_of(one.cluster) => self.retain(one.cluster),
+            [] | [_] => {}
+            several => {
+                let choice =
+                    |one: &Lifetime| format!("{} ({} to {})", one.cluster, show(one.from), show(one.to));
+                return Err(self.refusal(&format!(
+                    "has backups of clusters that ran at the same time. Choose an ID with target.cluster, or --of for kubectl etcd: {}",
+                    Vec::from_iter(several.iter().map(choice)).join(", ")
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Comes after [`Self::choose_cluster`].
+    pub(crate) async fn plan(&self, target: Target) -> Result<Plan<'_>, Failure> {
         let bases = self.bases();
         let has_it = |run: &&Run| run.span.window(&bases).is_some_and(|window| window.contains(target));
         match (target, self.chains.runs.iter().rfind(has_it)) {
             (Target::Latest, _) => self.latest(),
             (Target::Time(time), Some(run)) => {
                 let point = self.point_at(run, time).await?;
-                Ok(self.through(run, point.revision, Some(point.time)))
+                let mut plan = self.through(run, point.revision, Some(point.time));
+                // A later snapshot may have the same revision, but other users.
+                plan.bases.retain(|found| found.time <= time);
+                Ok(plan)
             }
             (Target::Revision(revision), run) => {
                 // A cluster that was created again uses the same numbers. The newest that has this one counts.
@@ -67,14 +97,14 @@ impl Catalog {
                         time: Some(found.time),
                     }),
                     (None, Some(run)) => Ok(self.through(run, revision, None)),
-                    (None, None) => Err(self.outside(&format!("revision {revision}"))),
+                    (None, None) => Err(self.outside(&format!("revision {revision}"), None)),
                 }
             }
             (Target::Time(time), None) => {
                 let taken = self
                     .usable()
                     .rfind(|found| found.time == time)
-                    .ok_or_else(|| self.outside(&show(time)))?;
+                    .ok_or_else(|| self.outside(&show(time), Some(time)))?;
                 Ok(Plan { bases: vec![taken], revision: None, run: None, time: Some(time) })
             }
         }
@@ -84,18 +114,25 @@ impl Catalog {
         Failure::Transient(format!("{} {why}", self.uri()))
     }
 
-    /// The last break in a chain, as a further sentence of a refusal.
-    fn last_break(&self) -> String {
-        self.chains.breaks.last().map(|(_, problem)| format!(". {problem}")).unwrap_or_default()
+    /// What cannot be read, as a further sentence of a refusal. With a time, only in the snapshot and the chain before it.
+    fn last_break(&self, time: Option<Time>) -> String {
+        let is_before = |chain: &&String| time.is_none() || chains::start(chain) <= time;
+        let (breaks, runs) = (&self.chains.breaks, self.chains.runs.iter().filter(|_| time.is_some()));
+        let chain =
+            breaks.iter().map(|(chain, _)| chain).chain(runs.map(|run| &run.chain)).filter(is_before).max();
+        let broken = breaks.iter().rfind(|(of, _)| Some(of) == chain).map(|(_, problem)| problem);
+        let doubt =
+            self.usable().rfind(|found| Some(found.time) <= time).and_then(|found| found.doubt.as_ref());
+        doubt.or(broken).map(|problem| format!(". {problem}")).unwrap_or_default()
     }
 
-    fn outside(&self, target: &str) -> Failure {
+    fn outside(&self, target: &str, time: Option<Time>) -> Failure {
         let mut has: Vec<String> =
             self.windows().iter().rev().take(SHOWN).map(|(_, window)| describe(window)).collect();
         if has.is_empty() {
             has.push("no continuous backup with a snapshot".to_owned());
         }
-        let broken = self.last_break();
+        let broken = self.last_break(time);
         self.refusal(&format!(
             "does not have {target}. It has {}{broken}. See `kubectl etcd backup list`",
             has.join(", and ")
@@ -115,8 +152,13 @@ impl Catalog {
 
     /// The last point that was read by `time`, by the recorder or for a snapshot.
     async fn point_at(&self, run: &Run, time: Time) -> Result<Point, Failure> {
-        let number = run.find(&*self.folder, |end| end.time >= time).await?.min(*run.numbers.end());
-        let marks = chains::segment(&*self.folder, &run.chain, number).await?.header.marks;
+        let folder = &*self.folder;
+        let number = run.find(folder, time, |end| end.time >= time).await?;
+        let marks = search::segment(folder, &run.chain, number).await?.header.marks;
+        // The search has passed over a segment by the store's clock.
+        if number > 0 && marks.first().is_some_and(|(first, _)| *first > time.0) {
+            search::header(folder, &run.chain, number - 1).await?;
+        }
         let marks = marks.into_iter().map(|(time, revision)| Point { revision, time: Time(time) });
         let snapshots =
             self.bases().into_iter().filter(|base| run.span.continues(base)).map(|base| base.point);
@@ -130,6 +172,7 @@ impl Catalog {
                     "has no times for {unknown}, when the recorder was away. Restore one of these revisions"
                 )))
             }
+            Some(next) if next.revision == last.revision => Ok(Point { time, ..last }),
             _ => Ok(last),
         }
     }
@@ -161,7 +204,7 @@ impl Catalog {
         }
         let end = run.map_or(newest.base().point, |run| run.span.to);
         let cut_off = latest.cut_off.map(|at| {
-            let broken = self.last_break();
+            let broken = self.last_break(None);
             format!("no snapshot precedes {}{broken}", describe(&spans[at]))
         });
         let hidden = cut_off.or_else(|| self.chains.damaged_since(newest.time));
@@ -176,8 +219,8 @@ impl Catalog {
             )));
         }
         Ok(match run.filter(|_| newest.revision != Some(end.revision)) {
-            Some(run) => self.through(run, end.revision, None),
-            None => Plan { bases: vec![newest], revision: None, run: None, time: Some(newest.time) },
+            Some(run) => self.through(run, end.revision, Some(end.time)),
+            None => Plan { bases: vec![newest], revision: None, run, time: Some(newest.time.max(end.time)) },
         })
     }
 

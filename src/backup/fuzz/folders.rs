@@ -15,20 +15,33 @@ const PAGE: usize = 4_096;
 /// In an input, this byte stands for the zeros up to the end of a page.
 const PADDING: u8 = 0xfe;
 
-/// `input` is a line with the snapshot's entry, a line with the header of a segment, and its unpacked body.
+/// In an input, this byte ends a segment.
+const NEXT: u8 = 0xfd;
+
+/// `input` is a line with the snapshot's entry, and segments. Each is a line with its header, and its unpacked body.
 pub(crate) fn segment(input: &[u8]) -> Vec<Result<String, Failure>> {
-    let mut parts = input.splitn(3, |byte| *byte == b'\n');
-    let [entry, header, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
-    let header = with(header, json!({"bytes": body.len(), "encrypted": false}));
-    let segment =
-        [b"etcd-segment v1\n", &header[..], b"\n", &zstd::bulk::compress(body, 1).unwrap()].concat();
-    read(&database(BASE), entry, Some(&hashed(segment)), &["latest", "3", "2026-12-26T20:44:30Z"])
+    let ([entry, segments], mut previous) = (first_line(input), String::new());
+    let file = |segment| {
+        let [header, body] = first_line(segment);
+        let header = with(header, json!({"bytes": body.len(), "encrypted": false, "previous": previous}));
+        let file =
+            [b"etcd-segment v1\n", &header[..], b"\n", &zstd::bulk::compress(body, 1).unwrap()].concat();
+        previous = format!("{:x}", Sha256::digest(&file));
+        hashed(file)
+    };
+    let segments: Vec<Vec<u8>> = segments.split(|byte| *byte == NEXT).take(16).map(file).collect();
+    read(&database(BASE), entry, &segments, &["latest", "3", "2026-12-26T20:44:30Z"])
+}
+
+fn first_line(input: &[u8]) -> [&[u8]; 2] {
+    let mut parts = input.splitn(2, |byte| *byte == b'\n');
+    [(); 2].map(|()| parts.next().unwrap_or_default())
 }
 
 /// `input` is a database without its padding.
 pub(crate) fn snapshot(input: &[u8]) -> Vec<Result<String, Failure>> {
     let entry = br#"{"version":1,"uid":"","recovery":0,"takenAt":"2026-12-26T20:44:29Z","revision":2}"#;
-    read(&database(input), entry, None, &["2"])
+    read(&database(input), entry, &[], &["2"])
 }
 
 fn database(input: &[u8]) -> Vec<u8> {
@@ -62,7 +75,7 @@ fn with(text: &[u8], fields: Value) -> Vec<u8> {
 fn read(
     snapshot: &[u8],
     entry: &[u8],
-    segment: Option<&[u8]>,
+    segments: &[Vec<u8>],
     targets: &[&str],
 ) -> Vec<Result<String, Failure>> {
     let folder = tempfile::tempdir().unwrap();
@@ -73,7 +86,7 @@ fn read(
     let checksum = format!("sha256:{:x}", Sha256::digest(snapshot));
     write("db.db", snapshot);
     write("catalog/db.db.json", &with(entry, json!({"sizeBytes": snapshot.len(), "checksum": checksum})));
-    segment.inspect(|segment| write("segments/c-t/000000000000", segment));
+    segments.iter().enumerate().for_each(|(n, segment)| write(&format!("segments/c-t/{n:012}"), segment));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(export_all(folder.path(), targets))
 }

@@ -17,7 +17,7 @@ use super::{
     client::{Provider, with_cause},
     created_meanwhile,
 };
-use crate::failure::Failure;
+use crate::{failure::Failure, time};
 
 /// Bytes of a part. S3 takes 10,000 parts, so 80 GB.
 const PART: usize = 8 << 20;
@@ -88,6 +88,7 @@ impl Location for Bucket {
                 let uid = found.attributes.get(&self.uid_key());
                 Ok(Some(Metadata {
                     size: found.meta.size,
+                    modified: time::from_date(found.meta.last_modified),
                     uid: uid.map(|uid| uid.to_string()),
                     checksum: None,
                 }))
@@ -122,6 +123,10 @@ impl Location for Bucket {
     }
 
     async fn delete(&self, _: &str) -> Result<(), Failure> {
+        // A lifecycle rule may have deleted it, while the credentials may not.
+        if self.find().await?.is_none() {
+            return Ok(());
+        }
         match self.object().store.delete(&self.object().file).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failure("delete", &error)),
@@ -141,7 +146,7 @@ impl Sink for Upload {
         room.map_err(|error| {
             Failure::Transient(format!("cannot write {}: {}", self.object.uri, with_cause(&error)))
         })?;
-        self.upload.write(&chunk);
+        self.upload.put(chunk.into());
         Ok(())
     }
 

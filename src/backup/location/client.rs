@@ -10,7 +10,7 @@ use object_store::{
 use reqwest::{Certificate, Proxy};
 use url::Url;
 
-use super::proxy::Proxies;
+use super::{answers::Answers, proxy::Proxies};
 use crate::{
     failure::Failure,
     settings::{Settings, trim},
@@ -20,6 +20,18 @@ use crate::{
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// object_store's default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What stores answer about the state of an object, and what that means. The status code alone would blame the credentials.
+const STATES: [(&[&str], &str); 2] = [
+    (
+        &["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"],
+        "it is in an archive tier. Restore it in the store first",
+    ),
+    (
+        &["object lock", "WORM protected", "BlobImmutable", "RetentionPolicyNotMet", "ObjectUnderActiveHold"],
+        "the store has locked it. Keep backups for longer than the store locks them",
+    ),
+];
 
 /// What differs between S3, Azure and GCS.
 pub(super) struct Service {
@@ -42,6 +54,10 @@ pub(super) struct Provider {
 impl Provider {
     pub(super) fn failure(&self, what: &str, uri: &str, error: &Error) -> Failure {
         let why = with_cause(error);
+        if let Some((_, cause)) = STATES.iter().find(|(codes, _)| codes.iter().any(|code| why.contains(code)))
+        {
+            return Failure::Transient(format!("cannot {what} {uri}: {cause}"));
+        }
         let hint = match error {
             Error::PermissionDenied { .. } => self.service.forbidden,
             _ if why.contains("UnknownIssuer") => {
@@ -112,7 +128,7 @@ pub(super) fn build(
         .read_timeout(READ_TIMEOUT)
         .proxy(Proxy::custom(move |url| proxies.choose(url)))
         .build();
-    Ok((HttpClient::new(client.map_err(bad)?), Provider { service, route }))
+    Ok((HttpClient::new(Answers(HttpClient::new(client.map_err(bad)?))), Provider { service, route }))
 }
 
 /// Hands object_store a client that is built already.

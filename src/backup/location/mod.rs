@@ -1,5 +1,6 @@
 //! Where backups are stored: in an object store or on a volume. The settings say which.
 
+mod answers;
 mod azure;
 mod bucket;
 mod client;
@@ -22,12 +23,25 @@ use crate::{failure::Failure, settings::Settings};
 /// Requests for small files that are in flight at once.
 pub(crate) const PARALLEL: usize = 8;
 
+/// Files in one answer of S3 to a listing.
+pub(crate) const PAGE: usize = 1_000;
+
+/// The name of a numbered file. Names sort as their numbers do.
+pub(crate) fn numbered(number: u64) -> String {
+    format!("{number:012}")
+}
+
+fn number(name: &str) -> Option<u64> {
+    name.parse().ok().filter(|_| name.len() == 12 && !name.starts_with('+'))
+}
+
 /// The bytes of a file, in order.
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes, Failure>>;
 
 /// What is known about a stored file without reading it.
 pub(crate) struct Metadata {
     pub(crate) size: u64,
+    pub(crate) modified: Time,
     /// UID of the EtcdSnapshot that wrote the file.
     pub(crate) uid: Option<String>,
     /// Checksum of what that EtcdSnapshot stored, for locations that cannot tie the UID to the content.
@@ -81,11 +95,14 @@ pub(crate) trait Folder: Send + Sync {
     /// The snapshot with this path.
     fn file(&self, path: &str) -> Result<Arc<dyn Location>, Failure>;
 
-    /// Reports each file anywhere below the subfolder `below`. With None, only the files in this folder itself, and
-    /// its subfolders with a slash at the end.
-    async fn list(&self, below: Option<&str>, each: &mut (dyn FnMut(Listed) + Send)) -> Result<(), Failure>;
+    /// The files in the subfolder `below`, which may be empty, and its subfolders with a slash at the end.
+    async fn list(&self, below: &str) -> Result<Vec<Listed>, Failure>;
 
-    /// Reads a file, or at least its first `enough` bytes. None if there is no such file.
+    /// The numbered files in that subfolder from the number `from` on, and when each was stored. It may end after [`PAGE`].
+    async fn page(&self, below: &str, from: u64) -> Result<Vec<(u64, Time)>, Failure>;
+
+    /// Reads a file, or at least its first `enough` bytes. None if there is no such file. The failure is permanent if the
+    /// store withholds the file, as from an archive tier.
     async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure>;
 
     /// Stores a whole file, in place of an earlier one.

@@ -12,9 +12,10 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, path::Path};
 
 use super::{
-    Folder, Listed, Location,
+    Folder, Listed, Location, PAGE,
     bucket::{Bucket, Object},
     client::Provider,
+    number, numbered,
 };
 use crate::{failure::Failure, time};
 
@@ -57,6 +58,16 @@ impl Objects {
     }
 }
 
+/// None for the object with which consoles mark the folder itself.
+fn file_in(folder: &Path, object: &ObjectMeta) -> Option<Listed> {
+    let path = object.location.as_ref().strip_prefix(folder.as_ref())?.trim_start_matches('/').to_owned();
+    (!path.is_empty()).then(|| Listed {
+        path,
+        size: object.size,
+        modified: time::from_date(object.last_modified),
+    })
+}
+
 #[async_trait]
 impl Folder for Objects {
     fn uri(&self) -> String {
@@ -70,39 +81,42 @@ impl Folder for Objects {
         Ok(Arc::new(Bucket::new(vec![object], self.provider.clone())))
     }
 
-    async fn list(&self, below: Option<&str>, each: &mut (dyn FnMut(Listed) + Send)) -> Result<(), Failure> {
-        let prefix = self.path(below.unwrap_or_default())?;
-        let failed = |error| self.failure("list", &prefix, &error);
-        let mut report = |object: ObjectMeta| {
-            let path = object.location.as_ref().strip_prefix(prefix.as_ref()).unwrap_or_default();
-            let (path, modified) = (path.trim_start_matches('/'), time::from_date(object.last_modified));
-            // Consoles mark a folder with an object of its name.
-            if !path.is_empty() {
-                each(Listed { path: path.to_owned(), size: object.size, modified });
-            }
+    async fn list(&self, below: &str) -> Result<Vec<Listed>, Failure> {
+        let prefix = self.path(below)?;
+        let listed = self.store.list_with_delimiter(Some(&prefix)).await;
+        let listed = listed.map_err(|error| self.failure("list", &prefix, &error))?;
+        let is_empty = listed.objects.is_empty() && listed.common_prefixes.is_empty();
+        // Credentials for one folder do not cover its name, so a failure means nothing.
+        if is_empty
+            && below.is_empty()
+            && prefix != Path::ROOT
+            && self.store.head(&prefix).await.is_ok_and(|object| object.size > 0)
+        {
+            return Err(Failure::Permanent(format!("{}/{prefix} is a file, not a folder", self.uri)));
+        }
+        let folder = |name: &str| Listed { path: format!("{name}/"), size: 0, modified: Time(0) };
+        let folders = listed.common_prefixes.iter().filter_map(Path::filename).map(folder);
+        Ok(listed.objects.iter().filter_map(|object| file_in(&prefix, object)).chain(folders).collect())
+    }
+
+    async fn page(&self, below: &str, from: u64) -> Result<Vec<(u64, Time)>, Failure> {
+        let prefix = self.path(below)?;
+        let mut objects = match from.checked_sub(1) {
+            Some(before) => self
+                .store
+                .list_with_offset(Some(&prefix), &self.path(&format!("{below}/{}", numbered(before)))?),
+            None => self.store.list(Some(&prefix)),
         };
-        if below.is_none() {
-            let listed = self.store.list_with_delimiter(Some(&prefix)).await.map_err(failed)?;
-            if listed.objects.is_empty() && listed.common_prefixes.is_empty() && prefix != Path::ROOT {
-                return match self.store.head(&prefix).await {
-                    Ok(object) if object.size > 0 => {
-                        Err(Failure::Permanent(format!("{}/{prefix} is a file, not a folder", self.uri)))
-                    }
-                    // Credentials for one folder do not cover its name.
-                    _ => Ok(()),
-                };
-            }
-            listed.objects.into_iter().for_each(report);
-            for name in listed.common_prefixes.iter().filter_map(Path::filename) {
-                each(Listed { path: format!("{name}/"), size: 0, modified: Time(0) });
-            }
-            return Ok(());
+        let mut page = Vec::new();
+        while page.len() < PAGE
+            && let Some(object) =
+                objects.try_next().await.map_err(|error| self.failure("list", &prefix, &error))?
+        {
+            let found = file_in(&prefix, &object).and_then(|file| Some((number(&file.path)?, file.modified)));
+            // Some stores ignore the offset.
+            page.extend(found.filter(|(number, _)| *number >= from));
         }
-        let mut objects = self.store.list(Some(&prefix));
-        while let Some(object) = objects.try_next().await.map_err(failed)? {
-            report(object);
-        }
-        Ok(())
+        Ok(page)
     }
 
     async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure> {
@@ -110,6 +124,10 @@ impl Folder for Objects {
         let failed = |error| self.failure("read", &path, &error);
         let mut chunks = match self.store.get(&path).await {
             Err(Error::NotFound { .. }) => return Ok(None),
+            // For an archived object, S3 answers 403 and Azure 409.
+            Err(error @ (Error::PermissionDenied { .. } | Error::AlreadyExists { .. })) => {
+                return Err(Failure::Permanent(failed(error).to_string()));
+            }
             found => found.map_err(failed)?.into_stream(),
         };
         let mut content = Vec::new();

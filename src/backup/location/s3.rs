@@ -2,6 +2,7 @@
 
 mod address;
 mod credentials;
+mod object_lock;
 mod requests;
 
 use std::{fmt::Display, sync::Arc};
@@ -14,6 +15,7 @@ use object_store::{
 
 use self::{
     address::{Address, Target},
+    object_lock::ContentMd5,
     requests::{CreateOnly, Tentative},
 };
 use super::{
@@ -52,15 +54,20 @@ impl Store {
         let bucket = settings.required("S3_BUCKET")?;
         let force_path_style = settings.is_true("S3_FORCE_PATH_STYLE");
         let target = Target::parse(&settings.required("S3_ENDPOINT")?, &bucket, force_path_style)?;
-        let builder =
-            credentials::builder(settings, &target.region(settings.trimmed("S3_REGION").as_deref()))?
-                .with_retry(client::retries())
-                .with_bucket_name(bucket)
-                // Not every store supports bulk deletes.
-                .with_disable_bulk_delete(true)
-                // With this, object_store takes the endpoint as it is. In a `Path` it would refuse or drop empty segments.
-                .with_virtual_hosted_style_request(true);
+        let region = target.region(settings.trimmed("S3_REGION").as_deref());
+        let builder = credentials::builder(settings, &region)?
+            .with_retry(client::retries())
+            .with_bucket_name(bucket)
+            // Not every store supports bulk deletes.
+            .with_disable_bulk_delete(true)
+            // With this, object_store takes the endpoint as it is. In a `Path` it would refuse or drop empty segments.
+            .with_virtual_hosted_style_request(true);
         let (client, provider) = client::build(settings, &target.endpoint, &SERVICE)?;
+        let store = builder.clone().with_http_connector(Connector(client.clone())).build();
+        let credentials =
+            store.map_err(|error| unusable(target.endpoint.as_str(), &error))?.credentials().clone();
+        let builder = builder.with_credentials(credentials.clone());
+        let client = HttpClient::new(ContentMd5 { client, credentials, region, is_needed: false.into() });
         Ok(Self { target, builder, client, provider })
     }
 
@@ -79,8 +86,7 @@ impl Store {
         let store = builder.clone().with_http_connector(Connector(client.clone())).build();
         let store = store.map_err(|error| unusable(&uri, &error))?;
         let client = HttpClient::new(CreateOnly { client, store: store.clone(), file: file.clone() });
-        let uploads =
-            builder.with_credentials(store.credentials().clone()).with_http_connector(Connector(client));
+        let uploads = builder.with_http_connector(Connector(client));
         let uploads = uploads.build().map_err(|error| unusable(&uri, &error))?;
         Ok(Object { uri, file, store: Arc::new(store), uploads: Some(Arc::new(uploads)) })
     }
@@ -122,7 +128,7 @@ pub(super) async fn folder(settings: &Settings) -> Result<Objects, Failure> {
     let (typed, lower_case) = store.target.roots();
     let typed = open(typed)?;
     let Some(lower_case) = lower_case else { return Ok(typed) };
-    match typed.list(None, &mut drop).await {
+    match typed.list("").await {
         Err(failure)
             if ["NoSuchBucket", "InvalidBucketName"]
                 .iter()
@@ -130,6 +136,6 @@ pub(super) async fn folder(settings: &Settings) -> Result<Objects, Failure> {
         {
             open(lower_case)
         }
-        listed => listed.map(|()| typed),
+        listed => listed.map(|_| typed),
     }
 }

@@ -91,15 +91,15 @@ impl Location for File {
     }
 
     async fn find(&self) -> Result<Option<Metadata>, Failure> {
-        let size = match fs::metadata(&self.path).await {
-            Ok(meta) if meta.is_file() => meta.len(),
+        let (size, modified) = match fs::metadata(&self.path).await {
+            Ok(meta) if meta.is_file() => (meta.len(), crate::time::modified(&meta)),
             Ok(_) => return Err(Failure::Permanent(format!("{} is not a file", self.path.display()))),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failure("check", &self.path, &error)),
         };
         let marker = fs::read_to_string(self.marker()).await.unwrap_or_default();
         let mut lines = marker.lines().map(|line| line.trim().to_owned());
-        Ok(Some(Metadata { size, uid: lines.next(), checksum: lines.next() }))
+        Ok(Some(Metadata { size, modified, uid: lines.next(), checksum: lines.next() }))
     }
 
     async fn read(&self, from: u64) -> Result<Chunks, Failure> {

@@ -1,34 +1,37 @@
 //! Follows a cluster's history through a watch, and goes on through another member when the watch ends.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{HashMap, VecDeque},
+    time::Duration,
+};
 
 use etcd_operator_core::{etcd::EtcdFailure, kinds::windows::Point};
-use etcd_operator_etcd::{Changes, Event, History, KeyValue};
+use etcd_operator_etcd::{Changes, Event, History, KeyValue, Watch};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
+    backlog::{self, Sample},
     report::{Part, Report, log},
     spool::Spool,
     writer::{Config, Writer},
 };
 use crate::{
     failure::Failure,
-    segment::{self, Lease},
+    segment::{self, AUTH_INTERVAL, Lease},
     settings::access,
     time,
 };
 
 /// How often the revision is read. These marks turn a time into a revision.
 const MARK: Duration = Duration::from_secs(1);
-/// How often the revision of users is read. That call goes through raft.
-const AUTH: Duration = Duration::from_secs(60);
-/// How long a watch that is behind may be silent, and a chain may go without marks because a clock was set back.
-const SILENCE: Duration = Duration::from_secs(30);
-/// Revisions behind at which a gap is accepted. For each 1,000 that it sends, etcd reads the whole backlog, and blocks writes
-/// meanwhile.
-const BACKLOG: i64 = 50_000;
+/// How many marks a watch that is behind may stay silent for. Asking again would repeat what the member is busy with.
+const SILENT_MARKS: u32 = 15;
+/// How long a chain may go without marks because a clock was set back.
+const CLOCK_BACK: Duration = Duration::from_secs(30);
+/// Events that are decoded at once. One revision can have a million.
+const BATCH: usize = 10_000;
 /// The first patch release of each minor whose watches neither lose nor repeat events.
 const RELIABLE: [(u32, u32); 2] = [(5, 22), (6, 2)];
 /// Calls for the TTLs of leases that are in flight at once, and how many answers are remembered.
@@ -67,12 +70,20 @@ pub(super) async fn follow<'a>(
         spool.until(|spool| !spool.is_full()).await;
         let watched = async {
             let history = connect().await?;
-            let at = mark(&history).await?;
+            let start = mark(&history).await?;
             let writer = match &mut *writer {
                 Some(writer) => writer,
-                none => none.insert(Writer::begin(config, spool, history.status.cluster_id, at)?),
+                none => none.insert(Writer::begin(config, spool, history.status.cluster_id, start)?),
             };
-            watch(&history, at, writer, spool, report).await
+            follows(start.at, writer)?;
+            let is_costly = backlog::estimate(writer.header(), start).map_err(End::Gap)? > backlog::BYTES / 2;
+            match watch(&history, start, writer, spool, report).await {
+                // The member may have run out of memory, and the next one would too.
+                Err(End::Etcd(failure)) if is_costly && writer.revision() < start.at.revision => {
+                    Err(End::Gap(format!("the member failed while the recorder caught up: {failure}")))
+                }
+                end => end,
+            }
         };
         let Err(end) = watched.await;
         if let Some(Err(failure)) = writer.as_mut().map(Writer::interrupt) {
@@ -112,12 +123,13 @@ async fn connect() -> Result<History, End> {
 }
 
 /// The time is taken after the read, so that no later write is in that revision.
-async fn mark(history: &History) -> Result<Point, EtcdFailure> {
+async fn mark(history: &History) -> Result<Sample, EtcdFailure> {
+    let in_use = history.bytes_in_use().await?;
     let revision = history.revision().await?;
-    Ok(Point { revision, time: time::now() })
+    Ok(Sample { at: Point { revision, time: time::now() }, member: history.status.member_id.0, in_use })
 }
 
-/// Fails unless the writer can catch up with a cluster that is `at` this point.
+/// Fails if a cluster that is `at` this point has gone back, or the clock has.
 fn follows(at: Point, writer: &Writer<'_>) -> Result<(), End> {
     let recorded = writer.revision();
     if at.revision < recorded {
@@ -126,13 +138,7 @@ fn follows(at: Point, writer: &Writer<'_>) -> Result<(), End> {
             at.revision
         )));
     }
-    if at.revision - recorded > BACKLOG {
-        return Err(End::Gap(format!(
-            "the cluster is at revision {}, too far ahead of {recorded}",
-            at.revision
-        )));
-    }
-    if writer.time().since(at.time) > SILENCE {
+    if writer.time().since(at.time) > CLOCK_BACK {
         return Err(End::Gap(format!("the clock has gone back from {}", time::show(writer.time()))));
     }
     Ok(())
@@ -143,85 +149,112 @@ fn note(at: Point, writer: &mut Writer<'_>, report: &Report) {
     report.mark(writer.chain(), at);
 }
 
-/// Fails if the cluster has other writes at the last recorded revision: it has gone back and passed that revision again, while
-/// no watch ran. After a compaction, that cannot be known.
-async fn compare(history: &History, writer: &Writer<'_>) -> Result<(), End> {
-    let (revision, Some(recorded)) = (writer.revision(), writer.fingerprint()) else { return Ok(()) };
-    let (mut watch, mut found, mut ended) = (history.watch(revision).await?, None, false);
-    while !ended {
-        let changes = timeout(SILENCE, watch.next()).await.map_err(|_| silent())??;
-        let Changes::Events { events, fragment } = changes else { return Ok(()) };
-        ended = !fragment && !events.is_empty();
-        for (event, pair) in events.iter().zip(pairs(&events)?) {
-            if pair.mod_revision == revision {
-                found = Some(segment::fingerprint(found, event, &pair));
-            } else {
-                ended = true;
+/// Starts a watch, and returns it with its first new events. Fails if the cluster has other writes at the last recorded
+/// revision: it has gone back and passed that revision again, while no watch ran. After a compaction, that cannot be known.
+async fn resume(history: &History, writer: &Writer<'_>) -> Result<(Watch, Vec<Event>), End> {
+    let (revision, largest) = (writer.revision(), backlog::BYTES as usize);
+    if let Some(recorded) = writer.fingerprint() {
+        let mut watch = history.watch(revision, largest).await?;
+        loop {
+            let mut events = match timeout(MARK * SILENT_MARKS, watch.next()).await {
+                Ok(Ok(Changes::Compacted)) => break,
+                Ok(changes) => events(changes?, writer)?,
+                Err(_) => return Err(history.revision().await.map_or_else(End::Etcd, |_| silent())),
+            };
+            if events.is_empty() {
+                continue;
             }
+            let (mut found, mut known) = (None, 0);
+            for event in &events {
+                let pair = pair(event)?;
+                if pair.mod_revision != revision {
+                    break;
+                }
+                (found, known) = (Some(segment::fingerprint(found, event, &pair)), known + 1);
+            }
+            if found != Some(recorded) {
+                return Err(End::Gap(format!(
+                    "the cluster has gone back, and has other writes at revision {revision}"
+                )));
+            }
+            events.drain(..known);
+            return Ok((watch, events));
         }
     }
-    if found == Some(recorded) {
-        return Ok(());
+    Ok((history.watch(revision + 1, largest).await?, Vec::new()))
+}
+
+fn silent() -> End {
+    End::Gap("the member answers, but sends no events".to_owned())
+}
+
+fn events(changes: Changes, writer: &Writer<'_>) -> Result<Vec<Event>, End> {
+    let next = writer.revision() + 1;
+    match changes {
+        Changes::Events(events) => Ok(events),
+        Changes::Compacted => Err(End::Gap(format!("etcd has compacted revision {next}"))),
+        Changes::TooLarge => Err(End::Gap(format!(
+            "etcd has sent over {} MiB at once for revision {next}",
+            backlog::BYTES >> 20
+        ))),
     }
-    Err(End::Gap(format!("the cluster has gone back, and has other writes at revision {revision}")))
 }
 
-fn silent() -> EtcdFailure {
-    EtcdFailure::Unreachable("the member has stopped sending events".to_owned())
-}
-
-fn pairs(events: &[Event]) -> Result<Vec<KeyValue>, EtcdFailure> {
-    let pairs = events.iter().map(|event| KeyValue::decode(event.pair.clone())).collect::<Result<_, _>>();
-    pairs.map_err(|_| EtcdFailure::Ambiguous("it has sent an event that is not valid".to_owned()))
+fn pair(event: &Event) -> Result<KeyValue, EtcdFailure> {
+    KeyValue::decode(event.pair.clone())
+        .map_err(|_| EtcdFailure::Ambiguous("it has sent an event that is not valid".to_owned()))
 }
 
 async fn watch(
     history: &History,
-    at: Point,
+    start: Sample,
     writer: &mut Writer<'_>,
     spool: &Spool,
     report: &Report,
 ) -> Result<std::convert::Infallible, End> {
-    follows(at, writer)?;
-    compare(history, writer).await?;
-    note(at, writer, report);
-    let mut watch = history.watch(writer.revision() + 1).await?;
+    let (mut watch, mut received) = resume(history, writer).await?;
+    note(start.at, writer, report);
+    report.problem(Part::Etcd, None);
     let (mut next_mark, mut next_auth) = (Instant::now() + MARK, Instant::now());
-    let (mut ttls, mut heard) = (HashMap::new(), Instant::now());
+    // The samples at revisions that are not recorded yet.
+    let (mut ahead, mut ttls, mut silent_marks) = (VecDeque::from([start]), HashMap::new(), 0);
     loop {
+        for batch in std::mem::take(&mut received).chunks(BATCH) {
+            add(history, batch, writer, &mut ttls).await?;
+            silent_marks = 0;
+        }
+        writer.complete()?;
+        while let Some(sample) = ahead.pop_front_if(|sample| sample.at.revision <= writer.revision()) {
+            writer.sized(sample);
+        }
         let due = writer.due();
         tokio::select! {
-            changes = watch.next() => {
-                let Changes::Events { events, fragment } = changes? else {
-                    return Err(End::Gap(format!("etcd has compacted revision {}", writer.revision() + 1)));
-                };
-                add(history, events, writer, &mut ttls).await?;
-                if !fragment {
-                    writer.complete()?;
-                }
-                heard = Instant::now();
-                report.problem(Part::Etcd, None);
-            }
-            () = sleep_until(due.unwrap_or(heard)), if due.is_some() => writer.seal_if_due()?,
+            changes = watch.next() => received = events(changes?, writer)?,
+            () = sleep_until(due.unwrap_or(next_mark)), if due.is_some() => {}
             () = sleep_until(next_mark) => {
+                let now = mark(history).await?;
                 next_mark = Instant::now() + MARK;
-                let at = mark(history).await?;
-                follows(at, writer)?;
-                note(at, writer, report);
-                if at.revision == writer.revision() {
-                    heard = Instant::now();
-                } else if heard.elapsed() > SILENCE {
-                    return Err(silent().into());
+                follows(now.at, writer)?;
+                // Writes since the last mark may just be on their way.
+                if let Some(earlier) = ahead.back() {
+                    backlog::estimate(writer.header(), *earlier).map_err(End::Gap)?;
+                    silent_marks += 1;
                 }
+                if silent_marks >= SILENT_MARKS {
+                    return Err(silent());
+                }
+                note(now.at, writer, report);
+                ahead.push_back(now);
                 if spool.is_full() {
                     return Err(End::SpoolFull);
                 }
             }
             () = sleep_until(next_auth) => {
-                next_auth = Instant::now() + AUTH;
+                next_auth = Instant::now() + AUTH_INTERVAL;
                 // Under an alarm etcd may refuse this call, and the recording matters more.
                 if let Ok(revision) = history.auth_revision().await {
                     report.auth_revision.set(revision);
+                    writer.users(revision)?;
                 }
                 // A client may grant a lease again, under the same ID and with another TTL.
                 ttls.clear();
@@ -233,11 +266,11 @@ async fn watch(
 /// Events name a lease, but not its TTL. `ttls` are those that etcd was asked for.
 async fn add(
     history: &History,
-    events: Vec<Event>,
+    events: &[Event],
     writer: &mut Writer<'_>,
     ttls: &mut HashMap<i64, i64>,
 ) -> Result<(), End> {
-    let pairs = pairs(&events)?;
+    let pairs: Vec<KeyValue> = events.iter().map(pair).collect::<Result<_, _>>()?;
     if ttls.len() > LEASES.1 {
         ttls.clear();
     }
@@ -248,7 +281,7 @@ async fn add(
     let asked =
         stream::iter(unknown).map(|id| async move { history.granted_ttl(id).await.map(|ttl| (id, ttl)) });
     ttls.extend(asked.buffer_unordered(LEASES.0).try_collect::<Vec<_>>().await?);
-    for (event, pair) in events.into_iter().zip(pairs) {
+    for (event, pair) in events.iter().cloned().zip(pairs) {
         let lease = ttls.get(&pair.lease).map(|ttl| Lease { id: pair.lease, ttl: *ttl });
         if !writer.add(event, &pair, lease)? {
             let (sent, recorded) = (pair.mod_revision, writer.revision());

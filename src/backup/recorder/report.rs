@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::{kinds::windows::Point, time::Time};
+use etcd_operator_core::{
+    kinds::windows::{Point, Span},
+    time::Time,
+};
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::{
@@ -24,10 +27,19 @@ use crate::{
     time,
 };
 
-/// How many runs are reported, and how many characters of a problem.
-const LIMITS: (usize, usize) = (20, 1_000);
-/// Clients at once, and the time for each.
-const CLIENTS: (usize, Duration) = (8, Duration::from_secs(2));
+/// How many runs are reported.
+pub(super) const RUNS: usize = 20;
+/// How many characters of a problem.
+const PROBLEM: usize = 1_000;
+/// Clients at once, and the time for each to ask.
+const CLIENTS: (usize, Duration) = (32, Duration::from_secs(2));
+/// How long a client may wait for a change. The operator asks for the report twice as often.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+/// A healthy recorder lags by its interval, the time between two marks and one upload. This is the least room for the last two.
+const UPLOAD: Duration = Duration::from_secs(5);
+
+/// What the operator acts on: the start of the live run, whether the recorder is behind, and the revision of users.
+type News = (Option<Point>, bool, u64);
 
 pub(super) fn log(line: &str) {
     let _ = writeln!(std::io::stderr(), "{} {line}", time::show(time::now()));
@@ -42,9 +54,11 @@ pub(super) enum Part {
 
 #[derive(Default)]
 pub(super) struct Report {
-    /// What the names of the schedule's chains end with.
-    suffix: String,
-    /// Their runs in the store. None until they are listed.
+    /// Between two segments.
+    interval: Duration,
+    /// What the last wait has ended with.
+    signalled: Cell<News>,
+    /// The schedule's runs in the store. None until they are listed.
     runs: RefCell<Option<Vec<Run>>>,
     /// Whether the last of them is the one that this process adds to.
     live: Cell<bool>,
@@ -55,8 +69,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(timeline: &str) -> Self {
-        Self { suffix: timeline[timeline.rfind('_').unwrap_or_default()..].to_owned(), ..Self::default() }
+    pub(super) fn new(interval: Duration) -> Self {
+        Self { interval, ..Self::default() }
     }
 
     pub(super) fn is_listed(&self) -> bool {
@@ -64,8 +78,7 @@ impl Report {
     }
 
     /// Takes a listing. If it ran `beside` the uploads, it lacks the last of them.
-    pub(super) fn listed(&self, mut runs: Vec<Run>, beside: bool) {
-        runs.retain(|run| run.chain.ends_with(&self.suffix));
+    pub(super) fn listed(&self, runs: Vec<Run>, beside: bool) {
         let own = self.runs.replace(Some(runs)).and_then(|mut known| known.pop());
         match own.filter(|_| beside && self.live.get()) {
             Some(own) => self.extend(own),
@@ -75,7 +88,7 @@ impl Report {
 
     pub(super) fn stored(&self, header: Header) {
         let (span, numbers) = (header.span(), header.number..=header.number);
-        self.extend(Run { chain: header.chain, numbers, cluster: header.cluster, span });
+        self.extend(Run { chain: header.chain, numbers, cluster: header.cluster, span, hides_start: false });
         self.live.set(true);
     }
 
@@ -108,7 +121,7 @@ impl Report {
     pub(super) fn problem(&self, part: Part, problem: Option<String>) {
         let known = &mut self.problems.borrow_mut()[part as usize];
         match (&known, problem) {
-            (None, Some(problem)) => log(known.insert(problem.chars().take(LIMITS.1).collect())),
+            (None, Some(problem)) => log(known.insert(problem.chars().take(PROBLEM).collect())),
             (Some(_), None) => {
                 log(["the store takes segments again", "the watch runs again"][part as usize]);
                 *known = None;
@@ -117,23 +130,50 @@ impl Report {
         }
     }
 
+    fn live_span(&self) -> Option<Span> {
+        self.runs.borrow().as_ref()?.last().map(|run| run.span).filter(|_| self.live.get())
+    }
+
+    fn lag(&self) -> Duration {
+        let lag =
+            self.live_span().map(|span| time::now().0.abs_diff(span.to.time.max(self.idle_until.get()).0));
+        Duration::from_millis(lag.unwrap_or_default())
+    }
+
+    fn is_behind(&self) -> bool {
+        let fails = self.problems.borrow().iter().any(Option::is_some);
+        self.lag() > self.interval + if fails { Duration::ZERO } else { self.interval.max(UPLOAD) }
+    }
+
+    /// Returns once the operator has something to act on. The lag grows without any event.
+    async fn changed(&self) {
+        loop {
+            let news = (self.live_span().map(|span| span.from), self.is_behind(), self.auth_revision.get());
+            if self.signalled.replace(news) != news {
+                return;
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
     /// In the form of `RecorderReport` in src/api/continuous.rs.
     fn json(&self) -> Value {
         let runs = self.runs.borrow();
         let runs = runs.as_deref().filter(|_| self.live.get()).unwrap_or_default();
-        let recorded = runs[runs.len().saturating_sub(LIMITS.0)..].iter().map(|Run { span, .. }| {
+        let recorded = runs[runs.len().saturating_sub(RUNS)..].iter().map(|Run { span, .. }| {
             json!({"clusterID": span.cluster.to_string(), "from": time::show(span.from.time), "to": time::show(span.to.time),
                 "fromRevision": span.from.revision, "toRevision": span.to.revision})
         });
         json!({
             "recorded": Vec::from_iter(recorded),
-            "lagMilliseconds": runs.last().map_or(0, |run| time::now().0.abs_diff(run.span.to.time.max(self.idle_until.get()).0)),
+            "lagMilliseconds": self.lag().as_millis(),
+            "behind": self.is_behind(),
             "authRevision": self.auth_revision.get(),
             "problem": self.problems.borrow().iter().flatten().next(),
         })
     }
 
-    /// Answers any request with the report. It has no key and no value.
+    /// Answers `/changed` when there is news, and any other request with the report. That has no key and no value.
     pub(super) async fn serve(&self, listener: TcpListener) -> Infallible {
         loop {
             let clients = stream::poll_fn(|context| listener.poll_accept(context).map(Result::ok));
@@ -143,16 +183,24 @@ impl Report {
     }
 
     async fn answer(&self, mut client: TcpStream) {
-        let answered = async {
+        let asked = async {
             let mut lines = BufReader::new((&mut client).take(8 << 10)).lines();
-            while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-            let body = self.json().to_string();
-            let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close";
-            client
-                .write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes())
-                .await
+            let request = lines.next_line().await.ok()??;
+            while lines.next_line().await.ok()?.is_some_and(|line| !line.is_empty()) {}
+            Some(request)
         };
-        let _ = timeout(CLIENTS.1, answered).await;
+        let Ok(Some(request)) = timeout(CLIENTS.1, asked).await else { return };
+        let answer = if request.starts_with("GET /changed ") {
+            tokio::select! {
+                () = self.changed() => "204 No Content\r\nconnection: close\r\n\r\n".to_owned(),
+                _ = timeout(LONGEST_WAIT, client.read_u8()) => return,
+            }
+        } else {
+            let body = self.json().to_string();
+            let head = "200 OK\r\ncontent-type: application/json\r\nconnection: close";
+            format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+        };
+        let _ = timeout(CLIENTS.1, client.write_all(format!("HTTP/1.1 {answer}").as_bytes())).await;
     }
 }
 

@@ -1,16 +1,20 @@
 //! The recorder's side of the store: where to continue, and the upload of what is in the spool.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{cell::Cell, convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    report::{Part, Report, log},
+    report::{Part, RUNS, Report, log},
     spool::Spool,
 };
 use crate::{
-    catalog::chains::{self, Chains},
+    catalog::{
+        chains::{self, Chains},
+        numbers::{self, MARKED},
+        search,
+    },
     failure::Failure,
     location::Folder,
     segment::{self, Header, Segment},
@@ -23,24 +27,38 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const GIVE_UP: Duration = Duration::from_secs(600);
 /// How soon segments that a lifecycle rule or a user has deleted are noticed.
 const LISTING: Duration = Duration::from_secs(3_600);
+/// How many segments at the end of each chain that listing covers. Steady writes make fewer in a day.
+const CHECKED: u64 = 20_000;
 
 pub(super) struct Store<'a> {
     pub(super) folder: Arc<dyn Folder>,
+    pub(super) timeline: &'a str,
+    /// Whether this process has stored a marker. A chain of an earlier release has none.
+    pub(super) marked: Cell<bool>,
     pub(super) spool: &'a Spool,
     pub(super) report: &'a Report,
 }
 
 impl Store<'_> {
+    /// The schedule's last chains. Those of the current timeline come last.
+    async fn chains(&self, checked: u64) -> Result<Chains, Failure> {
+        let schedule = &self.timeline[self.timeline.rfind('_').unwrap_or_default()..];
+        let mut names = chains::names(&*self.folder).await?;
+        names.retain(|chain| chain.ends_with(schedule));
+        names.sort_by_key(|chain| chains::timeline(chain) == self.timeline);
+        Chains::read(&*self.folder, &names[names.len().saturating_sub(RUNS)..], checked).await
+    }
+
     /// The segment to continue after. None if a new chain has to begin.
-    pub(super) async fn last(&self, timeline: &str) -> Result<Option<Segment>, Failure> {
-        let chains = Chains::read(&*self.folder).await?;
+    pub(super) async fn last(&self) -> Result<Option<Segment>, Failure> {
+        let (chains, timeline) = (self.chains(0).await?, self.timeline);
         let (damaged_end, runs) = (chains.damaged_end(timeline), chains.runs);
         let newest = runs.iter().rfind(|run| run.is_of(timeline)).cloned();
         self.report.listed(runs, false);
         let Some(run) = newest else { return Ok(None) };
         let last = match damaged_end {
             Some(damage) => Err(Failure::Permanent(damage)),
-            None => chains::segment(&*self.folder, &run.chain, *run.numbers.end()).await,
+            None => search::segment(&*self.folder, &run.chain, *run.numbers.end()).await,
         };
         match last {
             Err(Failure::Permanent(damage)) => {
@@ -54,7 +72,7 @@ impl Store<'_> {
     pub(super) async fn list_hourly(&self) -> Infallible {
         loop {
             sleep(LISTING).await;
-            match Chains::read(&*self.folder).await {
+            match self.chains(CHECKED).await {
                 Ok(chains) => self.report.listed(chains.runs, true),
                 Err(failure) => log(&failure.to_string()),
             }
@@ -90,7 +108,7 @@ impl Store<'_> {
     async fn upload_first(&self) -> Result<bool, Failure> {
         // After a restart with a spool, the store was not asked where to continue.
         if !self.report.is_listed() {
-            self.report.listed(Chains::read(&*self.folder).await?.runs, false);
+            self.report.listed(self.chains(0).await?.runs, false);
         }
         let Some(file) = self.spool.first()? else { return Ok(true) };
         let (header, _) =
@@ -101,7 +119,10 @@ impl Store<'_> {
             timeout(TIMEOUT, self.create(&path, file)).await.map_err(|_| Failure::Transient(silent()))??;
         if ours {
             self.spool.pop()?;
-            self.report.stored(header);
+            self.report.stored(header.clone());
+            if !self.marked.replace(true) || header.number.is_multiple_of(MARKED) {
+                let _ = timeout(TIMEOUT, numbers::mark(&*self.folder, &header.chain, header.number)).await;
+            }
         }
         Ok(ours)
     }

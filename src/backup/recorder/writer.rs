@@ -10,7 +10,10 @@ use etcd_operator_etcd::{Event, KeyValue};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::spool::Spool;
+use super::{
+    backlog::{RECENT, Sample},
+    spool::Spool,
+};
 use crate::{
     catalog::chains,
     failure::Failure,
@@ -77,13 +80,14 @@ impl<'a> Writer<'a> {
         config: &'a Config,
         spool: &'a Spool,
         id: ClusterId,
-        at: Point,
+        Sample { at, member, in_use }: Sample,
     ) -> Result<Self, Failure> {
         let header = Header {
             chain: chains::name(&config.timeline),
             cluster: config.cluster.clone(),
             cluster_id: id.to_string(),
             recovery: config.recovery,
+            in_use: Some((member, in_use)),
             after: at.revision,
             last: at.revision,
             marks: vec![(at.time.0, at.revision)],
@@ -119,6 +123,24 @@ impl<'a> Writer<'a> {
         self.header.fingerprint
     }
 
+    pub(super) fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Notes the size of a member's database at a revision that is recorded.
+    pub(super) fn sized(&mut self, sample: Sample) {
+        self.header.in_use = Some((sample.member, sample.in_use));
+    }
+
+    /// Notes the revision of users and roles. A change is sealed at once, so that a restore can warn of it.
+    pub(super) fn users(&mut self, revision: u64) -> Result<(), Failure> {
+        if self.header.auth_revision == revision {
+            return Ok(());
+        }
+        self.header.auth_revision = revision;
+        self.seal()
+    }
+
     /// The time of the last mark.
     pub(super) fn time(&self) -> Time {
         Time(self.marks.back().or(self.header.marks.last()).map_or(0, |(time, _)| *time))
@@ -135,6 +157,7 @@ impl<'a> Writer<'a> {
         if revision == self.newest + 1 {
             self.complete()?;
             self.fingerprint = None;
+            self.header.recent_bytes -= self.header.recent_bytes / RECENT;
         } else if revision != self.newest || revision == self.header.last {
             return Ok(false);
         }
@@ -143,6 +166,7 @@ impl<'a> Writer<'a> {
         let leases = Vec::from_iter(lease.filter(|lease| self.leases.insert(lease.id)));
         let encoded = Body { leases, events: vec![event] }.encode_to_vec();
         self.header.bytes += encoded.len() as u64;
+        self.header.recent_bytes = self.header.recent_bytes.saturating_add(encoded.len() as u64);
         match &mut self.body {
             Some(body) => body,
             none => none.insert(self.config.packing.begin_at(LEVEL)?),
@@ -187,7 +211,7 @@ impl<'a> Writer<'a> {
         (self.newest == self.header.last).then(|| self.opened + wait)
     }
 
-    pub(super) fn seal_if_due(&mut self) -> Result<(), Failure> {
+    fn seal_if_due(&mut self) -> Result<(), Failure> {
         if self.due().is_some_and(|due| due <= Instant::now()) { self.seal() } else { Ok(()) }
     }
 

@@ -26,6 +26,9 @@ pub fn of_restore(what: &str, bytes: u64) -> String {
     format!("{what}{RESTORED}{bytes}")
 }
 
+/// In the message of a restore whose users are older than its keys.
+pub const OLDER_USERS: &str = "Later changes of users, passwords or roles are missing";
+
 /// The size in a message from [`of_restore`].
 pub fn restored_bytes(message: &str) -> Option<u64> {
     message.rsplit_once(RESTORED)?.1.parse().ok()

@@ -253,6 +253,9 @@ reasons! {
     Normal Restoring,
     /// A restore has filled the volume of a new member. The message says from which backup, and up to which revision.
     Normal SnapshotRestored,
+    /// Users, passwords or roles were changed between the restored snapshot and the target, or just after the target. The
+    /// cluster has those of the snapshot. Repeat the changes, or restore a later point.
+    Warning OlderUsersRestored,
     /// The snapshot in bootstrap.restore or restoreInPlace cannot be restored, and the operator keeps retrying. Fix the
     /// cause that the message names. To use another snapshot, edit restoreInPlace, or create another EtcdCluster with
     /// bootstrap.restore.
@@ -340,7 +343,7 @@ reasons! {
     Warning VerificationFailed,
     /// The continuous backup waits for its Pod or for its first snapshot.
     Normal RecorderStarting,
-    /// The continuous backup is more than two minutes behind, or its recorder does not report. The message has the cause,
+    /// The continuous backup lacks writes or changes of users, or its recorder does not report. The message has the cause,
     /// and the [runbook](alerts.md#etcdbackuplagging) says what to do.
     Warning BackupLagging,
     /// Revisions were lost to the continuous backup, usually to a compaction while its recorder was down. The operator

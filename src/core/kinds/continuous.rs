@@ -11,18 +11,18 @@ use crate::{
     time::Time,
 };
 
-/// How often the operator asks a recorder for its report. A recorder has no credentials for the API server.
+/// How often the operator asks for a report if the recorder signals no change. It has no credentials for the API server.
 const POLL: Duration = Duration::from_secs(30);
 /// How often the status of a healthy recorder is written. Its figures change all the time.
 const REFRESH: Duration = Duration::from_secs(300);
-/// The lag above which a backup is reported. Twice the longest interval between segments.
+/// The lag above which a backup is reported, whatever its recorder says. Twice the longest interval between segments.
 pub const MAX_LAG: Duration = Duration::from_secs(120);
 /// How long a new Pod may take to its first report, and by how much clocks may differ.
 const GRACE: Duration = Duration::from_secs(60);
-/// The least time between two snapshots for gaps. A cluster that causes gap after gap is busy enough.
-const AFTER_GAP: Duration = Duration::from_secs(600);
+/// Unscheduled snapshots in an hour up to which a gap gets one at once. A cluster that causes gap after gap is busy enough.
+const FOR_GAPS: usize = 12;
 /// The same for changes of users and roles, which some clients make for each session.
-const AFTER_AUTH: Duration = Duration::from_secs(3_600);
+const FOR_USERS: usize = 6;
 
 /// A Pod that records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,6 +70,8 @@ pub struct RecorderReport {
     pub recorded: Vec<Span>,
     /// How long ago the cluster was last known to have no other writes than those.
     pub lag: Duration,
+    /// Whether that is longer than the recorder's interval explains.
+    pub behind: bool,
     /// The revision of users and roles. 0 without authentication.
     pub auth_revision: u64,
     /// Why it cannot read from etcd or write to the store.
@@ -126,14 +128,21 @@ impl ContinuousView {
         })
     }
 
-    /// Whether a snapshot is needed outside the schedule, and how long after the last such snapshot at the earliest.
-    pub fn needs_snapshot(&self) -> Option<Duration> {
-        let (report, span) = self.reported().filter(|(report, _)| report.lag <= MAX_LAG)?;
+    /// Whether a snapshot is needed outside the schedule, and up to how many such snapshots in an hour it is taken at once.
+    pub fn needs_snapshot(&self, now: Time) -> Option<usize> {
+        let Some((report, span)) = self.reported().filter(|(report, _)| report.lag <= MAX_LAG) else {
+            // A recorder that does not work must not leave the cluster without any backup.
+            return (self.bases.len() <= self.former && !self.is_starting(now)).then_some(FOR_GAPS);
+        };
         if !self.has_base(span) {
-            return Some(AFTER_GAP);
+            return Some(FOR_GAPS);
         }
-        // A watch does not show users, and no call returns their password hashes.
-        (report.auth_revision > self.auth_revision).then_some(AFTER_AUTH)
+        self.lacks_users(report).then_some(FOR_USERS)
+    }
+
+    /// A watch does not show users, and no call returns their password hashes. So only a snapshot stores them.
+    fn lacks_users(&self, report: &RecorderReport) -> bool {
+        report.auth_revision > self.auth_revision
     }
 
     /// Whether a new Pod is on its way.
@@ -176,16 +185,14 @@ impl ContinuousView {
         if self.is_starting(now) {
             // The first refresh without a report may fall into an ordinary replacement.
             let overdue = self.record.as_ref().is_some_and(|record| record.lag > REFRESH + MAX_LAG);
-            return match (is_new, overdue) {
-                (true, _) => Some(starting()),
-                (false, true) => {
-                    lagging("no recorder Pod has reported yet. If this lasts, check the Events of its Pods")
-                }
-                (false, false) => None,
+            return if overdue && !is_new {
+                lagging("no recorder Pod has reported yet. If this lasts, check the Events of its Pods")
+            } else {
+                Some(starting())
             };
         }
         let Some((report, span)) = self.reported() else { return lagging(&self.why_silent(now)) };
-        if report.lag > MAX_LAG {
+        if report.behind || report.lag > MAX_LAG {
             return lagging(
                 report.problem.as_deref().unwrap_or("the recorder does not keep up with the cluster"),
             );
@@ -194,7 +201,11 @@ impl ContinuousView {
             "the recorded revisions have a gap before revision {}. Later ones can be restored from the next snapshot on",
             span.from.revision
         );
-        (!self.has_base(span)).then(|| if is_new { starting() } else { (Reason::BackupGap, gap) })
+        if !self.has_base(span) {
+            return Some(if is_new { starting() } else { (Reason::BackupGap, gap) });
+        }
+        lagging("users or roles have changed. The operator takes a snapshot, which stores them")
+            .filter(|_| self.lacks_users(report))
     }
 
     fn why_silent(&self, now: Time) -> String {

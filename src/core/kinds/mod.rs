@@ -4,6 +4,7 @@ pub mod continuous;
 pub mod defrag;
 pub mod defrag_policy;
 pub mod prefix_restore;
+pub mod shared_folder;
 pub mod snapshot;
 pub mod snapshot_schedule;
 pub mod verification;

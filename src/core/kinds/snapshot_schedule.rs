@@ -21,6 +21,10 @@ use crate::{
 const SECOND: u64 = 1_000;
 /// Failed snapshots that are kept, so that the user can see why. They have no stored file.
 const KEPT_FAILURES: usize = 3;
+/// The time between unscheduled snapshots after a failure, or when there have been too many.
+const EXTRA_PAUSE: Duration = Duration::from_secs(600);
+/// A snapshot has the data of its last attempt, which begins at most this long after its creation.
+const LAST_ATTEMPT: Duration = Duration::from_secs(900);
 
 /// A cron schedule: returns its first time after the given time.
 pub type Cron<'a> = &'a dyn Fn(Time) -> Option<Time>;
@@ -52,8 +56,10 @@ pub struct ScheduleView {
     pub lookup: Option<FilePod>,
     /// Its sample restores.
     pub verification: VerificationView,
-    /// Whether a snapshot is needed outside the schedule, and how long after the last such snapshot at the earliest.
-    pub needs_extra: Option<Duration>,
+    /// Whether a snapshot is needed outside the schedule, and up to how many such snapshots in an hour it is taken at once.
+    pub needs_extra: Option<usize>,
+    /// Whether it has a continuous backup.
+    pub records: bool,
     /// What is wrong with its continuous backup.
     pub continuous: Option<(Reason, String)>,
 }
@@ -251,9 +257,7 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> Schedu
             return ScheduleDecision::Take(due);
         }
     }
-    if let Some(pause) = schedule.needs_extra.filter(|_| !running && schedule.serves)
-        && schedule.snapshots.iter().all(|last| !last.extra || last.former || last.created + pause <= now)
-    {
+    if !running && schedule.serves && is_extra_due(schedule, now) {
         return ScheduleDecision::TakeExtra;
     }
     // Not while a snapshot runs: both may need a volume that only one node can mount.
@@ -269,6 +273,19 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> Schedu
     }
     let (reason, message) = health(schedule, now, after);
     ScheduleDecision::SetStatus(ScheduleReport { due: Some(upcoming), reason, message })
+}
+
+fn is_extra_due(schedule: &ScheduleView, now: Time) -> bool {
+    let within = |time: Duration| {
+        schedule
+            .snapshots
+            .iter()
+            .filter(move |taken| taken.extra && !taken.former && now < taken.created + time)
+    };
+    schedule.needs_extra.is_some_and(|hourly| {
+        let may_hurry = within(Duration::from_secs(3_600)).count() < hourly;
+        within(EXTRA_PAUSE).all(|taken| may_hurry && taken.state == SnapshotState::Stored)
+    })
 }
 
 /// The newer snapshot that this deletion relies on, if the deleting Pod cannot see its location.
@@ -367,7 +384,9 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         let planned = after(snapshot.due).map_or(Duration::MAX, |next| next.since(snapshot.due));
         let passed = newer.created.0.checked_sub(snapshot.created.0).map(Duration::from_millis);
         let own_age = age.saturating_add(passed.map_or(planned, |passed| planned.min(passed)));
-        let old = last.is_none_or(|last| rank >= last) && time.is_none_or(|time| own_age > time);
+        // With segments, a snapshot serves every moment up to the next one.
+        let unused_for = if schedule.records { age.saturating_sub(LAST_ATTEMPT) } else { own_age };
+        let old = last.is_none_or(|last| rank >= last) && time.is_none_or(|time| unused_for > time);
         // A snapshot from under the CORRUPT alarm pushes no good one out, by number or by age.
         if !snapshot.corrupt {
             (newer, rank, age) = (snapshot, rank + counts(snapshot), own_age);

@@ -36,7 +36,8 @@ pub struct Base {
 }
 
 impl Span {
-    fn shares_history(&self, base: &Base) -> bool {
+    /// Whether the snapshot is of the same cluster, with no recovery between them.
+    pub fn shares_history(&self, base: &Base) -> bool {
         (base.cluster, base.recovery) == (Some(self.cluster), self.recovery)
     }
 

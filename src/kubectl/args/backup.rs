@@ -27,8 +27,8 @@ pub enum BackupAction {
         folder: FolderArgs,
         /// The file, which must not exist
         file: PathBuf,
-        /// latest, a revision, or a time such as 2026-12-18T03:00:00Z
-        #[arg(long, value_name = "POINT", default_value = "latest")]
+        /// latest, a revision, or a time such as "2026-12-18 03:00 UTC" or "10m ago"
+        #[arg(long, value_name = "POINT", default_value = "latest", allow_hyphen_values = true)]
         at: String,
         /// File with private keys of age, or - for standard input. May be repeated
         #[arg(short, long, value_name = "FILE")]
@@ -52,7 +52,7 @@ pub struct StoreArgs {
 pub struct FolderArgs {
     /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY, or a local directory
     pub folder: String,
-    /// Only the backups of this EtcdCluster, as name or namespace/name
+    /// Only the backups of this EtcdCluster, as name, namespace/name or cluster ID
     #[arg(long, value_name = "CLUSTER")]
     pub of: Option<String>,
     /// The store.

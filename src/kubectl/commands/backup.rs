@@ -2,6 +2,7 @@
 
 mod folder;
 mod list;
+mod point;
 mod schedule;
 
 use std::{
@@ -10,7 +11,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use etcd_operator_backup::{Catalog, Settings, parse_target};
+use etcd_operator_backup::{Catalog, Settings};
+use k8s_openapi::jiff::Timestamp;
 
 use super::{Failure, Screen, view::render};
 use crate::{
@@ -49,11 +51,8 @@ async fn export(
     identities: &[PathBuf],
     path: &Path,
 ) -> Result<String, Failure> {
-    let target = parse_target(at.trim()).ok_or_else(|| {
-        Failure::refused(format!(
-            "--at {at:?} is not latest, a revision, or a time such as 2026-12-18T03:00:00Z"
-        ))
-    })?;
+    let target =
+        point::parse(at, Timestamp::now()).map_err(|why| Failure::refused(format!("--at {at:?} {why}")))?;
     if path.exists() {
         return Err(Failure::refused(format!("{} exists. Choose another name", path.display())));
     }

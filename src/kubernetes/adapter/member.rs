@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, RecoveryPhase, RecoveryStatus, StorageMedium, labels, names,
 };
-use etcd_operator_core::{action::MemberAction, ids::Uid, reason::Reason, view::JoinInstruction};
+use etcd_operator_core::{
+    action::MemberAction, ids::Uid, reason::Reason, termination_message::OLDER_USERS, view::JoinInstruction,
+};
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
@@ -71,6 +73,14 @@ impl Kubernetes {
                 }
                 let outcome = self.patch_member(&member, change).await?;
                 if let Some(message) = said {
+                    if message.contains(OLDER_USERS) {
+                        self.publish_event(
+                            &key.cluster,
+                            Reason::OlderUsersRestored,
+                            Some(&key.name),
+                            message.clone(),
+                        );
+                    }
                     self.publish_event(&key.cluster, Reason::SnapshotRestored, Some(&key.name), message);
                 }
                 Ok(outcome)

@@ -125,6 +125,11 @@ pub trait Reconciler: Send + Sync + 'static {
 
     /// Decides from the object's current state, and takes one step.
     fn reconcile(&self, object: &Self::Object) -> impl Future<Output = Result<Requeue, ApiFailure>> + Send;
+
+    /// Ends a [`Requeue::After`] early, for a change that no watch shows.
+    fn changed(&self, _: &Self::Object) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }
 
 /// When to reconcile an object again.
@@ -296,7 +301,10 @@ async fn run<S: Reconciler>(reconciler: &S, scope: &Scope, key: &ObjectKey, wake
             Ok(Requeue::Now) => {}
             Ok(Requeue::After(time)) => {
                 backoff = BACKOFF;
-                let _ = timeout(time, wake.notified()).await;
+                tokio::select! {
+                    _ = timeout(time, wake.notified()) => {}
+                    () = reconciler.changed(&object) => {}
+                }
             }
             Ok(Requeue::OnChange) => wake.notified().await,
             // The cache is about to show the other write. If it does not, the write is refused for another reason.

@@ -58,6 +58,10 @@ impl Reconciler for ScheduleReconciler {
         &self.0
     }
 
+    async fn changed(&self, schedule: &EtcdSnapshotSchedule) {
+        self.recorder_changed(schedule).await;
+    }
+
     async fn reconcile(&self, schedule: &EtcdSnapshotSchedule) -> Result<Requeue, ApiFailure> {
         // Until EtcdSnapshots are listed, a running snapshot may be missing from the cache.
         if self.0.stores.is_served::<EtcdSnapshot>() != Some(true) {
@@ -192,9 +196,10 @@ impl ScheduleReconciler {
             }),
             verification: verification::view(schedule, cluster.as_deref(), &self.pods(schedule)),
             needs_extra: match recording {
-                Some(recording) => recording.needs_snapshot(),
-                None => (spec.schedule.is_none() && snapshots.is_empty()).then_some(Duration::ZERO),
+                Some(recording) => recording.needs_snapshot(now),
+                None => (spec.schedule.is_none() && snapshots.is_empty()).then_some(1),
             },
+            records: spec.continuous.is_some(),
             continuous: recording.and_then(|recording| recording.trouble(now)),
         }
     }

@@ -28,6 +28,7 @@ pub(crate) fn report(report: api::RecorderReport) -> RecorderReport {
     RecorderReport {
         recorded: spans(&report.recorded),
         lag: Duration::from_millis(report.lag_milliseconds),
+        behind: report.behind,
         auth_revision: report.auth_revision,
         problem: report.problem,
     }

@@ -45,7 +45,7 @@ impl ObjectStore {
     /// # Errors
     /// When it does not listen within a minute.
     pub async fn start(ip: IpAddr, folder: &Path, tls: Option<(&Path, &Path)>) -> Result<Self> {
-        for part in ["data", "sidecar"] {
+        for part in ["data", "sidecar", "versions"] {
             let folder = folder.join(part).join(Self::BUCKET);
             fs::create_dir_all(&folder).context(format_args!("creating {}", folder.display()))?;
         }
@@ -58,7 +58,8 @@ impl ObjectStore {
             command.arg("--cert").arg(certificate).arg("--key").arg(key);
         }
         // Not every file system has extended attributes.
-        command.arg("posix").arg("--sidecar").arg(folder.join("sidecar")).arg(folder.join("data"));
+        command.arg("posix").arg("--sidecar").arg(folder.join("sidecar"));
+        command.arg("--versioning-dir").arg(folder.join("versions")).arg(folder.join("data"));
         let process = command
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("sharing a log file")?)

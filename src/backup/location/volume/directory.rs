@@ -13,7 +13,8 @@ use tokio::{
 use super::{File, failure, publish, sync, sync_directory};
 use crate::{
     failure::Failure,
-    location::{Folder, Listed, Location},
+    location::{Folder, Listed, Location, number},
+    time,
 };
 
 pub(in crate::location) struct Directory(PathBuf);
@@ -35,32 +36,36 @@ impl Folder for Directory {
         Ok(Arc::new(File::new(&self.0.to_string_lossy(), path)?))
     }
 
-    async fn list(&self, below: Option<&str>, each: &mut (dyn FnMut(Listed) + Send)) -> Result<(), Failure> {
-        let mut open = vec![String::new()];
-        while let Some(prefix) = open.pop() {
-            let folder = self.0.join(below.unwrap_or_default()).join(&prefix);
-            let failed = |error| failure("list", &folder, &error);
-            let mut files = match fs::read_dir(&folder).await {
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                files => files.map_err(failed)?,
-            };
-            while let Some(file) = files.next_entry().await.map_err(failed)? {
-                let path = format!("{prefix}{}", file.file_name().to_string_lossy());
-                match fs::metadata(file.path()).await {
-                    Ok(meta) if meta.is_dir() && below.is_some() => open.push(format!("{path}/")),
-                    Ok(meta) if meta.is_dir() => {
-                        each(Listed { path: format!("{path}/"), size: 0, modified: Time(0) })
-                    }
-                    Ok(meta) => {
-                        let age = meta.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-                        each(Listed { path, size: meta.len(), modified: Time(0) + age.unwrap_or_default() });
-                    }
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    Err(error) => return Err(failed(error)),
+    async fn list(&self, below: &str) -> Result<Vec<Listed>, Failure> {
+        let (folder, mut listed) = (self.0.join(below), Vec::new());
+        let failed = |error| failure("list", &folder, &error);
+        let files = match std::fs::read_dir(&folder) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(listed),
+            files => files.map_err(failed)?,
+        };
+        for file in files {
+            let name = file.map_err(failed)?.file_name().to_string_lossy().into_owned();
+            match std::fs::metadata(folder.join(&name)) {
+                Ok(meta) if meta.is_dir() => {
+                    listed.push(Listed { path: name + "/", size: 0, modified: Time(0) })
                 }
+                Ok(meta) => {
+                    listed.push(Listed { path: name, size: meta.len(), modified: time::modified(&meta) })
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(failed(error)),
             }
         }
-        Ok(())
+        Ok(listed)
+    }
+
+    /// A directory has no order, so its one page has all files.
+    async fn page(&self, below: &str, from: u64) -> Result<Vec<(u64, Time)>, Failure> {
+        let numbered =
+            |file: Listed| Some((number(&file.path).filter(|number| *number >= from)?, file.modified));
+        let mut page: Vec<(u64, Time)> = self.list(below).await?.into_iter().filter_map(numbered).collect();
+        page.sort_unstable();
+        Ok(page)
     }
 
     async fn get(&self, path: &str, enough: usize) -> Result<Option<Bytes>, Failure> {

@@ -88,7 +88,7 @@ async fn azure_takes_an_account_key_or_a_sas_token() {
         const permissions = sdk.ContainerSASPermissions.parse('racwdl');
         container.create().then(() => container.generateSasUrl({{permissions, expiresOn: new Date(Date.now() + 36e5)}})).then(console.log);"
     );
-    let made = Command::new("node").args(["-e", &script]).current_dir(azurite).output().unwrap();
+    let made = Command::new("node").args(["-e", &script]).current_dir(&azurite).output().unwrap();
     let url = String::from_utf8_lossy(&made.stdout);
     let token = url.split_once('?').unwrap_or_else(|| panic!("{made:?}")).1;
     let store = changed(
@@ -105,6 +105,22 @@ async fn azure_takes_an_account_key_or_a_sas_token() {
         "azure://devstoreaccount1/backups",
     )
     .await;
+
+    let archive = |name: &str| {
+        let script = format!(
+            "const container = new (require('@azure/storage-blob').ContainerClient)('{}');
+            (async () => {{ for await (const {{name}} of container.listBlobsFlat())
+                if (name.endsWith('{name}')) await container.getBlobClient(name).setAccessTier('Archive'); }})();",
+            url.trim()
+        );
+        assert!(Command::new("node").args(["-e", &script]).current_dir(&azurite).status().unwrap().success());
+    };
+    let folder = changed(store.clone(), &[("AZURE_STORAGE_KEY", key), ("OBJECT_KEY", "prod/a b")]);
+    archive("000000000000");
+    restored(version("3.6"), &folder, "latest").await.unwrap();
+    archive("two.db");
+    let refused = restored(version("3.6"), &folder, "latest").await.err().unwrap();
+    assert!(refused.contains("two.db: it is in an archive tier"), "{refused}");
 
     let server = Server::seed(version("3.6"), &[]).await;
     let by_token = with(store.clone(), "AZURE_STORAGE_SAS_TOKEN", &format!("?{token}"));

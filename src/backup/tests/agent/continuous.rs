@@ -1,9 +1,13 @@
 //! Continuous backups of a real etcd, and restores to a point in them.
 
+mod age;
+mod buckets;
 mod damage;
 mod interruptions;
+mod load;
 mod random;
 mod samples;
+mod targets;
 
 use std::{
     net::SocketAddr,
@@ -22,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    server::Server,
+    server::{Server, version},
     support::{Env, Folder, key, restore, save, with},
 };
 
@@ -93,6 +97,15 @@ fn stored(report: &Value) -> i64 {
     report["recorded"].as_array().and_then(|spans| spans.last()?["toRevision"].as_i64()).unwrap_or_default()
 }
 
+/// A new etcd, with a recorder and the snapshot `0`.
+async fn begin(place: &Env) -> (Server, Recorder) {
+    let server = Server::seed(version("3.6"), &[]).await;
+    let mut recorder = Recorder::start(&[&server], place);
+    recorder.reaches(1).await;
+    save_base(&server, place, "0");
+    (server, recorder)
+}
+
 /// Takes a snapshot as a schedule with a continuous backup and sample restores does.
 pub(crate) fn save_base(server: &Server, place: &Env, name: &str) {
     let place = with(with(place.clone(), "CONTINUOUS", "verified"), "CLUSTER_NAME", "ns/db");
@@ -136,7 +149,7 @@ pub(crate) async fn restored(version: &str, place: &Env, target: &str) -> Result
 
 /// The keys at `target`, as text.
 async fn keys_at(place: &Env, target: &str) -> Result<String, String> {
-    let server = restored(crate::server::version("3.6"), place, target).await?;
+    let server = restored(version("3.6"), place, target).await?;
     let keys = read(&server.raw().await, 0)
         .await
         .unwrap()

@@ -16,6 +16,9 @@ mod encrypted;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
+#[path = "../../../../tests/support/front.rs"]
+mod front;
+#[cfg(test)]
 mod http_proxy;
 #[cfg(test)]
 mod identity;

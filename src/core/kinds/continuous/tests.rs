@@ -48,7 +48,7 @@ fn a_pod_is_replaced_after_its_last_segment_and_a_lost_one_is_not_awaited() {
 fn a_healthy_status_is_written_every_five_minutes() {
     let healthy = view(&[span(90, 1_100)], &[100], 4);
     assert_eq!(Some(healthy.status(at(1_104))), healthy.record);
-    assert_eq!((reason(&healthy, 1_104), healthy.needs_snapshot()), (None, None));
+    assert_eq!((reason(&healthy, 1_104), healthy.needs_snapshot(at(1_301))), (None, None));
     let later = healthy.status(at(1_304));
     assert_eq!((&later.windows[..], later.lag.as_secs()), (&[span(100, 1_100)][..], 4));
     assert_eq!([1_600, 1_700].map(|now| later.lag_at(at(now)).as_secs()), [4, 40]);
@@ -58,21 +58,25 @@ fn a_healthy_status_is_written_every_five_minutes() {
 fn a_gap_is_reported_and_counts_as_lag_until_a_snapshot_follows() {
     let recorded = [span(90, 1_000), span(1_200, 1_300)];
     let gap = view(&recorded, &[100], 1);
-    assert_eq!((reason(&gap, 1_301), gap.needs_snapshot()), (Some(Reason::BackupGap), Some(AFTER_GAP)));
+    assert_eq!(
+        (reason(&gap, 1_301), gap.needs_snapshot(at(1_301))),
+        (Some(Reason::BackupGap), Some(FOR_GAPS))
+    );
     assert_eq!(gap.status(at(1_301)).lag.as_secs(), 301);
     let closed = view(&recorded, &[100, 1_250], 1);
-    assert_eq!((reason(&closed, 1_301), closed.needs_snapshot()), (None, None));
+    assert_eq!((reason(&closed, 1_301), closed.needs_snapshot(at(1_301))), (None, None));
     assert_eq!(closed.status(at(1_301)).windows, [span(100, 1_000), span(1_250, 1_300)]);
-    assert_eq!(ContinuousView { former: 2, ..closed }.needs_snapshot(), Some(AFTER_GAP));
+    assert_eq!(ContinuousView { former: 2, ..closed }.needs_snapshot(at(1_301)), Some(FOR_GAPS));
 }
 
 #[test]
 fn changed_users_need_a_snapshot() {
     let mut changed = view(&[span(90, 1_100)], &[100], 4);
     changed.report.iter_mut().flatten().for_each(|report| report.auth_revision = 7);
-    assert_eq!(changed.needs_snapshot(), Some(AFTER_AUTH));
+    assert_eq!(changed.needs_snapshot(at(1_301)), Some(FOR_USERS));
+    assert_eq!(reason(&changed, 1_104), Some(Reason::BackupLagging));
     changed.auth_revision = 8;
-    assert_eq!(changed.needs_snapshot(), None);
+    assert_eq!(changed.needs_snapshot(at(1_301)), None);
 }
 
 #[test]
@@ -86,7 +90,10 @@ fn a_recorder_that_lags_or_is_silent_is_reported_with_its_cause() {
     assert_eq!(reason(&silent, 1_200), Some(Reason::BackupLagging));
     assert_eq!(silent.status(at(1_200)).lag.as_secs(), 200);
     silent.pod = Some(RecorderPod { begun: at(1_190), ..Default::default() });
-    assert_eq!((reason(&silent, 1_200), Some(silent.status(at(1_200)))), (None, silent.record.clone()));
+    assert_eq!(
+        (reason(&silent, 1_200), Some(silent.status(at(1_200)))),
+        (Some(Reason::RecorderStarting), silent.record.clone())
+    );
     let failure = Some(TerminationMessage::Refused("no such key".into()));
     silent.pod.iter_mut().for_each(|pod| pod.agent.last_failure = failure.clone());
     assert!(silent.trouble(at(1_200)).unwrap().1.ends_with("no such key"));
@@ -95,8 +102,22 @@ fn a_recorder_that_lags_or_is_silent_is_reported_with_its_cause() {
 #[test]
 fn pods_that_end_before_their_first_report_do_not_hide_the_lag() {
     let mut view = ContinuousView { pod: None, report: None, ..view(&[span(90, 1_000)], &[100], 0) };
-    for (now, expected) in [(1_310, None), (1_620, Some(Reason::BackupLagging))] {
+    for (now, expected) in [(1_310, Some(Reason::RecorderStarting)), (1_620, Some(Reason::BackupLagging))] {
         view.record = Some(view.status(at(now)));
         assert_eq!(reason(&view, now), expected);
     }
+}
+
+#[test]
+fn a_recorder_that_says_it_is_behind_is_not_ready() {
+    let mut behind = view(&[span(90, 1_100)], &[100], 6);
+    behind.report.iter_mut().flatten().for_each(|report| report.behind = true);
+    assert_eq!(reason(&behind, 1_106), Some(Reason::BackupLagging));
+}
+
+#[test]
+fn the_first_snapshot_waits_a_minute_at_most_for_the_recorder() {
+    let silent = |bases| ContinuousView { report: Some(Err("no answer".into())), ..view(&[], bases, 0) };
+    assert_eq!([59, 60].map(|now| silent(&[]).needs_snapshot(at(now))), [None, Some(FOR_GAPS)]);
+    assert_eq!(silent(&[100]).needs_snapshot(at(60)), None);
 }

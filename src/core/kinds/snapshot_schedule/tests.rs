@@ -47,6 +47,7 @@ fn view(promised: u64, snapshots: Vec<ScheduledSnapshot>) -> ScheduleView {
         removal: None,
         lookup: None,
         needs_extra: None,
+        records: false,
         continuous: None,
         verification: VerificationView::default(),
     }
@@ -75,17 +76,22 @@ fn a_snapshot_is_taken_when_it_is_due_and_the_next_one_is_promised() {
 }
 
 #[test]
-fn extra_snapshots_keep_their_distance_and_do_not_count_towards_keep_last() {
+fn extra_snapshots_wait_only_after_a_failure_or_too_many_and_do_not_count_towards_keep_last() {
     let extra = |hour| ScheduledSnapshot { extra: true, ..taken(hour, SnapshotState::Stored) };
     let mut schedule = ScheduleView { keep_last: Some(2), ..view(10, stored_at([6, 7])) };
     schedule.snapshots.extend([extra(8), extra(9)]);
-    schedule.needs_extra = Some(Duration::from_secs(3_600));
-    assert_eq!(report(&schedule, past(9)), (Some(10), Reason::ScheduleActive));
+    let soon = Time(9 * HOUR + 5_000);
+    schedule.needs_extra = Some(1);
+    assert_eq!(report(&schedule, soon), (Some(10), Reason::ScheduleActive));
+    assert_eq!(next(&schedule, past(9), &hourly), ScheduleDecision::TakeExtra);
     let mut recovered = schedule.clone();
     recovered.snapshots.iter_mut().for_each(|snapshot| snapshot.former = true);
-    assert_eq!(next(&recovered, past(9), &hourly), ScheduleDecision::TakeExtra);
-    schedule.needs_extra = Some(Duration::from_secs(600));
-    assert_eq!(next(&schedule, past(9), &hourly), ScheduleDecision::TakeExtra);
+    assert_eq!(next(&recovered, soon, &hourly), ScheduleDecision::TakeExtra);
+    schedule.needs_extra = Some(2);
+    assert_eq!(next(&schedule, soon, &hourly), ScheduleDecision::TakeExtra);
+    let mut failed = schedule.clone();
+    failed.snapshots[3].state = SnapshotState::Failed("refused".into());
+    assert_eq!(report(&failed, soon).1, Reason::SnapshotFailed);
     schedule.needs_extra = None;
     schedule.snapshots.insert(0, extra(5));
     let expired = ScheduleDecision::DeleteFile { expired: "s5".into(), newest: "s9".into() };
@@ -398,4 +404,13 @@ proptest! {
             prop_assert!(stored(&schedule).count() >= before, "more than one went for a new one");
         }
     }
+}
+
+#[test]
+fn a_continuous_backup_keeps_the_snapshot_before_its_recovery_window() {
+    let keep_for = Some(Duration::from_millis(HOUR / 2));
+    let schedule = |hours| ScheduleView { keep_for, records: true, ..view(10, stored_at(hours)) };
+    assert_eq!(report(&schedule(8..10), past(9)).1, Reason::ScheduleActive);
+    let expired = ScheduleDecision::DeleteFile { expired: "s7".into(), newest: "s9".into() };
+    assert_eq!(next(&schedule(7..10), past(9), &hourly), expired);
 }

@@ -53,6 +53,7 @@ fn daily(days: &[u64]) -> ScheduleView {
         removal: None,
         lookup: None,
         needs_extra: None,
+        records: false,
         continuous: None,
         verification: VerificationView { interval: Some(Duration::ZERO), ..VerificationView::default() },
     }

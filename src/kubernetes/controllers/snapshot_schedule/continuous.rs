@@ -15,7 +15,7 @@ use kube::ResourceExt;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use super::ScheduleReconciler;
@@ -27,6 +27,8 @@ use crate::{
 
 /// How long a recorder may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The least time between two signals of a recorder, so that no Pod can keep the operator busy.
+const SIGNALS: Duration = Duration::from_secs(1);
 /// Bytes of an answer. A recorder reports its last twenty spans.
 const LONGEST_ANSWER: u64 = 16 << 10;
 /// Bytes of a problem in the status.
@@ -36,7 +38,24 @@ pub(super) fn is_recorder(pod: &Pod) -> bool {
     pod.annotations().contains_key(labels::RECORDS)
 }
 
+fn address(pod: &Pod) -> Option<IpAddr> {
+    pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
 impl ScheduleReconciler {
+    /// Returns when the recorder signals a change. One that cannot is asked at the next requeue.
+    pub(super) async fn recorder_changed(&self, schedule: &EtcdSnapshotSchedule) {
+        let stays = |pod: &&Arc<Pod>| is_recorder(pod) && pod.metadata.deletion_timestamp.is_none();
+        let ip = self.pods(schedule).iter().filter(stays).find_map(|pod| address(pod));
+        if let Some(ip) = ip {
+            sleep(SIGNALS).await;
+            if get(ip, "/changed").await.is_ok_and(|answer| answer.starts_with("HTTP/1.1 204")) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
     /// Creates or deletes a recorder Pod if that is due. None if nothing is to be recorded. A failure is part of the view,
     /// because it must not keep the schedule from taking snapshots.
     pub(super) async fn record(
@@ -104,8 +123,7 @@ impl ScheduleReconciler {
 
 /// None while the Pod has no address.
 async fn report(pod: &Pod) -> Option<Result<RecorderReport, String>> {
-    let ip: IpAddr = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
-    let answer = timeout(TIMEOUT, ask(ip)).await.unwrap_or_else(|_| Err("no answer".into()));
+    let answer = timeout(TIMEOUT, ask(address(pod)?)).await.unwrap_or_else(|_| Err("no answer".into()));
     Some(answer.map_err(|why| {
         format!(
             "the operator gets no report from Pod {} at port {}: {why}. Check the Pod and your NetworkPolicies",
@@ -115,12 +133,19 @@ async fn report(pod: &Pod) -> Option<Result<RecorderReport, String>> {
     }))
 }
 
-async fn ask(ip: IpAddr) -> Result<RecorderReport, Box<dyn Error + Send + Sync>> {
+async fn get(ip: IpAddr, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect((ip, names::RECORDER_PORT)).await?;
     // Not HTTP/1.0, which the sidecars of service meshes refuse.
-    stream.write_all(b"GET /status HTTP/1.1\r\nhost: recorder\r\nconnection: close\r\n\r\n").await?;
+    stream
+        .write_all(format!("GET {path} HTTP/1.1\r\nhost: recorder\r\nconnection: close\r\n\r\n").as_bytes())
+        .await?;
     let mut answer = String::new();
     stream.take(LONGEST_ANSWER).read_to_string(&mut answer).await?;
+    Ok(answer)
+}
+
+async fn ask(ip: IpAddr) -> Result<RecorderReport, Box<dyn Error + Send + Sync>> {
+    let answer = get(ip, "/status").await?;
     let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
     let mut report =
         continuous::report(serde_json::from_str(body).map_err(|_| "its answer is not a report")?);

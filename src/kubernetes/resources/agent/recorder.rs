@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, labels, names, thousandths};
 use k8s_openapi::{
     api::core::v1::{EmptyDirVolumeSource, EnvVar, EnvVarSource, ObjectFieldSelector, Pod, Toleration},
     apimachinery::pkg::api::resource::Quantity,
@@ -17,6 +17,8 @@ use crate::resources::{BuildError, Owner, digest, volumes};
 const SPOOL: &str = "/spool";
 /// The agent stops at 512 MiB. The rest is for one more segment and the logs.
 const SPOOL_LIMIT: &str = "1Gi";
+/// Enough for 400 writes a second.
+const CPU: &str = "10m";
 
 /// Names the cluster's last recovery, which keeps the cluster ID and may reuse revisions. 0 without one.
 pub(super) fn recovery(cluster: &EtcdCluster) -> i64 {
@@ -71,7 +73,12 @@ pub(crate) fn recorder_pod(
     for (amounts, amount) in [(&mut resources.requests, "64Mi"), (&mut resources.limits, SPOOL_LIMIT)] {
         amounts.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), Quantity(amount.to_owned()));
     }
+    if let Some(cpu) = resources.requests.as_mut().and_then(|requests| requests.get_mut("cpu")) {
+        *cpu = std::cmp::min_by_key(cpu.clone(), Quantity(CPU.to_owned()), thousandths);
+    }
     sizing::resize(&mut pod, &resources);
+    // Its emptyDir would keep the cluster autoscaler from removing the node. SIGTERM empties the spool.
+    pod.annotations_mut().entry(labels::SAFE_TO_EVICT.to_owned()).or_insert_with(|| "true".to_owned());
     // Kubernetes would leave it on a lost node for five minutes, and by then an API server has compacted the history. For
     // each taint, the first toleration that matches counts.
     let briefly = ["not-ready", "unreachable"].map(|taint| Toleration {

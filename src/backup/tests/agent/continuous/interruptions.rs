@@ -13,14 +13,6 @@ use crate::{
     support::{shell, volume},
 };
 
-async fn begin(place: &Env) -> (Server, Recorder) {
-    let server = Server::seed(version("3.6"), &[]).await;
-    let mut recorder = Recorder::start(&[&server], place);
-    recorder.reaches(1).await;
-    save_base(&server, place, "0");
-    (server, recorder)
-}
-
 async fn compact(server: &Server, revision: i64) {
     server.raw().await.compact(revision, None).await.unwrap();
 }
@@ -148,11 +140,11 @@ async fn a_snapshot_is_never_continued_with_the_writes_of_a_cluster_that_was_rol
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the testbed's binaries"]
-async fn a_revision_that_comes_in_fragments_is_restored_whole() {
+async fn a_revision_larger_than_a_segment_is_restored_whole() {
     let folder = Folder::new();
     let place = volume(&folder.0, "");
     let (server, mut recorder) = begin(&place).await;
-    // Their deletion is one revision of 5 MB, and a fragment has 2.
+    // Their deletion is one revision of 5 MB, and a segment is full at 4 MiB.
     for n in 0..50 {
         put(&server, &format!("big/{n}/{}", "k".repeat(100_000)), "1").await;
     }

@@ -1,0 +1,94 @@
+//! Reads single segments, and searches a chain in which any may be missing, damaged or archived.
+
+use std::ops::Range;
+
+use etcd_operator_core::{kinds::windows::Point, time::Time};
+
+use super::numbers;
+use crate::{
+    failure::Failure,
+    location::Folder,
+    segment::{self, HEAD, Header, Segment},
+};
+
+pub(super) const MISSING: &str = "it is missing";
+
+pub(crate) fn unusable(folder: &dyn Folder, chain: &str, number: u64, why: &str) -> Failure {
+    Failure::Permanent(format!("{}{} cannot be restored: {why}", folder.uri(), segment::path(chain, number)))
+}
+
+fn in_place(header: &Header, chain: &str, number: u64) -> Result<(), &'static str> {
+    let stayed = header.chain == chain && header.number == number;
+    if stayed { Ok(()) } else { Err("it is another segment under this name") }
+}
+
+/// A failure is permanent if the segment is missing, damaged or archived.
+pub(crate) async fn header(folder: &dyn Folder, chain: &str, number: u64) -> Result<Header, Failure> {
+    let head = folder.get(&segment::path(chain, number), HEAD).await?;
+    let header = head.ok_or(MISSING).and_then(|head| Header::parse(&head));
+    let header = header.and_then(|(header, _)| in_place(&header, chain, number).map(|()| header));
+    header.map_err(|why| unusable(folder, chain, number, why))
+}
+
+/// The same for the whole file.
+pub(crate) async fn segment(folder: &dyn Folder, chain: &str, number: u64) -> Result<Segment, Failure> {
+    let file = folder.get(&segment::path(chain, number), usize::MAX).await?;
+    let found = file.ok_or(MISSING).and_then(|file| Segment::parse(&file));
+    let found = found.and_then(|found| in_place(&found.header, chain, number).map(|()| found));
+    found.map_err(|why| unusable(folder, chain, number, why))
+}
+
+/// The header that ends the unreadable segments at `from`, in the direction of `to`. Also what is wrong with the last of them.
+pub(super) async fn nearest(
+    folder: &dyn Folder,
+    chain: &str,
+    from: u64,
+    to: u64,
+) -> Result<(Option<Header>, Option<Failure>), Failure> {
+    let (mut low, mut high, mut found, mut damage) = (0, from.abs_diff(to) + 1, None, None);
+    while low < high {
+        let distance = if found.is_some() { u64::midpoint(low, high) } else { (low + low / 2).min(high - 1) };
+        match header(folder, chain, if from < to { from + distance } else { from - distance }).await {
+            Err(failure @ Failure::Permanent(_)) => (low, damage) = (distance + 1, Some(failure)),
+            header => (high, found) = (distance, Some(header?)),
+        }
+    }
+    Ok((found, damage))
+}
+
+/// The number of the first segment whose end `reaches` a point, or the end of `numbers`. An unreadable segment that might be
+/// the answer is the answer, unless it was stored before `earliest`.
+pub(super) async fn find(
+    folder: &dyn Folder,
+    chain: &str,
+    numbers: Range<u64>,
+    earliest: Time,
+    reaches: impl Fn(Point) -> bool,
+) -> Result<u64, Failure> {
+    let (mut low, mut high) = (numbers.start, numbers.end);
+    while low < high {
+        // Most targets are in the last segment.
+        let probe = if high == numbers.end { high - 1 } else { low.midpoint(high) };
+        let found = match header(folder, chain, probe).await {
+            Err(Failure::Permanent(_)) => {
+                let page = numbers::page(folder, chain, probe).await?;
+                if let Some((early, _)) = page.iter().take_while(|(_, stored)| *stored < earliest).last() {
+                    low = high.min(early + 1);
+                    continue;
+                }
+                match page.iter().find(|(number, _)| (probe + 1..high).contains(number)) {
+                    Some((next, _)) => nearest(folder, chain, *next, high - 1).await?.0,
+                    None => None,
+                }
+            }
+            header => Some(header?),
+        };
+        match found {
+            Some(header) if !reaches(header.span().to) => low = header.number + 1,
+            Some(header) if !reaches(header.span().from) => return Ok(header.number),
+            Some(header) => high = header.number,
+            None => high = probe,
+        }
+    }
+    Ok(low)
+}

@@ -1,0 +1,4 @@
+//! Folders that have grown for a long time.
+
+mod bucket;
+mod year;

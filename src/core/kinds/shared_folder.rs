@@ -1,0 +1,98 @@
+//! Which cluster a target means, if clusters of one name have written to one folder.
+//!
+//! A cluster that was restored follows the one before it. In a restore drill, two run at once, and only their IDs differ.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    ids::ClusterId,
+    kinds::windows::{Base, Span, Target},
+    time::Time,
+};
+
+/// A recorder that has stored nothing for this long has stopped. An idle one stores a segment each minute.
+const STOPPED: Duration = Duration::from_secs(120);
+
+/// From a cluster's first backup to its last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lifetime {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The first.
+    pub from: Time,
+    /// The last.
+    pub to: Time,
+}
+
+fn lifetimes(bases: &[Base], recorded: &[Span]) -> Vec<Lifetime> {
+    let taken = bases.iter().filter_map(|base| Some((base.cluster?, base.point.time)));
+    let ends = recorded.iter().flat_map(|span| [span.from, span.to].map(|end| (span.cluster, end.time)));
+    let mut all = BTreeMap::new();
+    for (cluster, time) in taken.chain(ends) {
+        let known = all.entry(cluster).or_insert(Lifetime { cluster, from: time, to: time });
+        (known.from, known.to) = (known.from.min(time), known.to.max(time));
+    }
+    all.into_values().collect()
+}
+
+/// The clusters that `target` may mean, oldest first.
+pub fn candidates(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Lifetime> {
+    let snapshots = |cluster: ClusterId| bases.iter().filter(move |base| base.cluster == Some(cluster));
+    let spans = |cluster: ClusterId| recorded.iter().filter(move |span| span.cluster == cluster);
+    let mut all = lifetimes(bases, recorded);
+    let has_target = |one: &Lifetime| match target {
+        Target::Latest => true,
+        Target::Time(time) => (one.from..=one.to).contains(&time),
+        Target::Revision(revision) => {
+            snapshots(one.cluster).any(|base| base.point.revision == revision)
+                || spans(one.cluster)
+                    .filter_map(|span| span.window(bases))
+                    .any(|window| window.contains(target))
+        }
+    };
+    let Some(last) = all.iter().copied().filter(has_target).max_by_key(|one| one.to) else {
+        return Vec::new();
+    };
+    // A drill that is over must not block an unattended restore for good.
+    let came_and_went = |other: &Lifetime| {
+        let has_stopped = spans(other.cluster).next().is_some() && last.to.since(other.to) > STOPPED;
+        let was_passed = snapshots(last.cluster).filter(|base| base.point.time > other.to).count() > 1;
+        target == Target::Latest && other.from > last.from && (has_stopped || was_passed)
+    };
+    // A cluster that began beside another may be a drill, whether or not the other has the target.
+    all.retain(|other| {
+        other.to >= last.from && (other.from <= last.from || has_target(other)) && !came_and_went(other)
+    });
+    all.sort_by_key(|one| one.from);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::windows::tests::{base, span};
+
+    /// The first cluster runs from second 100 to 1,000 with a gap, and the second as given.
+    fn meant(from: i64, to: i64, target: Target) -> Vec<u64> {
+        let bases = [base(100), base(520), Base { cluster: Some(ClusterId(2)), ..base(from) }];
+        let recorded = [span(100, 480), span(520, 1_000), Span { cluster: ClusterId(2), ..span(from, to) }];
+        candidates(&bases, &recorded, target).iter().map(|one| one.cluster.0).collect()
+    }
+
+    #[test]
+    fn a_moment_in_a_drill_is_ambiguous_even_if_only_the_drill_has_it() {
+        for target in [Target::Time(Time(450_000)), Target::Time(Time(500_000)), Target::Revision(500)] {
+            assert_eq!(meant(400, 600, target), [1, 2]);
+        }
+        assert_eq!(meant(400, 600, Target::Time(Time(700_000))), [1]);
+        assert_eq!(meant(400, 9_000, Target::Time(Time(2_000_000))), [1, 2]);
+    }
+
+    #[test]
+    fn the_latest_state_is_ambiguous_unless_the_drill_is_over_or_one_cluster_follows_the_other() {
+        assert_eq!(meant(400, 600, Target::Latest), [1]);
+        assert_eq!(meant(400, 990, Target::Latest), [1, 2]);
+        assert_eq!(meant(400, 9_000, Target::Latest), [1, 2]);
+        assert_eq!(meant(1_001, 9_000, Target::Latest), [2]);
+    }
+}
