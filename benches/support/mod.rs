@@ -32,6 +32,7 @@ pub mod history;
 pub mod outages;
 pub mod process;
 pub mod report;
+pub mod rig;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,0 +1,170 @@
+//! One etcd without fsync, the agent and an object store, as processes of this machine.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
+
+use etcd_client::Client;
+use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result, eventually, layout, reserve_port};
+use serde_json::Value;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    process::{Child, Command},
+    time::timeout,
+};
+
+use super::{LIMIT, VERSION, process::Process};
+
+/// Bytes of a value. A quarter is random, so it compresses about as well as Kubernetes objects.
+pub const VALUE: usize = 1_700;
+const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/age/old.txt");
+
+/// The processes of a run, and their folder.
+pub struct Rig {
+    pub folder: tempfile::TempDir,
+    pub store: ObjectStore,
+    /// Of the client URL and the peer URL of each etcd, and of the recorder.
+    pub ports: [SocketAddr; 3],
+}
+
+pub fn tool(name: &str) -> PathBuf {
+    layout::cache_dir().join(format!("etcd-{VERSION}/{name}"))
+}
+
+impl Rig {
+    pub async fn open() -> Result<Self> {
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).context("creating a folder")?;
+        fs::create_dir(folder.path().join("spool")).context("creating the spool")?;
+        let store = ObjectStore::start([127, 0, 0, 1].into(), folder.path(), None).await?;
+        let port = || reserve_port([127, 0, 0, 1]);
+        Ok(Self { folder, store, ports: [port()?, port()?, port()?] })
+    }
+
+    pub fn agent(&self, command: &str) -> Result<Command> {
+        let built = || {
+            Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("target/image/etcd-operator.rootfs/etcd-operator-agent")
+        };
+        let mut agent = Command::new(std::env::var_os("AGENT").map_or_else(built, PathBuf::from));
+        let key = fs::read_to_string(KEY).context("reading the key")?;
+        let [client, peer, status] = self.ports;
+        agent.arg(command).stdout(Stdio::null()).kill_on_drop(true).envs([
+            ("SNAPSHOT_DEST_KIND", "s3+age"),
+            ("COMPRESSION", "zstd"),
+            (
+                "AGE_RECIPIENTS",
+                key.split_whitespace().find(|word| word.starts_with("age1")).unwrap_or_default(),
+            ),
+            ("AGE_IDENTITIES", KEY),
+            ("S3_ENDPOINT", &self.store.endpoint()),
+            ("S3_BUCKET", ObjectStore::BUCKET),
+            ("AWS_ACCESS_KEY_ID", ObjectStore::KEY),
+            ("AWS_SECRET_ACCESS_KEY", ObjectStore::SECRET),
+            ("ETCD_ENDPOINTS", &format!("http://{client}")),
+            ("CLUSTER_NAME", "bench/db"),
+            ("STATUS_IP", "127.0.0.1"),
+            ("STATUS_PORT", &status.port().to_string()),
+            ("ETCD_MEMBER_NAME", "default"),
+            ("ETCD_INITIAL_CLUSTER", &format!("default=http://{peer}")),
+            ("ETCD_INITIAL_CLUSTER_TOKEN", "restored"),
+            ("ETCD_PEER_URLS", &format!("http://{peer}")),
+        ]);
+        agent.env("SPOOL_DIR", self.folder.path().join("spool")).env("ETCDUTL_PATH", tool("etcdutl"));
+        Ok(agent)
+    }
+
+    /// Starts an etcd on the folder `name`, and waits until it serves.
+    #[expect(clippy::disallowed_methods, reason = "one address, so that nothing is balanced")]
+    pub async fn etcd(&self, name: &str) -> Result<(Child, Client)> {
+        let [client, peer, _] = self.ports.map(|address| format!("http://{address}"));
+        let mut etcd = Command::new(tool("etcd"));
+        etcd.arg("--data-dir").arg(self.folder.path().join(name)).stderr(Stdio::null()).kill_on_drop(true);
+        etcd.args([
+            "--listen-client-urls",
+            &client,
+            "--advertise-client-urls",
+            &client,
+            "--listen-peer-urls",
+            &peer,
+        ]);
+        etcd.args(["--initial-advertise-peer-urls", &peer, "--initial-cluster", &format!("default={peer}")]);
+        let process = etcd
+            .args(["--unsafe-no-fsync", "--quota-backend-bytes=20000000000"])
+            .spawn()
+            .context("starting etcd")?;
+        let serves = async || {
+            let mut etcd = Client::connect([&client], None).await.map_err(|error| error.to_string())?;
+            etcd.get("none", None).await.map(|_| etcd).map_err(|error| error.to_string())
+        };
+        Ok((process, eventually("etcd serves", LIMIT, serves).await?))
+    }
+
+    /// Starts a recorder, and waits until it has stored something.
+    pub async fn recorder(&self, timeline: &str) -> Result<Child> {
+        let recorder =
+            self.agent("record")?.env("TIMELINE", timeline).spawn().context("starting the recorder")?;
+        self.until_stored(1).await?;
+        Ok(recorder)
+    }
+
+    /// The last revision in the store.
+    pub async fn stored(&self) -> Option<i64> {
+        let (mut stream, mut answer) = (TcpStream::connect(self.ports[2]).await.ok()?, String::new());
+        stream.write_all(b"GET /status HTTP/1.1\r\n\r\n").await.ok()?;
+        stream.read_to_string(&mut answer).await.ok()?;
+        let report: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
+        report["recorded"].as_array()?.last()?["toRevision"].as_i64()
+    }
+
+    pub async fn until_stored(&self, revision: i64) -> Result<()> {
+        let stored = async || {
+            self.stored().await.filter(|stored| *stored >= revision).ok_or_else(|| "not yet".to_owned())
+        };
+        eventually("the revision is stored", LIMIT, stored).await.map(drop)
+    }
+
+    /// Overwrites `count` of `keys` keys, one in each revision, with an optimized client. Returns the last revision.
+    pub async fn load(&self, count: u64, keys: u64, clients: usize, core: Option<u32>) -> Result<i64> {
+        let mut load =
+            Command::new(std::env::var_os("LOAD").ok_or_else(|| Error::new("use make bench-data"))?);
+        let flags = format!(
+            "-endpoint {} -count {count} -keys {keys} -clients {clients} -size {VALUE}",
+            self.ports[0]
+        );
+        let load = load.args(flags.split(' ')).stdout(Stdio::piped()).spawn().context("starting the load")?;
+        if let Some(core) = core {
+            pin(&load, core).await?;
+        }
+        let output = load.wait_with_output().await.context("writing")?;
+        String::from_utf8_lossy(&output.stdout).parse().context("reading the last revision")
+    }
+
+    /// Restores `revision` into the folder `name`. Returns the agent's peak memory.
+    pub async fn restore(&self, name: &str, revision: i64) -> Result<f64> {
+        let data = self.folder.path().join(name);
+        fs::create_dir(&data).context("creating a folder")?;
+        let mut agent = self.agent("restore-agent")?;
+        let agent = agent.env("ETCD_DATA_DIR", data).env("RESTORE_TARGET", revision.to_string()).spawn();
+        let (mut agent, mut peak) = (agent.context("starting a restore")?, 0.0);
+        loop {
+            peak = Process::of(agent.id()).and_then(|process| process.memory("VmHWM")).unwrap_or(peak);
+            if let Ok(status) = timeout(Duration::from_millis(20), agent.wait()).await {
+                return status
+                    .is_ok_and(|status| status.success())
+                    .then_some(peak)
+                    .ok_or_else(|| Error::new("the restore failed"));
+            }
+        }
+    }
+}
+
+pub async fn pin(process: &Child, core: u32) -> Result<()> {
+    let ids = [core, process.id().unwrap_or_default()].map(|id| id.to_string());
+    let pinned = Command::new("taskset").arg("-apc").args(ids).output().await.context("starting taskset")?;
+    pinned.status.success().then_some(()).ok_or_else(|| Error::new(String::from_utf8_lossy(&pinned.stderr)))
+}
