@@ -123,7 +123,7 @@ fn facts(n: u64) -> MemberFacts {
         labels_correct: true,
         instruction: join::instruction(&view, true),
         trouble: None,
-        runs_again: false,
+        running: false,
         outdated: false,
         data_dir: Some(".".to_owned()),
         restarts: 0,

@@ -657,7 +657,7 @@ fn create_pod(
         labels_correct: true,
         instruction: Some(instruction),
         trouble: None,
-        runs_again: false,
+        running: false,
         outdated: false,
         data_dir: Some(".".to_owned()),
         restarts: 0,

@@ -43,7 +43,7 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
 /// silent because it is loading the leader's snapshot. If it crashes too, a new message comes soon enough.
 fn is_proof(s: &ClusterSituation, m: &MemberFacts, why: Reason) -> bool {
     let spec_works = || is_up_to_date(m) && runs_elsewhere(s, m);
-    let runs_again = m.pod.present().is_some_and(|pod| pod.runs_again);
+    let runs_again = m.pod.present().is_some_and(|pod| pod.running && pod.trouble.is_some());
     !runs_again
         && match why {
             Reason::PodCrashLooping => !s.is_voter(m) || spec_works(),

@@ -5,7 +5,10 @@ use std::time::Duration;
 use crate::{
     health::has_left_good,
     lost::lost_volume,
-    running::{STUCK, is_stuck, is_up_to_date, quorum_is_up, stalled_for, time_to_load},
+    running::{
+        COPY_RATE, STUCK, is_stuck, is_up_to_date, largest_database, quorum_is_up_with, stalled_for,
+        time_to_load,
+    },
     situation::{ClusterSituation, MemberFacts},
     termination_message::{Cause, cause},
     view::{PodFailure, PodView},
@@ -69,7 +72,11 @@ impl Trial {
 }
 
 fn hangs(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    stalled_for(s, m) >= STUCK + time_to_load(s)
+    // If no member tells its size, the database that etcd is loading may fill the quota.
+    let may_be_full =
+        largest_database(s).is_none() && m.pod.present().is_some_and(|pod| pod.running && !pod.started);
+    let loading = if may_be_full { Duration::from_secs(m.quota() / COPY_RATE) } else { time_to_load(s) };
+    stalled_for(s, m) >= STUCK + loading
 }
 
 fn follows_from_data(trouble: &PodFailure) -> bool {
@@ -108,8 +115,12 @@ fn failure(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<Strin
         }
         None => {
             // It cannot serve while the quorum lacks other members too.
-            let could_serve = s.is_voter(m) && (s.has_quorum() || quorum_is_up(s));
-            (pod.started && !pod.ready && could_serve && hangs(s, m), "etcd runs, but does not serve")
+            let could_serve = s.is_voter(m)
+                && (s.has_quorum() || quorum_is_up_with(s, |other| other.member.name == m.member.name));
+            (
+                (pod.started || pod.running) && !pod.ready && could_serve && hangs(s, m),
+                "etcd runs, but does not serve",
+            )
         }
     };
     is_final.then(|| why.to_owned())

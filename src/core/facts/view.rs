@@ -275,8 +275,8 @@ pub struct PodView {
     pub instruction: Option<JoinInstruction>,
     /// Why the Pod does not run.
     pub trouble: Option<PodFailure>,
-    /// Whether the container is running again after the exit that `trouble` describes.
-    pub runs_again: bool,
+    /// Whether etcd's container runs, also before its startup probe passes or after the exit that `trouble` describes.
+    pub running: bool,
     /// etcd's termination message from the last crash. The kubelet keeps it as long as the Pod exists, so it is only
     /// reported and decides nothing.
     pub last_exit: Option<String>,
@@ -321,9 +321,7 @@ pub enum Restore {
 impl PodView {
     /// Whether etcd's container has been started in this Pod, as far as the kubelet has reported.
     pub fn has_run(&self) -> bool {
-        self.started
-            || self.restarts > 0
-            || self.trouble.as_ref().is_some_and(|trouble| !trouble.precedes_start())
+        self.started || self.running || self.trouble.as_ref().is_some_and(|trouble| !trouble.precedes_start())
     }
 
     /// Whether this Pod is the result of the restart that `permit` allows.

@@ -267,7 +267,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         },
         outdated: as_specified == Some(false),
         restarts: container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or_default()),
-        runs_again: ended.is_some() && container.is_some_and(is_running),
+        running: container.is_some_and(is_running),
         // A container that waits for an init container reports no problem of its own.
         trouble: ended.or_else(|| {
             status.init_container_statuses.iter().flatten().find_map(|c| trouble(object, Some(c)))

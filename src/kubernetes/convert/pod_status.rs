@@ -63,6 +63,9 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
     if terminated.reason.as_deref() == Some("OOMKilled") {
         return Some(PodFailure::OutOfMemory);
     }
+    if terminated.reason.as_deref() == Some("StartError") {
+        return Some(PodFailure::CannotStart(summary(terminated.message.as_deref())));
+    }
     if restores {
         return Some(PodFailure::Restore(
             terminated.message.clone().unwrap_or_else(|| "see its log".to_owned()),
@@ -170,6 +173,15 @@ mod tests {
     fn tails() -> Vec<(&'static str, &'static str)> {
         let all = include_str!("pod_status/tails.txt").split("=== ").skip(1);
         all.map(|tail| tail.split_once('\n').unwrap()).collect()
+    }
+
+    #[test]
+    fn a_container_that_the_runtime_could_not_start_is_no_crash_of_etcd() {
+        let container = serde_json::json!({"state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": {"exitCode": 128, "reason": "StartError", "message": "exec format error"}}});
+        let pod = Pod { status: Some(Default::default()), ..Pod::default() };
+        let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
+        assert_eq!(found, Some(PodFailure::CannotStart("exec format error".into())));
     }
 
     #[test]

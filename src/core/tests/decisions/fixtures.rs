@@ -141,7 +141,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         labels_correct: true,
         instruction: Some(JoinInstruction::Existing { initial_cluster: alone(n) }),
         trouble: None,
-        runs_again: false,
+        running: false,
         outdated: false,
         data_dir: Some(".".to_owned()),
         quota: None,

@@ -115,9 +115,9 @@ fn a_learner_whose_memory_is_too_small_is_kept() {
 #[test]
 fn a_member_whose_next_process_runs_is_not_replaced_for_what_the_former_one_said() {
     for message in ["cannot fetch cluster info from peer urls", "wal: crc mismatch", "its process ended"] {
-        let after = |runs_again| {
+        let after = |running| {
             let m = crashes(2, message, MANY_RESTARTS);
-            let pod = PodView { runs_again, ..m.pod.present().unwrap().clone() };
+            let pod = PodView { running, ..m.pod.present().unwrap().clone() };
             replaces(&with(MemberFacts { pod: Presence::Present(pod), ..m }))
         };
         assert_eq!(after(true), None, "{message}");

@@ -488,3 +488,16 @@ fn an_older_minor_that_fails_at_its_start_is_taken_back() {
     record(&mut s);
     assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
 }
+
+#[test]
+fn a_spec_with_which_etcd_runs_and_never_passes_its_startup_probe_is_taken_back() {
+    for (voters, seconds) in [(3, 60), (1, 60 + 20)] {
+        let mut s = healthy(voters);
+        edit(&mut s, bad);
+        let n = restart(&mut s);
+        stop(&mut s, n, None);
+        let pod = pod_of(&mut s.members[n]);
+        (pod.started, pod.running, pod.quota) = (false, true, Some(100_000_000));
+        assert_eq!(takes(s), Some(seconds));
+    }
+}

@@ -252,7 +252,7 @@ impl Server {
                     labels_correct: true,
                     instruction: Some(instruction.clone()),
                     trouble: None,
-                    runs_again: false,
+                    running: false,
                     outdated: false,
                     data_dir: Some(".".to_owned()),
                     quota: Some(blueprint.quota),

@@ -127,8 +127,13 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
     let all: Vec<(&MemberFacts, EtcdVersion)> = members.filter_map(|m| Some((m, running(m)?))).collect();
     let oldest = all.iter().map(|(_, version)| *version).min()?;
     let (has, wants) = ((oldest.major, oldest.minor), (wanted.major, wanted.minor));
+    // Only a serving member shows that etcd has not raised its cluster version. A single member that is down has nothing to lose by an attempt.
+    let has_newer_run = target.blueprint.version.is_some_and(|has| has.minor > wanted.minor)
+        && has_run(s, target.blueprint.version);
+    let may_be_raised = has_newer_run && all.len() > 1 && s.serving() == 0;
     // The last member that starts a newer minor raises the cluster version before it has answered.
     let is_raised = stores_newer(s, wanted.minor_release())
+        || may_be_raised
         || all.iter().all(|(m, _)| downgrade::may_run(s, m) > Some(wanted.minor_release()));
     let message = if has.0 != wants.0 || wants.1 > has.1 + 1 {
         format!(

@@ -309,9 +309,9 @@ fn a_crash_loop_is_one_trouble_from_its_first_end_to_its_first_start() {
 fn words_of_a_former_process_are_known_as_such_while_the_next_one_runs() {
     let ended = json!({"terminated": {"exitCode": 1, "message": "wal: crc mismatch"}});
     let (running, back_off) = (json!({"running": {}}), json!({"waiting": {"reason": "CrashLoopBackOff"}}));
-    let again = |state: &Value, last: &Value| seen(container(state.clone(), last.clone(), false)).runs_again;
-    assert!(again(&running, &ended));
-    assert!(!again(&back_off, &ended) && !again(&ended, &json!({})) && !again(&running, &json!({})));
+    let again = |state: &Value, last: &Value| seen(container(state.clone(), last.clone(), false)).running;
+    assert!(again(&running, &ended) && again(&running, &json!({})));
+    assert!(!again(&back_off, &ended) && !again(&ended, &json!({})));
 }
 
 #[test]
