@@ -121,8 +121,10 @@ impl Catalog {
         let chain =
             breaks.iter().map(|(chain, _)| chain).chain(runs.map(|run| &run.chain)).filter(is_before).max();
         let broken = breaks.iter().rfind(|(of, _)| Some(of) == chain).map(|(_, problem)| problem);
-        let doubt =
-            self.usable().rfind(|found| Some(found.time) <= time).and_then(|found| found.doubt.as_ref());
+        let doubt = self
+            .usable()
+            .rfind(|found| time.map_or(found.doubt.is_some() && broken.is_none(), |time| found.time <= time))
+            .and_then(|found| found.doubt.as_ref());
         doubt.or(broken).map(|problem| format!(". {problem}")).unwrap_or_default()
     }
 

@@ -38,21 +38,26 @@ pub(crate) async fn segment(folder: &dyn Folder, chain: &str, number: u64) -> Re
     found.map_err(|why| unusable(folder, chain, number, why))
 }
 
-/// The header that ends the unreadable segments at `from`, in the direction of `to`. Also what is wrong with the last of them.
+/// The header that ends the unreadable segments at `from`, in the direction of `to`. Also what is wrong with the last of them, or
+/// with `from` if none can be read.
 pub(super) async fn nearest(
     folder: &dyn Folder,
     chain: &str,
     from: u64,
     to: u64,
 ) -> Result<(Option<Header>, Option<Failure>), Failure> {
-    let (mut low, mut high, mut found, mut damage) = (0, from.abs_diff(to) + 1, None, None);
+    let (mut low, mut high, mut found, mut damage) = (0, from.abs_diff(to) + 1, None, Vec::new());
     while low < high {
         let distance = if found.is_some() { u64::midpoint(low, high) } else { (low + low / 2).min(high - 1) };
         match header(folder, chain, if from < to { from + distance } else { from - distance }).await {
-            Err(failure @ Failure::Permanent(_)) => (low, damage) = (distance + 1, Some(failure)),
+            Err(failure @ Failure::Permanent(_)) => {
+                low = distance + 1;
+                damage.push(failure);
+            }
             header => (high, found) = (distance, Some(header?)),
         }
     }
+    let damage = if found.is_some() { damage.pop() } else { damage.into_iter().next() };
     Ok((found, damage))
 }
 

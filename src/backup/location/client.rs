@@ -21,8 +21,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// object_store's default.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(super) const RETIRED_KEY: &[&str] = &["KMS.Disabled", "KMS.KMSInvalidState", "KMS.NotFound"];
+
 /// What stores answer about the state of an object, and what that means. The status code alone would blame the credentials.
-const STATES: [(&[&str], &str); 2] = [
+const STATES: [(&[&str], &str); 3] = [
+    (RETIRED_KEY, "its KMS key is disabled or deleted"),
     (
         &["InvalidObjectState", "BlobArchived", "BlobBeingRehydrated"],
         "it is in an archive tier. Restore it in the store first",

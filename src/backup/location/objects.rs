@@ -14,7 +14,7 @@ use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode,
 use super::{
     Folder, Listed, Location, PAGE,
     bucket::{Bucket, Object},
-    client::Provider,
+    client::{Provider, RETIRED_KEY},
     number, numbered,
 };
 use crate::{failure::Failure, time};
@@ -124,8 +124,11 @@ impl Folder for Objects {
         let failed = |error| self.failure("read", &path, &error);
         let mut chunks = match self.store.get(&path).await {
             Err(Error::NotFound { .. }) => return Ok(None),
-            // For an archived object, S3 answers 403 and Azure 409.
-            Err(error @ (Error::PermissionDenied { .. } | Error::AlreadyExists { .. })) => {
+            // For an archived object, S3 answers 403 and Azure 409. A retired KMS key also affects only some objects.
+            Err(error)
+                if matches!(error, Error::PermissionDenied { .. } | Error::AlreadyExists { .. })
+                    || RETIRED_KEY.iter().any(|code| error.to_string().contains(code)) =>
+            {
                 return Err(Failure::Permanent(failed(error).to_string()));
             }
             found => found.map_err(failed)?.into_stream(),

@@ -55,10 +55,10 @@ impl Store<'_> {
         let (damaged_end, runs) = (chains.damaged_end(timeline), chains.runs);
         let newest = runs.iter().rfind(|run| run.is_of(timeline)).cloned();
         self.report.listed(runs, false);
-        let Some(run) = newest else { return Ok(None) };
-        let last = match damaged_end {
-            Some(damage) => Err(Failure::Permanent(damage)),
-            None => search::segment(&*self.folder, &run.chain, *run.numbers.end()).await,
+        let last = match (damaged_end, newest) {
+            (Some(damage), _) => Err(Failure::Permanent(damage)),
+            (None, Some(run)) => search::segment(&*self.folder, &run.chain, *run.numbers.end()).await,
+            (None, None) => return Ok(None),
         };
         match last {
             Err(Failure::Permanent(damage)) => {

@@ -75,6 +75,11 @@ async fn requests(segments: u64) -> Option<[usize; 4]> {
         until("PUT")
     };
     let (unmarked, marked) = (record().await, record().await);
+    assert!(
+        folder
+            .join(format!("catalog/markers-v1/{CHAIN}/{}", 999_999_999_999 - segments / 500 * 500))
+            .exists()
+    );
     restores(&with(place.clone(), "RESTORE_TARGET", &time(segments / 3).to_rfc3339())).unwrap();
     let restore = until("GET /backups/prod/0.db ");
     let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "1"), ("KEEP_FROM_TIME", &time(10).to_rfc3339())];

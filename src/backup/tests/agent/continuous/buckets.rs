@@ -64,6 +64,10 @@ async fn archived_objects_fail_only_the_targets_that_need_them() {
         let report = Recorder::start(&[&server], &place).reaches(put(&server, "d", "2").await).await;
         assert_eq!(report["recorded"].as_array().unwrap().len(), 1);
     }
+    let retired = b"<Error><Code>KMS.DisabledException</Code></Error>";
+    let place = behind(&store, 400, retired, |head| head.contains("/0.db.json ")).await;
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
+    assert!(keys_at(&place, "2").await.unwrap_err().contains("0.db.json: its KMS key is disabled"));
     let place = behind(&store, 403, ARCHIVED, |head| {
         head.starts_with("GET /backups/prod/") && head.contains("0001 ")
     })
