@@ -127,6 +127,10 @@ fn rare_schedules_converge() {
     for seed in [RESTORES.start + 1_606, ROTATIONS.start + 4_436, ROTATIONS.start + 5_501, 80_323] {
         passes(seed, 1, &[]);
     }
+    // Members that have no quorum restart together. A restore fences members whose restart is permitted.
+    for seed in [DEFRAGS.start + 2_186, DISASTERS.start + 20_469, RESTORES.start + 981] {
+        assert_eq!(schedule::run(seed, None).violation, None, "seed {seed}");
+    }
     // More memory ends the failures of a defragmentation. A minor is reverted after etcd has migrated the data.
     for seed in [EDITS.start + 2_535, EDITS.start + 3_535] {
         passes(seed, 1, &[]);

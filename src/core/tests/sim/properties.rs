@@ -401,11 +401,11 @@ impl World {
             self.etcd.instances[p.instance].by_id(p.id).is_some_and(|l| !l.learner)
         };
         let runs = self.etcd.processes.iter().any(|p| p.pod == *uid && votes(p));
+        let has_quorum = self.main_instance().is_some_and(|n| self.etcd.has_quorum(n));
+        let is_fenced = self.ledger.condemned.contains(uid);
         let matters = self.load.is_none()
-            || (self.main_instance().is_some_and(|n| self.etcd.has_quorum(n))
-                && !self.has_alarm()
-                && self.server.pod(m).is_some_and(|p| p.view.ready));
-        if !there || !runs || !matters || !self.cluster_stays() || self.is_unguarded() {
+            || (has_quorum && !self.has_alarm() && self.server.pod(m).is_some_and(|p| p.view.ready));
+        if !there || !runs || !matters || is_fenced || !self.cluster_stays() || self.is_unguarded() {
             return;
         }
         let ended: Vec<Uid> = self.ledger.restarted.iter().filter(|u| **u != *uid).cloned().collect();
@@ -418,7 +418,8 @@ impl World {
                 format!("the Pod of m{m} is ended while that of m{other} is on its way out by us")
             });
         }
-        self.ledger.restarted.push(uid.clone());
+        // If the quorum was gone before this restart, the next one need not wait for it.
+        self.ledger.restarted.extend(has_quorum.then(|| uid.clone()));
     }
 
     /// etcd has applied a change.
