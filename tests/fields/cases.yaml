@@ -165,7 +165,9 @@ ignored:
   - "Pod * .spec.nodeName=*"
   - "Pod * .metadata.labels.topology.kubernetes.io/*"
   - "Service * .spec.clusterIP*=10.*"
-  # No recorder runs here.
+  # No recorder runs here. So a schedule takes its first snapshot after a minute, which only some runs last.
+  - "EtcdSnapshot db-2*"
+  - "EtcdSnapshotSchedule * .status.lastScheduleTime=*"
   - "EtcdSnapshotSchedule * .status.continuous.*"
   - "EtcdSnapshotSchedule *.reason=RecorderStarting"
   - "EtcdSnapshotSchedule *.reason=BackupLagging"
