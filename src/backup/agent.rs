@@ -6,11 +6,14 @@
 use std::{io::Write, mem::ManuallyDrop, path::PathBuf, process::ExitCode};
 
 use serde_json::{Value, json};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    runtime::Builder,
+    signal::unix::{SignalKind, signal},
+};
 
 use crate::{
     catalog::entry::Artifact, expire, failure::Failure, prefix, raise_revision, recorder, restore, save,
-    verify,
+    settings::optional, verify,
 };
 
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -31,7 +34,10 @@ pub fn main() -> ExitCode {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         return fail("a TLS provider is installed already");
     }
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    // S3's signature hashes each part of a snapshot once more. Workers do that while this thread computes the checksum.
+    let has_parts = command.as_deref() == Some("snapshot-agent") && optional("S3_BUCKET").is_some();
+    let mut builder = if has_parts { Builder::new_multi_thread() } else { Builder::new_current_thread() };
+    let runtime = match builder.worker_threads(2).enable_all().build() {
         // Never shut down: the thread that unpacks may still use it.
         Ok(runtime) => ManuallyDrop::new(runtime),
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),

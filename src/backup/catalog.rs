@@ -52,6 +52,7 @@ pub struct StoredSnapshot {
     pub corrupt: bool,
     /// None without an entry.
     pub(crate) checksum: Option<String>,
+    cluster_created: Option<Time>,
     recovery: u64,
     /// Why its entry is not used.
     doubt: Option<String>,
@@ -68,7 +69,12 @@ fn scheduled(file: &str) -> Option<(&str, Time)> {
 impl StoredSnapshot {
     pub(crate) fn base(&self) -> Base {
         let point = Point { revision: self.revision.unwrap_or_default(), time: self.time };
-        Base { cluster: self.revision.and(self.cluster_id), recovery: self.recovery, point }
+        Base {
+            created: self.cluster_created,
+            cluster: self.revision.and(self.cluster_id),
+            recovery: self.recovery,
+            point,
+        }
     }
 
     /// None if the file is known to be something else.
@@ -82,7 +88,8 @@ impl StoredSnapshot {
             }
             entry => entry?,
         };
-        let Some(Entry { cluster, recovery, taken_at, recipients, artifact, .. }) = entry else {
+        let Some(Entry { cluster, cluster_created_at, recovery, taken_at, recipients, artifact, .. }) = entry
+        else {
             return match folder.get(&found.file, PREFIX_MAGIC.len()).await {
                 // A restore that needs the file names the cause.
                 Err(Failure::Permanent(_)) => Ok(Some(found)),
@@ -94,6 +101,7 @@ impl StoredSnapshot {
         Ok(artifact.keys.is_none().then(|| Self {
             time: time::from_date(taken_at),
             cluster,
+            cluster_created: cluster_created_at.map(time::from_date),
             recovery,
             cluster_id: artifact.cluster_id.and_then(|id| id.parse().ok()),
             revision: artifact.revision,

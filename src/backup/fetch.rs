@@ -2,11 +2,13 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _},
-    path::Path,
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
     sync::{Arc, mpsc},
 };
 
+use etcd_operator_core::time::Time;
+use etcd_operator_etcd::Checksum;
 use futures::StreamExt;
 use tokio::{
     io::AsyncWriteExt,
@@ -16,7 +18,7 @@ use tokio::{
 use crate::{
     bolt,
     failure::{Failure, failure},
-    integrity::{self, IntegrityCheck, IntegrityError},
+    integrity::{self, IntegrityCheck, IntegrityError, Kind},
     location::{
         Location,
         volume::{check_space, free_space},
@@ -24,6 +26,8 @@ use crate::{
     settings::Settings,
     time, unpack,
 };
+
+type Hash = [u8; Checksum::LENGTH];
 
 /// A snapshot in a local file.
 pub(crate) struct Fetched {
@@ -35,11 +39,18 @@ pub(crate) struct Fetched {
     pub(crate) has_hash: bool,
     /// Hashing is slower than a volume, so it continues while etcdutl makes its own copy.
     pending: Option<JoinHandle<Result<(), Failure>>>,
+    /// The file if it is a link, and the hash that it ended with. Others can write to its target.
+    link: Option<(PathBuf, Hash)>,
 }
 
 impl Fetched {
     /// Fails if the snapshot is damaged, or has another checksum than the recorded one. Nothing may be published before.
     pub(crate) async fn check(&mut self) -> Result<(), Failure> {
+        if let Some((file, hash)) = &self.link
+            && appended_hash(file).map_err(|error| failure("read", file, &error))? != Some(*hash)
+        {
+            return Err(Failure::Transient(format!("{} changed while it was read", self.source)));
+        }
         let Some(pending) = self.pending.take() else { return Ok(()) };
         pending.await.map_err(|error| Failure::Transient(error.to_string()))?
     }
@@ -58,18 +69,89 @@ pub(crate) async fn fetch(
     let mut content = unpack::open(location, settings).await?;
     let copy = tokio::fs::File::create(file).await.map_err(|error| failure("create", file, &error))?;
     let mut copy = tokio::io::BufWriter::with_capacity(BLOCK, copy);
+    let (uri, fits) = (location.uri(), room(location.uri(), file, content.size.is_none()));
+    let (grown, pending) = begin_check(file, uri.clone(), settings, recorded);
+    let (mut head, mut size) = (Vec::new(), 0);
+    while let Some(chunk) = content.chunks.next().await {
+        let chunk = chunk?;
+        head.extend(chunk.iter().take(bolt::HEAD - head.len()));
+        size += chunk.len() as u64;
+        fits(content.size.unwrap_or_else(|| bolt::size(&head).unwrap_or_default().max(size)))?;
+        copy.write_all(&chunk).await.map_err(|error| failure("write", file, &error))?;
+        let _ = grown.try_send(());
+    }
+    copy.flush().await.map_err(|error| failure("write", file, &error))?;
+    let (remarks, has_hash) = (age(content.modified), integrity::has_hash(size));
+    Ok(Fetched { source: uri, remarks, has_hash, pending: Some(pending), link: None })
+}
+
+/// Like [`fetch`], but a plain snapshot on a volume is not copied: `file` becomes a link to it. Whoever reads the link must
+/// compare the content with the hash at its end, as etcdutl does, and [check](Fetched::check) afterwards.
+#[cfg(unix)]
+pub(crate) async fn link_or_fetch(
+    location: &Arc<dyn Location>,
+    settings: &Settings,
+    recorded: Option<&str>,
+    file: &Path,
+) -> Result<Fetched, Failure> {
+    if let Some(path) = location.path().filter(|path| path.is_absolute())
+        && let Ok(Some(hash)) = appended_hash(path)
+        && let Some(found) = location.find().await?
+        && std::os::unix::fs::symlink(path, file).is_ok()
+    {
+        // The member needs that room to defragment.
+        room(location.uri(), file, false)(found.size)?;
+        let pending = Some(begin_check(file, location.uri(), settings, recorded).1);
+        let link = Some((file.to_owned(), hash));
+        return Ok(Fetched {
+            source: location.uri(),
+            remarks: age(found.modified),
+            has_hash: true,
+            pending,
+            link,
+        });
+    }
+    fetch(location, settings, recorded, file).await
+}
+
+/// None if the file is not a plain snapshot with a hash.
+fn appended_hash(path: &Path) -> io::Result<Option<Hash>> {
+    let size = path.metadata()?.len();
+    if !integrity::has_hash(size) {
+        return Ok(None);
+    }
+    let (mut file, mut head, mut hash) = (File::open(path)?, [0; 20], Hash::default());
+    file.read_exact(&mut head)?;
+    file.seek(SeekFrom::Start(size - hash.len() as u64))?;
+    file.read_exact(&mut hash)?;
+    Ok((integrity::recognise(&head) == Ok(Kind::Database)).then_some(hash))
+}
+
+fn age(modified: Time) -> String {
+    format!(". Its data is from before {}, when the file was written", time::show(modified))
+}
+
+/// A test of whether the space that is now free beside `file` holds a snapshot of some size, and what is made of it.
+fn room(uri: String, file: &Path, is_packed: bool) -> impl Fn(u64) -> Result<(), Failure> {
     let folder = file.parent().unwrap_or(file);
-    let (uri, free) = (location.uri(), free_space(folder));
-    // The copy, and what is made of it.
-    let fits = |size: u64| {
+    let (free, state) = (free_space(folder), if is_packed { "unpacked " } else { "" });
+    move |size| {
         check_space(folder, free, size.saturating_mul(2)).map_err(|why| {
-            let state = if content.size.is_none() { "unpacked " } else { "" };
             let mib = size.div_ceil(1 << 20);
             Failure::Transient(format!("a restore needs twice the {state}size of {uri}, {mib} MiB: {why}"))
         })
-    };
+    }
+}
+
+/// Hashes `file` in another thread. A message says that the file has grown, and dropping the sender that it is complete.
+fn begin_check(
+    file: &Path,
+    source: String,
+    settings: &Settings,
+    recorded: Option<&str>,
+) -> (mpsc::SyncSender<()>, JoinHandle<Result<(), Failure>>) {
     let (grown, grows) = mpsc::sync_channel(1);
-    let (path, source, recorded) = (file.to_owned(), uri.clone(), recorded.map(str::to_owned));
+    let (path, recorded) = (file.to_owned(), recorded.map(str::to_owned));
     let needs_hash = !settings.is_true("RESTORE_ALLOW_MISSING_HASH");
     let pending = spawn_blocking(move || {
         match follow(&path, &grows).map_err(|error| failure("read", &path, &error))?.finish() {
@@ -84,19 +166,7 @@ pub(crate) async fn fetch(
             _ => Ok(()),
         }
     });
-    let (mut head, mut size) = (Vec::new(), 0);
-    while let Some(chunk) = content.chunks.next().await {
-        let chunk = chunk?;
-        head.extend(chunk.iter().take(bolt::HEAD - head.len()));
-        size += chunk.len() as u64;
-        fits(content.size.unwrap_or_else(|| bolt::size(&head).unwrap_or_default().max(size)))?;
-        copy.write_all(&chunk).await.map_err(|error| failure("write", file, &error))?;
-        let _ = grown.try_send(());
-    }
-    copy.flush().await.map_err(|error| failure("write", file, &error))?;
-    let remarks =
-        format!(". Its data is from before {}, when the file was written", time::show(content.modified));
-    Ok(Fetched { source: uri, remarks, has_hash: integrity::has_hash(size), pending: Some(pending) })
+    (grown, pending)
 }
 
 /// Reads a file that grows until the channel is closed.

@@ -17,7 +17,7 @@ use crate::{
     dry_run::dry_run,
     export::{self, parse_target},
     failure::{Failure, failure},
-    fetch::{Fetched, fetch},
+    fetch::{Fetched, link_or_fetch},
     location,
     revision::Revisions,
     settings::{env, optional, program, required},
@@ -57,9 +57,14 @@ pub(crate) async fn restore() -> Result<String, Failure> {
 /// Writes the source to `file`. None if the cluster is to start empty.
 async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     let Some(target) = optional("RESTORE_TARGET") else {
-        return fetch(&location::source(env())?, env(), optional("SNAPSHOT_CHECKSUM").as_deref(), file)
-            .await
-            .map(Some);
+        return link_or_fetch(
+            &location::source(env())?,
+            env(),
+            optional("SNAPSHOT_CHECKSUM").as_deref(),
+            file,
+        )
+        .await
+        .map(Some);
     };
     let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
     let target = parse_target(&target).ok_or_else(invalid)?;
@@ -103,6 +108,7 @@ pub(crate) async fn restore_from(
             dry_run(&stage, &source, has_auth).await?;
             remove(&stage)?;
             etcdutl.rebuild(&file, &stage, has_hash).await?;
+            fetched.check().await?;
         }
         // Otherwise it would be written to disk too.
         remove(&file)?;

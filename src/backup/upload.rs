@@ -71,6 +71,7 @@ impl Destination {
         let (mut entry, packer) =
             (Entry::new(self.uid.clone(), optional("CLUSTER_NAME"), recipients), self.packing.begin()?);
         entry.recovery = number("RECOVERY").unwrap_or_default();
+        entry.cluster_created_at = optional("CLUSTER_CREATED_AT").and_then(|time| time.parse().ok());
         let sink = self.location.write(&self.uid, if self.packing.compressed { 0 } else { size }).await?;
         Ok(Upload { destination: self, entry, packer, sink, stored: 0 })
     }

@@ -42,6 +42,10 @@ pub(crate) async fn names(folder: &dyn Folder) -> Result<Vec<String>, Failure> {
     let mut names: Vec<String> =
         listed.iter().filter_map(|found| found.path.strip_suffix('/')).map(str::to_owned).collect();
     names.sort_unstable();
+    // A copy that someone has made, such as `<chain>.bak`.
+    names.dedup_by(|name, chain| {
+        name.starts_with(&*chain) && start(chain).is_some() && !timeline(chain).is_empty()
+    });
     Ok(names)
 }
 

@@ -49,6 +49,9 @@ pub(crate) struct Entry {
     pub(crate) uid: String,
     /// namespace/name of the EtcdCluster.
     pub(crate) cluster: Option<String>,
+    /// When that was created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_created_at: Option<DateTime<Utc>>,
     /// As in the header of a segment.
     pub(crate) recovery: u64,
     /// The cluster had reached the artifact's revision by then.
@@ -69,7 +72,17 @@ impl Entry {
     /// For a snapshot that begins now.
     pub(crate) fn new(uid: String, cluster: Option<String>, recipients: Vec<String>) -> Self {
         let (taken_at, artifact) = (time::to_date(time::now()), Artifact::default());
-        Self { version: VERSION, uid, cluster, recovery: 0, taken_at, recipients, hash_kv: None, artifact }
+        Self {
+            version: VERSION,
+            uid,
+            cluster,
+            cluster_created_at: None,
+            recovery: 0,
+            taken_at,
+            recipients,
+            hash_kv: None,
+            artifact,
+        }
     }
 
     /// The entry of `file`, which has `size` bytes. None if it has none. The failure is permanent if it does not fit.

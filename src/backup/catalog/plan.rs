@@ -158,7 +158,7 @@ impl Catalog {
         let number = run.find(folder, time, |end| end.time >= time).await?;
         let marks = search::segment(folder, &run.chain, number).await?.header.marks;
         // The search has passed over a segment by the store's clock.
-        if number > 0 && marks.first().is_some_and(|(first, _)| *first > time.0) {
+        if number > *run.numbers.start() && marks.first().is_some_and(|(first, _)| *first > time.0) {
             search::header(folder, &run.chain, number - 1).await?;
         }
         let marks = marks.into_iter().map(|(time, revision)| Point { revision, time: Time(time) });

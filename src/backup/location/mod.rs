@@ -54,6 +54,11 @@ pub(crate) trait Location: Send + Sync {
     /// Its address, as the status shows it.
     fn uri(&self) -> String;
 
+    /// Its path, if it is on a volume.
+    fn path(&self) -> Option<&std::path::Path> {
+        None
+    }
+
     async fn find(&self) -> Result<Option<Metadata>, Failure>;
 
     /// Reads what [`Location::find`] has found, from the byte `from` on.

@@ -90,6 +90,10 @@ impl Location for File {
         format!("file://{}", self.path.display())
     }
 
+    fn path(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
+
     async fn find(&self) -> Result<Option<Metadata>, Failure> {
         let (size, modified) = match fs::metadata(&self.path).await {
             Ok(meta) if meta.is_file() => (meta.len(), crate::time::modified(&meta)),

@@ -4,8 +4,6 @@
 //! costs it no memory, so beyond these limits a gap is the lesser harm. etcd does not report the bytes of a backlog. They are
 //! estimated in two ways, because a compaction hides growth, and the size of writes can change.
 
-use std::time::Duration;
-
 use etcd_operator_core::kinds::windows::Point;
 
 use crate::segment::Header;
@@ -16,9 +14,9 @@ const REVISIONS: u64 = 50_000;
 pub(super) const BYTES: u64 = 24 << 20;
 /// The number of revisions that `recent_bytes` in a header covers.
 pub(super) const RECENT: u64 = 1_000;
-/// After so short an absence, the recorder continues although it cannot compare sizes. Those of two members differ.
-const BRIEF: Duration = Duration::from_secs(120);
-/// After a longer one, a revision counts with up to this many bytes.
+/// The sizes of two members may differ by this fraction without any write.
+const DIFFERENCE: u64 = 8;
+/// A revision of unknown size counts with up to this many bytes.
 const LARGE: u64 = 64 << 10;
 
 /// What a member has answered.
@@ -29,20 +27,19 @@ pub(super) struct Sample {
     pub(super) in_use: u64,
 }
 
-/// The bytes that were written after the last revision of `recorded`. An error says why they are too many.
-pub(super) fn estimate(recorded: &Header, now: Sample) -> Result<u64, String> {
+/// Whether the writes after the last revision of `recorded` may be too much for a member. An error says why they surely are.
+pub(super) fn is_costly(recorded: &Header, now: Sample) -> Result<bool, String> {
     let revisions = now.at.revision.abs_diff(recorded.last);
     let before = match recorded.in_use {
         Some((member, before)) if member == now.member => before,
-        _ if now.at.time.since(recorded.span().to.time) < BRIEF => now.in_use,
         other => other
-            .map_or(0, |(_, before)| before)
+            .map_or(0, |(_, before)| before.saturating_add(before / DIFFERENCE))
             .max(now.in_use.saturating_sub(revisions.saturating_mul(LARGE))),
     };
     let usual = (revisions.saturating_mul(recorded.recent_bytes) / RECENT).min(now.in_use);
     let bytes = if revisions == 0 { 0 } else { now.in_use.saturating_sub(before).max(usual) };
     if revisions <= REVISIONS && bytes <= BYTES {
-        return Ok(bytes);
+        return Ok(bytes > BYTES / 2 || revisions * LARGE > BYTES);
     }
     Err(format!(
         "the cluster is {revisions} revisions and about {} MiB ahead, so catching up could harm a member",
@@ -59,19 +56,13 @@ mod tests {
     #[test]
     fn growth_or_the_usual_size_of_writes_shows_a_large_backlog() {
         let recorded = Header { in_use: Some((1, 500 << 20)), recent_bytes: 10 << 20, ..Header::default() };
-        let follows = |member, seconds: u64, revision, mib: u64| {
-            estimate(
-                &recorded,
-                Sample { at: Point { revision, time: Time(seconds * 1_000) }, member, in_use: mib << 20 },
-            )
-            .is_ok()
+        let follows = |member, revision, mib: u64| {
+            is_costly(&recorded, Sample { at: Point { revision, time: Time(0) }, member, in_use: mib << 20 })
+                .is_ok()
         };
-        assert!(follows(1, 900, 2_000, 520) && follows(1, 900, 0, 900));
-        assert!(!follows(1, 5, 100, 600), "writes have become larger");
-        assert!(!follows(1, 5, 3_000, 400), "a compaction hides the growth");
-        assert!(
-            follows(2, 5, 900, 600) && follows(2, 900, 9, 600) && !follows(2, 900, 900, 600),
-            "another member"
-        );
+        assert!(follows(1, 2_000, 520) && follows(1, 0, 900));
+        assert!(!follows(1, 100, 600), "writes have become larger");
+        assert!(!follows(1, 3_000, 400), "a compaction hides the growth");
+        assert!(follows(2, 900, 560) && follows(2, 9, 600) && !follows(2, 900, 600), "another member");
     }
 }

@@ -76,7 +76,7 @@ pub(super) async fn follow<'a>(
                 none => none.insert(Writer::begin(config, spool, history.status.cluster_id, start)?),
             };
             follows(start.at, writer)?;
-            let is_costly = backlog::estimate(writer.header(), start).map_err(End::Gap)? > backlog::BYTES / 2;
+            let is_costly = backlog::is_costly(writer.header(), start).map_err(End::Gap)?;
             match watch(&history, start, writer, spool, report).await {
                 // The member may have run out of memory, and the next one would too.
                 Err(End::Etcd(failure)) if is_costly && writer.revision() < start.at.revision => {
@@ -237,7 +237,7 @@ async fn watch(
                 follows(now.at, writer)?;
                 // Writes since the last mark may just be on their way.
                 if let Some(earlier) = ahead.back() {
-                    backlog::estimate(writer.header(), *earlier).map_err(End::Gap)?;
+                    backlog::is_costly(writer.header(), *earlier).map_err(End::Gap)?;
                     silent_marks += 1;
                 }
                 if silent_marks >= SILENT_MARKS {

@@ -53,17 +53,22 @@ pub fn candidates(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Life
     let Some(last) = all.iter().copied().filter(has_target).max_by_key(|one| one.to) else {
         return Vec::new();
     };
+    // Retention may have deleted the backups that show which cluster began first.
+    let began = |one: &Lifetime| {
+        (snapshots(one.cluster).filter_map(|base| base.created).fold(one.from, Time::min), one.from)
+    };
+    let is_younger = |other: &Lifetime| began(other) > began(&last);
     // A drill that is over must not block an unattended restore for good.
     let came_and_went = |other: &Lifetime| {
         let has_stopped = spans(other.cluster).next().is_some() && last.to.since(other.to) > STOPPED;
         let was_passed = snapshots(last.cluster).filter(|base| base.point.time > other.to).count() > 1;
-        target == Target::Latest && other.from > last.from && (has_stopped || was_passed)
+        target == Target::Latest && is_younger(other) && (has_stopped || was_passed)
     };
     // A cluster that began beside another may be a drill, whether or not the other has the target.
     all.retain(|other| {
-        other.to >= last.from && (other.from <= last.from || has_target(other)) && !came_and_went(other)
+        other.to >= last.from && (!is_younger(other) || has_target(other)) && !came_and_went(other)
     });
-    all.sort_by_key(|one| one.from);
+    all.sort_by_key(began);
     all
 }
 
@@ -86,6 +91,17 @@ mod tests {
         }
         assert_eq!(meant(400, 600, Target::Time(Time(700_000))), [1]);
         assert_eq!(meant(400, 9_000, Target::Time(Time(2_000_000))), [1, 2]);
+    }
+
+    #[test]
+    fn production_does_not_look_like_the_drill_once_its_first_backups_are_deleted() {
+        let drill = Base { cluster: Some(ClusterId(2)), created: Some(Time(390_000)), ..base(400) };
+        let bases = [drill, Base { created: Some(Time(0)), ..base(520) }];
+        for (to, expected) in [(9_000, &[1, 2][..]), (600, &[1])] {
+            let recorded = [span(520, 1_000), Span { cluster: ClusterId(2), ..span(400, to) }];
+            let found = candidates(&bases, &recorded, Target::Latest);
+            assert_eq!(Vec::from_iter(found.iter().map(|one| one.cluster.0)), expected);
+        }
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub struct Span {
 /// A snapshot that revisions can be applied to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Base {
+    /// When its EtcdCluster was created. None if that was not recorded.
+    pub created: Option<Time>,
     /// None if nothing but its time is known.
     pub cluster: Option<ClusterId>,
     /// As in [`Span`].
@@ -129,7 +131,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn base(revision: i64) -> Base {
-        Base { cluster: Some(ClusterId(1)), recovery: 0, point: point(revision) }
+        Base { created: None, cluster: Some(ClusterId(1)), recovery: 0, point: point(revision) }
     }
 
     #[test]

@@ -112,6 +112,9 @@ impl ContainerInputs {
         urls.push(format!("{}://{service}.{namespace}.svc:{}", scheme.as_str(), names::CLIENT_PORT));
         self.set("ETCD_ENDPOINTS", urls.join(","));
         self.set("CLUSTER_NAME", format!("{namespace}/{name}"));
+        if let Some(created) = cluster.creation_timestamp() {
+            self.set("CLUSTER_CREATED_AT", created.0.to_string());
+        }
         self.set("RECOVERY", recorder::recovery(cluster).to_string());
         // An address may lead to another cluster, if one of its Pods has taken over the IP.
         let id = cluster.status.as_ref().and_then(|status| status.cluster_id.clone());

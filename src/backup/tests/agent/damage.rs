@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     server::{Server, version},
-    support::{Folder, fill, restore, save, volume},
+    support::{Folder, fill, restore, save, shell, volume, with},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,4 +56,28 @@ async fn a_snapshot_with_authentication_on_is_restored_only_into_a_cluster_that_
     assert!(refused.contains("spec.auth"), "{refused}");
     place.push(("ETCD_USERNAME", "root".to_owned()));
     restore(&restored, version("3.6"), &place).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the testbed's binaries"]
+async fn a_snapshot_that_changes_on_its_volume_during_the_restore_is_refused() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    for name in ["one", "two"] {
+        fill(&server, 5).await;
+        save(&server, &volume(&folder.0, ""), name, name).unwrap();
+    }
+    let (restored, etcdutl) = (Server::new(version("3.6"), "b", &[]), folder.0.join("etcdutl"));
+    let place = with(volume(&folder.0, "source"), "ETCDUTL_PATH", etcdutl.to_str().unwrap());
+    for (change, causes) in [
+        ("cp two.db new; mv new source", &["changed while it was read"][..]),
+        ("echo damage | dd of=source seek=1 conv=notrunc", &["expected sha256", "does not match the hash"]),
+    ] {
+        let (at, real) = (folder.0.display(), server.beside("etcdutl"));
+        let script = format!("#!/bin/sh\ncd {at}\ncase $4 in --data*) {change};; esac\nexec {real:?} \"$@\"");
+        shell(&folder.0, &format!("echo '{script}' >etcdutl; chmod +x etcdutl; cp one.db source"));
+        let refused = restore(&restored, version("3.6"), &place).unwrap_err();
+        assert!(causes.iter().any(|cause| refused.contains(cause)), "{change}: {refused}");
+        assert_eq!(fs::read_dir(restored.data()).unwrap().count(), 0, "something is left behind");
+        assert!(folder.0.join("source").exists());
+    }
 }

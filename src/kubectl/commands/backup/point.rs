@@ -52,7 +52,7 @@ const UNKNOWN: &str = "is not latest, a revision, or a time such as \"2026-12-18
 pub(super) fn parse(text: &str, now: Timestamp) -> Result<Target, String> {
     let has_capital_m = text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
     let text = text.trim().to_lowercase();
-    if let Some(target) = parse_target(&text) {
+    if let Some(target) = parse_target(if text == "now" { "latest" } else { &text }) {
         return Ok(target);
     }
     let time = match (text.strip_prefix('@'), relative(&text)) {
@@ -249,6 +249,7 @@ mod tests {
         for text in spellings {
             assert_eq!(read(text), Ok(Target::Time(Time(1_798_317_878_000))), "{text}");
         }
+        assert_eq!(read("now"), Ok(Target::Latest));
         assert_eq!((read(" Latest\n"), read("42")), (Ok(Target::Latest), Ok(Target::Revision(42))));
     }
 

@@ -21,7 +21,9 @@ use tokio::{
 use super::ScheduleReconciler;
 use crate::{
     client::error::ApiFailure,
-    convert::{continuous, helper_pod::agent, observed::cluster_state, time::from_api},
+    convert::{
+        continuous, helper_pod::agent, observed::cluster_state, restore_in_place::replaced_at, time::from_api,
+    },
     resources,
 };
 
@@ -88,8 +90,12 @@ impl ScheduleReconciler {
             (Some(RecorderStep::Create), Some((Err(error), _))) => Err(ApiFailure::Other(error.to_string())),
             _ => Ok(()),
         };
+        let cluster = cluster?;
         let recovered =
-            cluster?.status.as_ref().and_then(|status| Some(status.recovery.as_ref()?.begun.clone()));
+            cluster.status.as_ref().and_then(|status| Some(status.recovery.as_ref()?.begun.clone()));
+        // A restore that is only requested has replaced nothing yet.
+        let replaced =
+            cluster.creation_timestamp().max(replaced_at(&cluster).filter(|at| from_api(at) <= now));
         let stays = recorder(&views, now);
         let report = match stays {
             Some(at) => report(&pods[at]).await,
@@ -105,7 +111,9 @@ impl ScheduleReconciler {
         });
         let newest =
             bases.clone().filter_map(|snapshot| snapshot.status.as_ref()?.artifact.as_ref()).next_back();
-        let former = bases.clone().filter(|snapshot| snapshot.creation_timestamp() <= recovered);
+        let former = bases.clone().filter(|snapshot| {
+            snapshot.creation_timestamp() <= recovered || snapshot.creation_timestamp() < replaced
+        });
         Some(ContinuousView {
             pod: stays.map(|at| views[at].clone()),
             report,

@@ -404,3 +404,19 @@ async fn retention_goes_by_what_the_snapshots_record_and_where_they_are() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshots_of_an_earlier_cluster_of_the_name_do_not_stand_in_for_a_first_one() {
+    let scene =
+        Scene::new(json!({"schedule": "@daily", "continuous": {}}), json!({}), &[(1, "Complete")]).await;
+    let mut snapshot = scene.api.get(&format!("{GROUP}/etcdsnapshots/nightly-1")).unwrap();
+    snapshot["metadata"]["annotations"][labels::CONTINUOUS] = json!("true");
+    snapshot["status"]["artifact"] =
+        json!({"uri": "", "sizeBytes": 7, "revision": 1, "clusterID": "00000000000000ab"});
+    for (created, former) in [("2025-12-31T00:00:00Z", 1), ("2026-01-02T00:00:00Z", 0)] {
+        snapshot["metadata"]["creationTimestamp"] = json!(created);
+        let snapshots = [Arc::new(serde_json::from_value(snapshot.clone()).unwrap())];
+        let view = scene.reconciler.record(&scene.schedule(), &snapshots, Default::default()).await.unwrap();
+        assert_eq!((view.bases.len(), view.former), (1, former));
+    }
+}

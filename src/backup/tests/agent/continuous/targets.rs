@@ -29,6 +29,10 @@ async fn a_drill_in_the_same_folder_is_told_apart_by_its_cluster_id() {
     for (id, keys) in ids.iter().zip(["real", "test"]) {
         assert_eq!(keys_at(&with(place.clone(), "RESTORE_CLUSTER", id), "latest").await.unwrap(), keys);
     }
+    // The choices begin with the cluster that was created first, whichever backups are left.
+    save_base(&drill, &with(place.clone(), "CLUSTER_CREATED_AT", "2020-01-01T00:00:00Z"), "older");
+    let refused = keys_at(&place, &time).await.unwrap_err();
+    assert!(refused.find(ids[1]) < refused.find(ids[0]), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
