@@ -152,6 +152,14 @@ pub struct LastGoodStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_members: Vec<String>,
 
+    /// The failing members whose Pod is refused or cannot start etcd. For any other member, that causes a rollback.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_starting_members: Vec<String>,
+
+    /// Whether the failing members have cost the quorum. New Pod settings then stay once a quorum is healthy with them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost_quorum: bool,
+
     /// The links that are broken with this template too. They cause no rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken_links: Vec<BrokenLinkStatus>,

@@ -411,6 +411,8 @@ pub enum MemberAction {
     ClearPermit,
     /// Expand the PVC.
     GrowPvc {
+        /// The size in bytes.
+        size: u64,
         /// The PVC's UID.
         pvc_uid: Uid,
     },

@@ -5,9 +5,10 @@ use std::time::Duration;
 use crate::{
     health::has_left_good,
     lost::lost_volume,
+    record::LastGood,
     running::{
-        COPY_RATE, STUCK, is_stuck, is_up_to_date, largest_database, quorum_is_up_with, stalled_for,
-        time_to_load,
+        COPY_RATE, STUCK, is_stuck, is_up_to_date, largest_database, quorum_is_up_with, runs_elsewhere,
+        stalled_for, time_to_load,
     },
     situation::{ClusterSituation, MemberFacts},
     termination_message::{Cause, cause},
@@ -41,7 +42,7 @@ impl Trial {
         }
         let Some(pod) = m.pod.present() else {
             let rejected = || "its node rejects the Pod, as the Pod's Events explain".to_owned();
-            let is_final = |why: &String| !why.contains("exceeded quota") || stalled_for(s, m) >= QUOTA_LAG;
+            let is_final = |why: &String| !is_over_quota(why) || stalled_for(s, m) >= QUOTA_LAG;
             let why = m.refused.clone().filter(is_final).or_else(|| (m.failed_pods.pods > 3).then(rejected));
             return why.map_or(Self::Open, Self::Failed);
         };
@@ -71,6 +72,11 @@ impl Trial {
     }
 }
 
+/// Whether a Pod was refused by a ResourceQuota. Any other refusal applies to the next Pod of every member.
+pub(crate) fn is_over_quota(refusal: &str) -> bool {
+    refusal.contains("exceeded quota")
+}
+
 fn hangs(s: &ClusterSituation, m: &MemberFacts) -> bool {
     // If no member tells its size, the database that etcd is loading may fill the quota.
     let may_be_full =
@@ -84,8 +90,23 @@ fn follows_from_data(trouble: &PodFailure) -> bool {
     matches!(cause(message), Cause::EmptyDataDirectory | Cause::Damaged | Cause::Inconsistent)
 }
 
+/// Whether the member's Pod is refused, or fails before etcd gets to its data.
+pub(crate) fn cannot_start(m: &MemberFacts) -> bool {
+    m.trouble().is_some_and(follows_from_spec) || (m.pod.present().is_none() && m.refused.is_some())
+}
+
+/// Whether etcd could start in the member with the last good settings, and starts nowhere with those that the member has now.
+pub(crate) fn has_got_worse(s: &ClusterSituation, good: &LastGood, m: &MemberFacts) -> bool {
+    cannot_start(m) && !good.not_starting.contains(&m.member.name) && !runs_elsewhere(s, m)
+}
+
+/// Whether the member's failure is put down to the member. Any other failure is rolled back, so no cure waits for either.
+pub(crate) fn is_excused(s: &ClusterSituation, good: &LastGood, m: &MemberFacts) -> bool {
+    good.failing.contains(&m.member.name) && !has_got_worse(s, good, m)
+}
+
 /// Whether any Pod with the same spec would probably fail in this way.
-pub(crate) fn follows_from_spec(trouble: &PodFailure) -> bool {
+fn follows_from_spec(trouble: &PodFailure) -> bool {
     match trouble {
         PodFailure::ImagePull(_) | PodFailure::CannotStart(_) => true,
         PodFailure::CrashLooping(message) => cause(message) == Cause::Configuration,

@@ -11,7 +11,8 @@ use crate::{
 /// again, and neither is a migrated member.
 pub(crate) fn needs_another_volume(s: &ClusterSituation, m: &MemberFacts, wanted: &Blueprint) -> bool {
     let has = &m.member.blueprint;
-    if wanted.size.is_some() && has.size > wanted.size || needs_larger_tmpfs(m, wanted) {
+    let size = if m.cannot_grow.is_some() { size_for(m, wanted) } else { has.size };
+    if wanted.size.is_some() && size > wanted.size || needs_larger_tmpfs(m, wanted) {
         return true;
     }
     if m.member.memory || has.class == wanted.class {
@@ -19,6 +20,13 @@ pub(crate) fn needs_another_volume(s: &ClusterSituation, m: &MemberFacts, wanted
     }
     let class = wanted.class.as_ref().or_else(|| default_class(s));
     class.is_none() || class_of(m) != class
+}
+
+/// The member's size, without an expansion that has not reached its PVC and is no longer wanted. An EtcdMember's size cannot
+/// be lowered.
+pub(crate) fn size_for(m: &MemberFacts, wanted: &Blueprint) -> Option<u64> {
+    let (size, requested) = (m.member.blueprint.size, m.pvc.present().and_then(|pvc| pvc.requested));
+    requested.zip(wanted.size).map_or(size, |(requested, wanted)| size.min(Some(requested.max(wanted))))
 }
 
 /// The size limit of a Pod's tmpfs cannot change.

@@ -75,6 +75,10 @@ pub struct LastGood {
     pub blueprint: Blueprint,
     /// The members that fail with these settings too. Their failure says nothing about the newer ones.
     pub failing: Vec<MemberName>,
+    /// Those of them in which etcd cannot even start.
+    pub not_starting: Vec<MemberName>,
+    /// Whether the failing members have cost the quorum, so that the newer settings may be a cure.
+    pub lost_quorum: bool,
     /// The links that are broken with these settings too.
     pub broken_links: Vec<BrokenLink>,
     /// Why the members go back to these settings. None while the rollout goes forward.
@@ -84,7 +88,14 @@ pub struct LastGood {
 impl LastGood {
     /// Settings with which nothing is known to fail.
     pub fn of(blueprint: Blueprint) -> Self {
-        Self { blueprint, failing: Vec::new(), broken_links: Vec::new(), rollback: None }
+        Self {
+            blueprint,
+            failing: Vec::new(),
+            not_starting: Vec::new(),
+            lost_quorum: false,
+            broken_links: Vec::new(),
+            rollback: None,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{idle, member::MemberMemory};
 use crate::{
     etcd::{Heartbeat, KvHash, Probe},
+    evidence::volume_drift::size_for,
     guard::Change,
     ids::Uid,
     links::PeerMetrics,
@@ -105,6 +106,9 @@ impl ClusterMemory {
         let name = cluster.recorded.in_place.as_ref().and_then(|r| r.staged());
         let at = members.iter().position(|m| Some(&m.member.name) == name);
         let staged = at.map(|at| Box::new(members.remove(at)));
+        if let Some(target) = &cluster.recorded.target {
+            members.iter_mut().for_each(|m| m.member.blueprint.size = size_for(m, &target.blueprint));
+        }
         let s = ClusterSituation {
             now,
             cluster,

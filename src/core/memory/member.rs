@@ -144,12 +144,15 @@ impl MemberMemory {
     }
 
     /// Adds the facts that only the member's own actor acts on.
-    pub(super) fn complete(&self, s: &mut MemberSituation) {
+    pub(super) fn complete(&mut self, s: &mut MemberSituation) {
         s.removed = self.removed && s.facts.member.deleting.is_some();
         s.granted = self.granted.as_ref().is_some_and(|(uid, at)| {
             s.now.since(*at) < GRANT_TTL && s.facts.pod.present().is_some_and(|pod| pod.uid == *uid)
         });
         s.facts.metadata_drift.retain(|entry| self.drift_repairs.is_due(entry, s.now));
+        if s.facts.pvc.present().is_some_and(|pvc| pvc.requested >= s.facts.member.blueprint.size) {
+            self.cannot_grow = None;
+        }
         // This triggers a retry. The status keeps reporting the error until the API server answers differently.
         if self.cannot_grow.as_ref().is_some_and(|(_, at)| s.now.since(*at) >= GROW_AGAIN) {
             s.facts.cannot_grow = None;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, RecoveryPhase, RecoveryStatus, StorageMedium, labels, names,
+    EtcdCluster, EtcdMember, RecoveryPhase, RecoveryStatus, StorageMedium, bytes, labels, names,
 };
 use etcd_operator_core::{
     action::MemberAction, ids::Uid, reason::Reason, termination_message::OLDER_USERS, view::JoinInstruction,
@@ -149,9 +149,14 @@ impl Kubernetes {
                 let change = json!({ "metadata": { "annotations": { labels::LEFT_BEHIND: "true" } } });
                 self.patch_pvc(&pvc, change).await
             }
-            MemberAction::GrowPvc { pvc_uid } => {
+            MemberAction::GrowPvc { size, pvc_uid } => {
                 let Some(pvc) = self.pvc(key, &pvc_uid) else { return Ok(Outcome::Outdated) };
-                let size = &member.spec.storage.size;
+                let own = &member.spec.storage.size;
+                let size = if bytes(own) == Some(size.into()) {
+                    own.clone()
+                } else {
+                    crate::convert::target::quantity(size)
+                };
                 let change = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
                 self.patch_pvc(&pvc, change).await?;
                 let message = format!("requested {} for PVC {}", size.0, pvc.name_any());

@@ -15,7 +15,7 @@ pub(crate) mod secret_names;
 pub(crate) mod self_signed;
 pub(crate) mod snapshot;
 pub mod status;
-mod target;
+pub(crate) mod target;
 pub mod time;
 pub(crate) mod tls;
 pub(crate) mod tls_status;

@@ -26,6 +26,8 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
     Some(Box::new(LastGood {
         blueprint: spec_diff::blueprint(&good.spec),
         failing: good.failing_members.iter().map(|name| name.as_str().into()).collect(),
+        not_starting: good.not_starting_members.iter().map(|name| name.as_str().into()).collect(),
+        lost_quorum: good.lost_quorum,
         broken_links: broken_links(&good.broken_links),
         rollback: good.rollback.as_ref().map(|rollback| Rollback {
             generation: rollback.generation.unsigned_abs(),
@@ -71,6 +73,8 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
             spec: spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>()),
             broken_links: link_statuses(&last.broken_links),
             failing_members: last.failing.iter().map(ToString::to_string).collect(),
+            not_starting_members: last.not_starting.iter().map(ToString::to_string).collect(),
+            lost_quorum: last.lost_quorum,
             rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
                 generation: signed(rollback.generation),
                 restarted_at: rollback.restart.clone(),
@@ -132,7 +136,7 @@ fn spelled(
     spelled
 }
 
-fn quantity(size: u64) -> Quantity {
+pub(crate) fn quantity(size: u64) -> Quantity {
     let unit = [(30, "Gi"), (20, "Mi")].into_iter().find(|(shift, _)| size.is_multiple_of(1 << shift));
     Quantity(unit.map_or_else(|| size.to_string(), |(shift, unit)| format!("{}{unit}", size >> shift)))
 }
@@ -299,7 +303,13 @@ mod tests {
             member: "db-a".into(),
             why: "out of memory".into(),
         };
-        let failed = LastGood { failing: vec!["db-b".into()], rollback: Some(rollback), ..last_good };
+        let failed = LastGood {
+            failing: vec!["db-b".into()],
+            not_starting: vec!["db-b".into()],
+            lost_quorum: true,
+            rollback: Some(rollback),
+            ..last_good
+        };
         let mut record = ClusterRecord { last_good: Some(Box::new(failed)), ..accepting(&cluster) };
         let next = blueprint(&mut record);
         (next.pod, next.wal, next.max_request, next.version) =

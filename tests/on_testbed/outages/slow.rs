@@ -123,3 +123,41 @@ async fn progressing_names_the_refused_service_that_the_first_member_waits_for()
     allow(&scene).await;
     scene.finish().await;
 }
+
+#[tokio::test]
+async fn larger_volumes_end_nospace_while_the_pod_of_one_member_is_refused() {
+    let mut scene = Scene::new("full-refused").await;
+    scene.expect_refusals();
+    let storage =
+        serde_json::from_value(json!({"size": "640Mi", "storageClassName": "testbed-net"})).unwrap();
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.storage = storage)).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    let absent = followers(&scene).await[0].name_any();
+    let quotas = quota(&scene, 2).await;
+    scene.api::<Pod>().delete(&absent, &DeleteParams::default()).await.unwrap();
+    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "ObjectRefused", "exceeded quota"]).await;
+    assert!(bulk::fill(&scene, "db", 60).await < 60);
+    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "Also:"]).await;
+
+    scene.edit("db", json!({"spec": {"storage": {"size": "2Gi"}}})).await;
+    writable(&scene).await;
+    assert!(scene.pods().await.len() < 3, "a member is still down");
+    quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
+    converged(&scene, "db", 3, LIMIT).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_refused_expansion_that_is_taken_back_replaces_no_member() {
+    let mut scene = Scene::new("not-grown").await;
+    scene.expect_refusals();
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    let members = identities(&scene).await;
+    scene.edit("db", json!({"spec": {"storage": {"size": "100Gi"}}})).await;
+    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "VolumeCannotGrow", ""]).await;
+    scene.edit("db", json!({"spec": {"storage": {"size": "1Gi"}}})).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    assert_eq!(identities(&scene).await, members);
+    scene.finish().await;
+}

@@ -148,6 +148,8 @@ status:
   lastGood:
     spec: *observed
     failingMembers: [example-b9d4q]
+    notStartingMembers: [example-b9d4q]
+    lostQuorum: true
     brokenLinks: [{from: example-b9d4q, to: example-x7k2p}]
     rollback: {generation: 7, restartedAt: "2026-01-01T00:00:00Z", member: example-x7k2p, message: etcd ran out of memory}
   brokenLinks: [{from: example-x7k2p, to: example-b9d4q}]

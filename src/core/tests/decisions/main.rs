@@ -18,6 +18,7 @@ mod cluster;
 mod conditions;
 mod corruption;
 mod creation_limit;
+mod cures;
 mod defrag;
 mod defrag_policy;
 mod downgrade;

@@ -97,6 +97,9 @@ fn one_working_member_restarts_at_a_time() {
     let mut s = edited(healthy(3));
     permit(&mut s, 1);
     assert_held(&s, "member m1 is being restarted");
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Evict);
+    permit(&mut s, 2);
+    assert_eq!(member_in(&s, 2).restart, RestartMethod::Withdraw);
 }
 
 #[test]

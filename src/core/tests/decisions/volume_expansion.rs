@@ -24,7 +24,7 @@ fn volumes_grow_one_after_the_other_whatever_their_members_health() {
     assert_eq!(updated(&s), Some(("m0".into(), Part::Size, None)));
     let mut growing = voter(0);
     growing.member.blueprint.size = Some(2 * SIZE);
-    let grow = MemberAction::GrowPvc { pvc_uid: "pvc0".into() };
+    let grow = MemberAction::GrowPvc { size: 2 * SIZE, pvc_uid: "pvc0".into() };
     assert_eq!(decide_member(&situation(growing.clone())), MemberDecision::Act(grow));
     growing.pvc = Presence::Present(PvcView { requested: Some(2 * SIZE), ..pvc(0) });
     let s = edited(cluster(3, vec![growing.clone(), voter(1), voter(2)]), larger);

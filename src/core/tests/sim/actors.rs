@@ -31,7 +31,7 @@ use super::{
     defrags::Maintenance,
     guard::Guard,
     kube::{M, Server, member_of, name_of},
-    load::Flaw,
+    load::{Breakdown, Flaw, LARGEST_VOLUME},
     mutants::{self, Mutant},
     restores::is_staged,
     story,
@@ -530,7 +530,9 @@ impl Operator {
                     return None;
                 }
                 let blueprint = o.view.blueprint.clone();
-                let refusal = (w.flaw(&blueprint) == Some(Flaw::NotAdmitted)).then_some("exceeded quota");
+                let refusal = (w.flaw(&blueprint) == Some(Flaw::NotAdmitted)
+                    || w.is_broken(m, Breakdown::NotAdmitted))
+                .then_some("exceeded quota");
                 self.memory.member_refused(&o.view.uid, refusal);
                 if refusal.is_some() {
                     return None;
@@ -565,7 +567,11 @@ impl Operator {
             MemberAction::EvictPod { pod_uid, .. } => ApiCall::EvictPod { m, uid: pod_uid },
             MemberAction::ClearPermit => ApiCall::ClearPermit { m, rv },
             MemberAction::RecordRestore { quota } => ApiCall::RecordRestore { m, rv, quota },
-            MemberAction::GrowPvc { .. } => ApiCall::GrowPvc { m, size: o.view.blueprint.size },
+            MemberAction::GrowPvc { size, .. } => {
+                let is_refused = size > LARGEST_VOLUME;
+                self.memory.growth_refused(&o.view.uid, is_refused.then(|| "exceeded quota".into()), w.now);
+                (!is_refused).then_some(ApiCall::GrowPvc { m, size: Some(size) })?
+            }
             MemberAction::PatchPvc { pvc_uid } => ApiCall::PatchPvc { m, uid: pvc_uid },
             MemberAction::ClaimPvc { pvc_uid } => ApiCall::ClaimPvc { m, uid: pvc_uid },
             MemberAction::LeavePvcBehind { pvc_uid } => ApiCall::LeavePvcBehind { m, uid: pvc_uid },

@@ -19,8 +19,8 @@ use super::{
     defrags::Defrags,
     kube::{CRASHES, ClusterObj, M, Server, name_of},
     load::{
-        Breakdown, Flaw, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED, REFUSES_PEERS,
-        USUAL_MEMORY,
+        Breakdown, Flaw, LARGEST_VOLUME, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED,
+        REFUSES_PEERS, USUAL_MEMORY,
     },
     schedule::round,
     world::World,
@@ -111,7 +111,7 @@ impl World {
                 2 => spec.pod = "u".into(),
                 3 => (spec.quota, has_quota) = (pick(&[16, 60, 120, 300]) * MIB, true),
                 4 => (spec.quota, has_quota) = (DEFAULT_QUOTA, false),
-                5 => spec.size = Some(pick(&[700, 700, 850, 1_024, 2_048]) * MIB),
+                5 => spec.size = Some(pick(&[700, 700, 850, 1_024, 2_048, 102_400]) * MIB),
                 6 => (spec.pod, spec.max_request) = ("large requests".into(), 10 * MIB),
                 7 => {
                     spec.version = Some(EtcdVersion::new(
@@ -329,12 +329,21 @@ impl World {
             .max()
             .unwrap();
         let frees = self.chance.percent(50);
-        let quota = if frees { self.quotas().max().unwrap() } else { 4 * DEFAULT_QUOTA };
+        // The status advises larger volumes, from which the quota follows.
+        let derives = !frees && !self.server.memory && self.chance.percent(50);
+        let quota = if frees {
+            self.quotas().max().unwrap()
+        } else if derives {
+            DEFAULT_QUOTA
+        } else {
+            4 * DEFAULT_QUOTA
+        };
         // A member moves to another class only if the data fits there.
         let moves = self.server.members.iter().any(|o| o.view.blueprint.class != target.class);
         let largest =
             self.server.members.iter().map(|o| o.view.blueprint.size).fold(target.size, Option::max);
-        let size = Some(20_480 * MIB).filter(|_| !frees || moves).or(largest);
+        let size =
+            largest.filter(|largest| frees && !moves && *largest < LARGEST_VOLUME).or(Some(LARGEST_VOLUME));
         let pod = format!("{MEMORY}{}", USUAL_MEMORY + 2);
         self.set_spec(
             Blueprint {
@@ -346,14 +355,16 @@ impl World {
                 class: target.class,
                 ..self.spec()
             },
-            true,
+            !derives,
         );
         let voters = self.etcd.instances[index].voters().count();
         if outages && voters > 2 && self.chance.percent(60) {
             let m = self.some_voter();
-            match self.chance.below(4) {
+            match self.chance.below(6) {
                 0 => self.break_down(m, Breakdown::VolumeDoesNotAttach),
                 1 => self.break_down(m, Breakdown::DamagedData),
+                2 => self.break_down(m, Breakdown::ReadOnlyVolume),
+                3 => self.break_down(m, Breakdown::NotAdmitted),
                 _ => self.send_away(m),
             }
             self.coverage.hit("cure", "while a member is away");

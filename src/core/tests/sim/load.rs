@@ -38,6 +38,9 @@ pub(crate) enum Flaw {
 pub(crate) enum Breakdown {
     VolumeDoesNotAttach,
     DamagedData,
+    ReadOnlyVolume,
+    /// The namespace has no room for its Pod.
+    NotAdmitted,
 }
 
 pub(crate) const NO_IMAGE: &str = "no image";
@@ -47,6 +50,8 @@ pub(crate) const NO_SANDBOX: &str = "no sandbox";
 pub(crate) const REFUSES_PEERS: &str = "refuses peers";
 /// A patch release that has no image.
 pub(crate) const MISTYPED: u32 = 400;
+/// Admission refuses to expand a PVC beyond this size.
+pub(crate) const LARGEST_VOLUME: u64 = 20_480 * MIB;
 /// Followed by the limit. Any other setting has the limit [`USUAL_MEMORY`].
 pub(crate) const MEMORY: &str = "memory ";
 pub(crate) const USUAL_MEMORY: u64 = 2;
@@ -109,8 +114,17 @@ impl World {
         Some(news)
     }
 
-    pub(crate) fn is_damaged(&self, m: M) -> bool {
-        self.load.as_ref().is_some_and(|load| load.broken == Some((m, Breakdown::DamagedData)))
+    pub(crate) fn is_broken(&self, m: M, how: Breakdown) -> bool {
+        self.load.as_ref().is_some_and(|load| load.broken == Some((m, how)))
+    }
+
+    /// A file system grows only while a kubelet has it mounted.
+    pub(crate) fn resize_volumes(&mut self) {
+        let is_mounted = |m: &M| self.server.pod(*m).is_some_and(|p| p.view.ip.is_some() && !p.node_lost);
+        let due = self.server.pvcs.iter().filter(|v| v.view.capacity < v.view.requested).map(|v| v.m);
+        for m in Vec::from_iter(due.filter(is_mounted)) {
+            self.server.edit_pvc(m, |v| v.view.capacity = v.view.requested);
+        }
     }
 
     /// The kernel kills the members whose limit is too low.

@@ -597,8 +597,12 @@ impl World {
                     || !spec.equals_without_tls(&Blueprint { quota, snapshot_count, ..wanted })
             })
         };
-        let behind =
-            |o: &&std::sync::Arc<MemberObj>| Some(&o.view.blueprint) != self.server.target().as_ref();
+        let behind = |o: &&std::sync::Arc<MemberObj>| {
+            // An EtcdMember keeps the size of a refused expansion.
+            let mut has = o.view.blueprint.clone();
+            has.size = self.server.pvc(o.m).map_or(has.size, |v| v.view.requested.min(has.size));
+            Some(has) != self.server.target()
+        };
         if let Some(o) = self.server.members.iter().find(behind) {
             return Some(format!("m{} has {:?}", o.m, o.view.blueprint));
         }

@@ -405,6 +405,7 @@ impl World {
         self.run_defrags();
         self.probe_links();
         self.enforce_limits();
+        self.resize_volumes();
         self.relink();
     }
 
@@ -526,7 +527,9 @@ impl World {
         let cursed = self.server.pvcs.iter().any(|v| v.view.uid == *mounted && v.cursed);
         let boot = if cursed || pod.made_from.pod == CRASHES {
             Boot::Exits(ENDED)
-        } else if self.is_damaged(m) {
+        } else if self.is_broken(m, super::load::Breakdown::ReadOnlyVolume) {
+            Boot::Exits("read-only file system")
+        } else if self.is_broken(m, super::load::Breakdown::DamagedData) {
             Boot::Exits("walpb: crc mismatch")
         } else if !had_data && self.cannot_join(&pod.view.uid) {
             Boot::Exits("cannot fetch cluster info from peer urls")

@@ -201,7 +201,7 @@ impl Server {
                 true
             }
             ApiCall::GrowPvc { m, size } => {
-                self.edit_pvc(*m, |o| (o.view.requested, o.view.capacity) = (*size, *size));
+                self.edit_pvc(*m, |o| o.view.requested = o.view.requested.max(*size));
                 true
             }
             ApiCall::PatchPvc { m, uid } => {

@@ -19,8 +19,12 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // generation still shows that it is due.
     let stays_due =
         permit.generation > 0 || (s.cluster.rolls && s.cluster.recorded.drift == Some(Drift::Rolled));
-    let edited = stays_due && permit.generation < m.member.pod_generation && predates_spec(m, pod);
-    if edited && m.probe.serves() && !pod.deleting {
+    let edited = permit.generation < m.member.pod_generation;
+    let cures = s.has_alarm("NOSPACE") && m.quota() < m.member.blueprint.quota;
+    // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
+    let is_second =
+        !cures && s.members.iter().any(|other| other.member.name != m.member.name && s.is_restarting(other));
+    if (edited || is_second) && stays_due && predates_spec(m, pod) && m.probe.serves() && !pod.deleting {
         return RestartMethod::Withdraw;
     }
     // A restart would make the transfer start over.
@@ -33,7 +37,6 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     if is_out(s, m) && !is_needed() {
         return RestartMethod::Unguarded;
     }
-    let cures = s.has_alarm("NOSPACE") && m.quota() < m.member.blueprint.quota;
     let voters = s.list.list().map_or(0, |list| list.voters().count());
     if s.grows_first() && m.probe.serves() && !cures {
         RestartMethod::Later

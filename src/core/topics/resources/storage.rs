@@ -84,7 +84,10 @@ pub(crate) fn claim(s: &MemberSituation) -> Option<MemberDecision> {
 pub(crate) fn grow(s: &MemberSituation) -> Option<MemberDecision> {
     let smaller = |pvc: &&PvcView| pvc.requested.is_some() && pvc.requested < s.facts.member.blueprint.size;
     let pvc = volume(s).ok()?.filter(smaller).filter(|_| s.facts.cannot_grow.is_none())?;
-    Some(MemberDecision::Act(MemberAction::GrowPvc { pvc_uid: pvc.uid.clone() }))
+    Some(MemberDecision::Act(MemberAction::GrowPvc {
+        size: s.facts.member.blueprint.size?,
+        pvc_uid: pvc.uid.clone(),
+    }))
 }
 
 /// Deletes an unscheduled Pod while the recorded PVC is missing. The Pod would start on any PVC that later gets that name.

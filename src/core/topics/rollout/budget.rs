@@ -30,6 +30,15 @@ pub(crate) fn volume(m: &MemberFacts) -> Option<u64> {
     if m.member.memory { m.member.blueprint.size } else { m.pvc.present()?.capacity }
 }
 
+/// The size of the volume in the member's next Pod. A file system grows when it is mounted, at the latest.
+fn next_volume(m: &MemberFacts) -> Option<u64> {
+    match m.pvc.present() {
+        Some(pvc) if m.is_down() || pvc.resize_pending.is_some() => pvc.requested.max(pvc.capacity),
+        None if m.is_down() => m.member.blueprint.size,
+        _ => volume(m),
+    }
+}
+
 fn quota_for(size: Option<u64>, wal: u64) -> Option<u64> {
     disk::quota_for(size?, wal)
 }
@@ -88,8 +97,7 @@ pub(crate) fn derived(s: &ClusterSituation, next: &Blueprint, shrunk: bool) -> D
         quota_for(next.size, next.wal)
             .filter(|lower| *lower < quota && data.is_some_and(|data| data <= room(*lower)))
     } else if data.is_some_and(|data| is_near(data, quota)) {
-        // A member that is away has the size of its spec once its PVC is bound.
-        let smallest = s.staying().map(|m| m.member.blueprint.size.min(volume(m))).min().flatten();
+        let smallest = s.staying().map(|m| m.member.blueprint.size.min(next_volume(m))).min().flatten();
         quota_for(smallest.min(next.size), next.wal).filter(|higher| *higher > quota)
     } else {
         None

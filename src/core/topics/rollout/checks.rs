@@ -12,10 +12,14 @@ use super::{
     upgrade,
 };
 use crate::{
-    evidence::{canary, trial::Trial},
+    evidence::{
+        canary,
+        trial::{Trial, has_got_worse, is_excused, is_over_quota},
+    },
     health::{self, is_on_trial},
     reason::Reason,
-    running::{fails, has_settings, is_up_to_date, quorum_is_up, up_with},
+    record::LastGood,
+    running::{fails, has_settings, is_up_to_date, quorum_is_up, runs_elsewhere, up_with},
     situation::{ClusterSituation, MemberFacts},
 };
 
@@ -96,11 +100,26 @@ fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
 
 /// Whether a voter that the operator has restarted is expected back.
 pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
-    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && !is_away(s, m))
+    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && Trial::of_target(s, m) == Trial::Open)
 }
 
+/// Whether neither waiting nor a rollback will bring the member back, and the next member would not fail in the same way.
 fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    Trial::of_target(s, m) == Trial::Away
+    match Trial::of_target(s, m) {
+        Trial::Open => false,
+        Trial::Away => true,
+        Trial::Failed(_) if way_back(s).is_none() && runs_elsewhere(s, m) => true,
+        Trial::Failed(_) if m.refused.as_ref().is_some_and(|why| !is_over_quota(why)) => false,
+        Trial::Failed(_) => match s.cluster.recorded.last_good.as_deref() {
+            Some(good) => is_excused(s, good, m),
+            None => m.member.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_none()),
+        },
+    }
+}
+
+/// What a rollback would restore. None if there is nothing to take back.
+fn way_back(s: &ClusterSituation) -> Option<&LastGood> {
+    s.cluster.recorded.last_good.as_deref().filter(|_| is_on_trial(s))
 }
 
 /// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
@@ -148,6 +167,7 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let is_awaited = |other: &&MemberFacts| match Trial::of_target(s, other) {
         Trial::Open => can_start(other) && !is_blocked(other),
         Trial::Away => false,
+        Trial::Failed(_) if way_back(s).is_some_and(|good| has_got_worse(s, good, other)) => true,
         // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
         Trial::Failed(_) => !Trial::of(s, m).is_failed(),
     };

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, act, delete},
     evidence::volume_drift::is_to_be_replaced,
+    health::{has_left_good, is_on_trial},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     spec::Permit,
@@ -27,12 +28,15 @@ fn steps(s: &ClusterSituation) -> Vec<Step<'_>> {
     steps.sort_by_key(|step| {
         let m = step.member;
         let crashes = matches!(m.trouble(), Some(PodFailure::OutOfMemory | PodFailure::CrashLooping(_)));
-        (step.urgency, !crashes, s.is_leader(m), m.member.created)
+        // After a rollback another member tries first, because the fault may have been that of a node.
+        let went_back =
+            m.pod.present().filter(|_| m.member.permit.is_some() && is_on_trial(s) && !has_left_good(s, m));
+        (step.urgency, !crashes, went_back.map(|pod| pod.created), s.is_leader(m), m.member.created)
     });
     steps
 }
 
-fn take(step: &Step<'_>) -> ClusterDecision {
+fn take(s: &ClusterSituation, step: &Step<'_>) -> ClusterDecision {
     let m = step.member;
     let part = if step.reason == Reason::RestartRequested { Part::Restart } else { Part::Pod };
     let pod = m.pod.present();
@@ -46,6 +50,11 @@ fn take(step: &Step<'_>) -> ClusterDecision {
     // The permit is written together with the spec, so it names the next generation. A member without a Pod gets a permit
     // too, because a Pod with the old spec may be in flight.
     let generation = if step.changes_spec() { m.member.generation + 1 } else { 0 };
+    // A larger quota does not wait for a member that was down before its restart. Its permit shows that by naming no Pod.
+    let was_down = step.urgency == Urgency::Down
+        && m.member.permit.as_ref().is_none_or(|permit| permit.pod_uid.is_none());
+    let raises = s.target().is_some_and(|target| m.quota() < target.quota);
+    let pod = pod.filter(|pod| !(was_down && raises && pod.made_from < generation));
     update(m, part, Some(Permit { reason: step.reason, pod_uid: pod.map(|pod| pod.uid.clone()), generation }))
 }
 
@@ -59,13 +68,15 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     // needs all members to serve.
     let replaced = |m: &MemberFacts| s.cluster.rolls && is_to_be_replaced(s, m) && !m.is_down();
     let next = s.staying().find(|m| is_smaller(target, m) && !replaced(m))?;
-    (!s.staying().any(is_growing)).then(|| update(next, Part::Size, None))
+    // The file system of an absent member cannot grow, and in an outage each volume may be part of the cure.
+    let waits = s.takes_writes() && s.staying().any(|m| is_growing(m) && !m.is_down());
+    (!waits).then(|| update(next, Part::Size, None))
 }
 
 /// The next update that stops no working member, or that can bring writes back.
 pub(crate) fn urgent(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_due = |step: &&Step<'_>| step.urgency < Urgency::Routine && checks::holds(s, step).is_none();
-    in_place(s).or_else(|| steps(s).iter().find(is_due).map(take))
+    in_place(s).or_else(|| steps(s).iter().find(is_due).map(|step| take(s, step)))
 }
 
 /// The next restart of a working member, or the wait for it.
@@ -73,7 +84,7 @@ pub(crate) fn routine(s: &ClusterSituation) -> Option<ClusterDecision> {
     let steps = steps(s);
     let mut routine = steps.iter().filter(|step| step.urgency == Urgency::Routine).peekable();
     let waits = s.restarting().is_some() || routine.peek().is_some();
-    let next = routine.find(|step| checks::holds(s, step).is_none()).map(take);
+    let next = routine.find(|step| checks::holds(s, step).is_none()).map(|step| take(s, step));
     next.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
@@ -82,7 +93,7 @@ pub(crate) fn for_survivor(s: &ClusterSituation, m: &MemberFacts) -> Option<Clus
     let reason =
         pod_drift(s, followed(s)?, m).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
     let step = Step { member: m, reason, urgency: Urgency::NoRestart };
-    checks::holds(s, &step).is_none().then(|| take(&step))
+    checks::holds(s, &step).is_none().then(|| take(s, &step))
 }
 
 /// Which check holds the next step back. None if there is no step, or one can be taken.

@@ -9,8 +9,9 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::trial::{Trial, follows_from_spec},
+    evidence::trial::{Trial, cannot_start, is_excused},
     health::{self, Direction, directions, is_on_trial},
+    ids::MemberName,
     reason::Reason,
     record::{LastGood, Rollback},
     running::{STUCK, is_stuck, is_up, is_up_to_date},
@@ -38,14 +39,8 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     if s.staying().all(|m| has_good(m) && !is_upgraded(m)) && s.rollback().is_none() && finds_no_leader(s) {
         return None;
     }
-    let failing = |m: &&MemberFacts| {
-        let before = good.failing.contains(&m.member.name) && !m.probe.serves();
-        before || (has_good(m) && fails_anyway(s, m))
-    };
-    (good.failing, good.broken_links) = (
-        s.staying().filter(failing).map(|m| m.member.name.clone()).collect(),
-        health::broken_anyway(s, &good),
-    );
+    note_faults(s, &mut good);
+    keep_cure(s, &mut good, target);
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since.
     let failed = || failure(s, &good).filter(|_| !target.differs_reversibly(next));
@@ -56,6 +51,10 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let is_spec = has_moved
         && (&good.blueprint.pod, version) == (&s.cluster.blueprint.pod, s.cluster.blueprint.version);
     good.rollback = rollback.filter(|_| !is_spec);
+    // The member gets another chance with the good settings, before the spec is tried again.
+    if let Some(rollback) = good.rollback.as_ref().filter(|_| s.rollback().is_none()) {
+        good.failing.retain(|name| *name != rollback.member);
+    }
     let is_over =
         !is_new && s.rollback().is_none() && next == target && drift::is_over(s) && unproved(s).is_none();
     (!is_over || good.rollback.is_some()).then_some(good)
@@ -81,12 +80,12 @@ fn before_edit<'a>(s: &'a ClusterSituation, next: &Blueprint, drift: Option<Drif
 
 /// Whether enough members run for a quorum, and have none. Their settings are no good ones, and the rollout may be the cure.
 fn finds_no_leader(s: &ClusterSituation) -> bool {
-    let runs_unready = |m: &&MemberFacts| {
+    let runs_unready = |m: &MemberFacts| {
         let unready = is_up(m) && m.pod.present().is_some_and(|pod| !pod.ready);
         // After a restart, etcd answers nobody until it has reached a leader.
         unready && m.probe.status().is_none_or(|status| status.leader.is_none())
     };
-    s.voters().filter(runs_unready).count() >= quorum(s.voters().count())
+    is_quorum(s, runs_unready)
 }
 
 /// Whether a member fails although it has the last good settings. One that waits for a node gets the target at once, so there
@@ -98,9 +97,41 @@ fn fails_anyway(s: &ClusterSituation, m: &MemberFacts) -> bool {
     fails && (s.rollback().is_none() || is_stuck(s, m))
 }
 
-/// Whether the member's failure is put down to the member. While writes are taken, one that any Pod would share never is.
-fn is_excused(s: &ClusterSituation, good: &LastGood, m: &MemberFacts) -> bool {
-    good.failing.contains(&m.member.name) && !(s.takes_writes() && m.trouble().is_some_and(follows_from_spec))
+/// Records what fails with the last good settings too.
+fn note_faults(s: &ClusterSituation, good: &mut LastGood) {
+    let listed = |before: &[MemberName], counts: fn(&MemberFacts) -> bool| {
+        let fails = |m: &&MemberFacts| {
+            let has_good = !good.blueprint.differs_reversibly(&m.member.blueprint);
+            (before.contains(&m.member.name) && !m.probe.serves())
+                || (has_good && counts(m) && fails_anyway(s, m))
+        };
+        s.staying().filter(fails).map(|m| m.member.name.clone()).collect()
+    };
+    (good.failing, good.not_starting, good.broken_links) = (
+        listed(&good.failing, |_| true),
+        listed(&good.not_starting, cannot_start),
+        health::broken_anyway(s, good),
+    );
+    good.lost_quorum |= !good.failing.is_empty() && !is_quorum(s, |m| !good.failing.contains(&m.member.name));
+}
+
+fn is_quorum(s: &ClusterSituation, counts: impl Fn(&MemberFacts) -> bool) -> bool {
+    s.voters().filter(|m| counts(m)).count() >= quorum(s.voters().count())
+}
+
+/// Pod settings that have brought a quorum back become the good ones. A rollback for the other members would repeat the outage.
+fn keep_cure(s: &ClusterSituation, good: &mut LastGood, target: &Blueprint) {
+    let works = |pod: &String| {
+        is_quorum(s, |m| {
+            m.member.blueprint.pod == *pod && is_up_to_date(m) && health::unhealthy(s, m).is_none()
+        })
+    };
+    good.lost_quorum = good.lost_quorum && !works(&good.blueprint.pod);
+    if good.lost_quorum && works(&target.pod) {
+        let kept = &mut good.blueprint;
+        (kept.pod, kept.wal, kept.max_request) = (target.pod.clone(), target.wal, target.max_request);
+        good.lost_quorum = false;
+    }
 }
 
 /// Whether the spec was blamed wrongly: the member has not served since, and fails with the last good settings in the same way.
@@ -113,7 +144,7 @@ fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> boo
 
 /// The first member that has failed with the target.
 fn failure(s: &ClusterSituation, good: &LastGood) -> Option<Rollback> {
-    let target = s.target().filter(|_| is_on_trial(s))?;
+    let target = s.target().filter(|target| is_on_trial(s) && good.blueprint.differs_reversibly(target))?;
     let tries = |m: &&MemberFacts| !target.differs_reversibly(&m.member.blueprint) && !is_excused(s, good, m);
     let breaks = |m: &MemberFacts| {
         let mut links = directions(s).filter(|link| link.touches(m) && link.stays_down());

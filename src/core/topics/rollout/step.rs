@@ -57,8 +57,10 @@ impl<'a> Step<'a> {
                 .or(asked)
                 .filter(|_| m.pod == Presence::Absent);
         };
-        let due = drift::due(s, m);
+        let grows =
+            || volume_expansion::wants_restart(s, m) && s.cluster.rolls && drift::followed(s).is_some();
         let pending = m.member.permit.as_ref().is_some_and(|permit| !pod.fulfils(permit));
+        let due = drift::due(s, m).or_else(|| (!pending && grows()).then_some(Reason::VolumeGrows));
         if !pod.ours || pod.deleting || !must_run(s, m) {
             return None;
         }
@@ -70,9 +72,7 @@ impl<'a> Step<'a> {
             return differs.map(|reason| step(reason, Urgency::Permitted));
         }
         let is_full = s.has_alarm("NOSPACE") && s.target().is_some_and(|target| m.quota() < target.quota);
-        let grows =
-            || volume_expansion::wants_restart(s, m) && s.cluster.rolls && drift::followed(s).is_some();
-        match due.or_else(|| grows().then_some(Reason::VolumeGrows))? {
+        match due? {
             reason if is_full && differs_in_pod(reason) && !m.member.memory => {
                 Some(step(reason, Urgency::NoSpace))
             }

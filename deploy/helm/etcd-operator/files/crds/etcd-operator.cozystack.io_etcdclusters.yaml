@@ -2051,6 +2051,14 @@ spec:
                     items:
                       type: string
                     type: array
+                  lostQuorum:
+                    description: Whether the failing members have cost the quorum. New Pod settings then stay once a quorum is healthy with them.
+                    type: boolean
+                  notStartingMembers:
+                    description: The failing members whose Pod is refused or cannot start etcd. For any other member, that causes a rollback.
+                    items:
+                      type: string
+                    type: array
                   rollback:
                     description: Why members go back to this template. Absent while the rollout goes forward.
                     properties:

@@ -1,0 +1,162 @@
+//! An edit that can end an outage gets through, whatever else is wrong. One that makes the outage worse is taken back.
+
+use etcd_operator_core::{
+    action::{MemberAction, MemberDecision},
+    disk::MIB,
+    member::decide as decide_member,
+    memory::ClusterMemory,
+    situation::*,
+    spec::Blueprint,
+    view::*,
+};
+
+use crate::{fixtures::*, steps::*};
+
+fn crash(message: &str) -> Option<PodFailure> {
+    Some(PodFailure::CrashLooping(message.into()))
+}
+
+fn refuse(s: &mut ClusterSituation, n: usize) {
+    let m = &mut s.members[n];
+    (m.pod, m.probe, m.refused) = (Presence::Absent, unknown(), Some("forbidden".into()));
+}
+
+fn more_memory(b: &mut Blueprint) {
+    b.pod = "more memory".into();
+}
+
+#[test]
+fn a_larger_quota_does_not_wait_for_a_member_that_could_not_start_before() {
+    for trouble in [crash("read-only file system"), Some(PodFailure::ImagePull("timeout".into()))] {
+        for also in [(|_| {}) as fn(&mut Blueprint), more_memory] {
+            let mut s = healthy(3);
+            stop(&mut s, 2, trouble.clone());
+            pass(&mut s, 60);
+            raise(&mut s, "NOSPACE");
+            also(&mut s.cluster.blueprint);
+            edit(&mut s, |b| b.quota = 3 * GIB);
+            assert_eq!(restart(&mut s), 2);
+            record(&mut s);
+            assert_eq!((next(&s), s.rollback()), (Some(1), None), "{trouble:?}");
+        }
+    }
+}
+
+#[test]
+fn a_larger_quota_stops_at_a_member_that_its_restart_has_left_unable_to_start() {
+    let mut s = healthy(3);
+    raise(&mut s, "NOSPACE");
+    edit(&mut s, |b| b.quota = 3 * GIB);
+    assert_eq!(restart(&mut s), 1);
+    stop(&mut s, 1, Some(PodFailure::ImagePull("timeout".into())));
+    pass(&mut s, 600);
+    assert_eq!(next(&s), None);
+    refuse(&mut s, 1);
+    assert_eq!(next(&s), None);
+}
+
+#[test]
+fn settings_that_recover_by_themselves_stay_the_good_ones() {
+    let mut s = healthy(3);
+    (1..3).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
+    edit(&mut s, more_memory);
+    (1..3).for_each(|n| serve(&mut s, n));
+    step(&mut s);
+    step(&mut s);
+    assert_eq!(restart(&mut s), 0);
+    refuse(&mut s, 0);
+    record(&mut s);
+    assert_eq!(target(&s), blueprint());
+}
+
+#[test]
+fn larger_volumes_raise_a_derived_quota_although_that_of_an_absent_member_cannot_grow() {
+    let mut s = healthy(3);
+    stop(&mut s, 0, Some(PodFailure::Unschedulable("no node".into())));
+    fill(&mut s, 2_048);
+    raise(&mut s, "NOSPACE");
+    s.cluster.recorded.derived.quota = Some(204 * MIB);
+    edit(&mut s, |b| b.size = Some(2 * SIZE));
+    s.cluster.recorded.derived.quota = Some(204 * MIB);
+    s.members.iter_mut().for_each(|m| pvc_of(m).capacity = Some(GIB));
+    for n in 0..3 {
+        assert_eq!(next(&s), Some(n));
+        s.members[n].member.blueprint.size = Some(2 * SIZE);
+        pvc_of(&mut s.members[n]).requested = Some(2 * SIZE);
+    }
+    record(&mut s);
+    assert_eq!(s.cluster.recorded.derived.quota, Some(204 * MIB), "no driver has acted yet");
+    pvc_of(&mut s.members[1]).capacity = Some(2 * SIZE);
+    pvc_of(&mut s.members[2]).resize_pending = Some(NOW);
+    record(&mut s);
+    assert_eq!(s.cluster.recorded.derived.quota, Some(2 * GIB));
+}
+
+#[test]
+fn a_limit_that_is_refused_costs_no_second_pod_and_is_tried_again_while_the_outage_lasts() {
+    for voters in [1, 3] {
+        let mut s = healthy(voters);
+        (0..s.members.len()).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
+        edit(&mut s, more_memory);
+        assert_eq!(restart(&mut s), 0);
+        let pod = s.members[0].pod.clone();
+        refuse(&mut s, 0);
+        assert_eq!(next(&s), None);
+        record(&mut s);
+        assert_eq!((target(&s), next(&s)), (blueprint(), Some(0)));
+
+        (s.members[0].pod, s.members[0].refused, s.members[0].probe) = (pod, None, silent());
+        restart(&mut s);
+        pass(&mut s, 59);
+        assert!(s.rollback().is_some());
+        pass(&mut s, 1);
+        assert!(s.rollback().is_none());
+        record(&mut s);
+        assert_eq!(next(&s), Some(usize::from(voters > 1)), "another member tries first");
+    }
+}
+
+#[test]
+fn a_limit_that_has_brought_the_quorum_back_stays_although_the_last_member_fails_with_it() {
+    let mut s = healthy(3);
+    (1..3).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
+    edit(&mut s, more_memory);
+    step(&mut s);
+    step(&mut s);
+    assert_eq!(restart(&mut s), 0);
+    refuse(&mut s, 0);
+    pass(&mut s, 600);
+    assert_eq!((s.rollback(), target(&s).pod.as_str()), (None, "more memory"));
+}
+
+#[test]
+fn a_refused_size_can_be_corrected_on_full_disks_and_replaces_no_member() {
+    for (size, grows) in [(2 * SIZE, true), (SIZE, false)] {
+        let mut s = healthy(1);
+        stop(&mut s, 0, crash("no space left"));
+        edit(&mut s, |b| b.size = Some(100 * SIZE));
+        s.members[0].member.blueprint = target(&s);
+        s.members[0].cannot_grow = Some("exceeded quota".into());
+        edit(&mut s, |b| b.size = Some(size));
+        assert_eq!((target(&s).size, &s.cluster.recorded.volume_replacement), (Some(size), &None));
+        let member = ClusterMemory::new(NOW, None).member(&observed(&s), &"uid0".into(), NOW).unwrap();
+        let asked = match decide_member(&situation(member.facts)) {
+            MemberDecision::Act(MemberAction::GrowPvc { size, .. }) => Some(size),
+            _ => None,
+        };
+        assert_eq!(asked, grows.then_some(size));
+    }
+}
+
+#[test]
+fn a_member_with_a_full_disk_gets_the_pod_that_its_file_system_waits_for() {
+    let mut s = healthy(3);
+    (0..3).for_each(|n| stop(&mut s, n, crash("no space left")));
+    s.members.iter_mut().for_each(|m| pvc_of(m).resize_pending = Some(NOW));
+    pass(&mut s, 120);
+    for n in 0..3 {
+        assert_eq!(restart(&mut s), n);
+        pod_of(&mut s.members[n]).created = s.now;
+    }
+    assert_eq!(next(&s), None);
+}
