@@ -150,6 +150,7 @@ ignored:
   - "* .metadata.resourceVersion=*"
   - "* .metadata.generation=*"
   - "* .metadata.creationTimestamp=*"
+  - "*.env[CLUSTER_CREATED_AT].value=*"
   - "* .metadata.managedFields*"
   - "*.observedGeneration=*"
   - "*.lastTransitionTime=*"
