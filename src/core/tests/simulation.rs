@@ -240,7 +240,12 @@ const CATCHES: &[(Mutant, u64)] = &[
     (Mutant::AnyVolume, 4702),
     (Mutant::ReadSkipped, 10078),
     (Mutant::ClockOfTheCall, 17854),
-    (Mutant::RestartAnyTime, 3839),
+    (Mutant::RestartAnyTime, 4792),
+    (Mutant::AnyoneAnswers, 882),
+    (Mutant::FlagBesideOthers, 741),
+    (Mutant::SilenceIsDeath, 741),
+    (Mutant::ForceBeatsReady, 652),
+    (Mutant::VolumesGoAtOnce, 741),
     (Mutant::FlagForEver, 2327),
     (Mutant::FrozenJoinList, 3955),
 ];
