@@ -16,6 +16,9 @@ use crate::{
 /// How long a link may stay down after one of its ends has started. DNS caches may not know the new address for 30 s.
 pub(crate) const LINK_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A member that has just started may serve a moment before it has dialled every peer.
+const CONNECTING: Duration = Duration::from_secs(2);
+
 /// The link from one serving voter to another.
 #[derive(Clone, Copy)]
 pub(crate) struct Direction<'a> {
@@ -102,8 +105,14 @@ fn until_confirmed(
 /// The broken links.
 pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
     until_confirmed(s, &s.cluster.recorded.broken_links, |link| {
-        let both_ways = || Direction::between(link.to, link.from).is_some_and(|back| back.is_down());
-        link.is_down() && (s.now.since(link.began) >= LINK_TIMEOUT || both_ways())
+        let lasts = |link: Direction<'_>| link.is_down() && link.age() >= CONNECTING;
+        let both_ways = || lasts(link) && Direction::between(link.to, link.from).is_some_and(lasts);
+        // Its last probe may still say that it serves.
+        let stops = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.deleting);
+        link.is_down()
+            && !stops(link.from)
+            && !stops(link.to)
+            && (s.now.since(link.began) >= LINK_TIMEOUT || both_ways())
     })
 }
 

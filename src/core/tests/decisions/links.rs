@@ -52,7 +52,14 @@ fn one_direction_may_be_down_for_a_minute_after_a_member_has_started() {
         !report(&s).record.broken_links.is_empty()
     };
     assert_eq!([59, 60].map(|seconds| is_broken(&[(1, 2)], seconds)), [false, true]);
-    assert!(is_broken(&[(1, 2), (2, 1)], 1));
+    assert_eq!([1, 2].map(|seconds| is_broken(&[(1, 2), (2, 1)], seconds)), [false, true]);
+}
+
+#[test]
+fn the_links_of_a_member_that_shuts_down_are_not_broken() {
+    let mut s = broken();
+    pod_of(&mut s.members[2]).deleting = true;
+    assert_eq!(report(&s).record.broken_links, []);
 }
 
 #[test]

@@ -98,6 +98,8 @@ fn one_working_member_restarts_at_a_time() {
     permit(&mut s, 1);
     assert_held(&s, "member m1 is being restarted");
     assert_eq!(member_in(&s, 1).restart, RestartMethod::Evict);
+    s.list = ObservedList::Unknown { since: NOW };
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Evict, "the PDB counts without a member list too");
     permit(&mut s, 2);
     assert_eq!(member_in(&s, 2).restart, RestartMethod::Withdraw);
 }

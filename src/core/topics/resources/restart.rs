@@ -37,7 +37,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     if is_out(s, m) && !is_needed() {
         return RestartMethod::Unguarded;
     }
-    let voters = s.list.list().map_or(0, |list| list.voters().count());
+    let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());
     if s.grows_first() && m.probe.serves() && !cures {
         RestartMethod::Later
     } else if pdb::blocks_every_eviction(voters) || !s.cluster.recorded.broken_links.is_empty() {
