@@ -11,7 +11,7 @@ use crate::{
         stalled_for, time_to_load,
     },
     situation::{ClusterSituation, MemberFacts},
-    termination_message::{Cause, cause},
+    termination_message::{Cause, READ_ONLY, cause},
     view::{PodFailure, PodView},
 };
 
@@ -75,6 +75,11 @@ impl Trial {
 /// Whether a Pod was refused by a ResourceQuota. Any other refusal applies to the next Pod of every member.
 pub(crate) fn is_over_quota(refusal: &str) -> bool {
     refusal.contains("exceeded quota")
+}
+
+/// Whether the kernel has made the member's volume read-only, as after an I/O error. No other member shares that.
+pub(crate) fn has_read_only_volume(m: &MemberFacts) -> bool {
+    matches!(m.trouble(), Some(PodFailure::CrashLooping(message)) if message.contains(READ_ONLY))
 }
 
 fn hangs(s: &ClusterSituation, m: &MemberFacts) -> bool {

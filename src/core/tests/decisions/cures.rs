@@ -51,6 +51,8 @@ fn a_larger_quota_stops_at_a_member_that_its_restart_has_left_unable_to_start() 
     stop(&mut s, 1, Some(PodFailure::ImagePull("timeout".into())));
     pass(&mut s, 600);
     assert_eq!(next(&s), None);
+    stop(&mut s, 1, crash("open db: read-only file system"));
+    assert_eq!(next(&s), Some(2), "that fault is its own");
     refuse(&mut s, 1);
     assert_eq!(next(&s), None);
 }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     evidence::{
         canary,
-        trial::{Trial, has_got_worse, is_excused, is_over_quota},
+        trial::{Trial, has_got_worse, has_read_only_volume, is_excused, is_over_quota},
     },
     health::{self, is_on_trial},
     reason::Reason,
@@ -112,6 +112,7 @@ fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
         Trial::Failed(_) if m.refused.as_ref().is_some_and(|why| !is_over_quota(why)) => false,
         Trial::Failed(_) => match s.cluster.recorded.last_good.as_deref() {
             Some(good) => is_excused(s, good, m),
+            None if has_read_only_volume(m) => true,
             None => m.member.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_none()),
         },
     }
