@@ -16,6 +16,8 @@ pub(super) const BYTES: u64 = 24 << 20;
 pub(super) const RECENT: u64 = 1_000;
 /// The sizes of two members may differ by this fraction without any write.
 const DIFFERENCE: u64 = 8;
+/// Milliseconds for which the recent writes show the size of a backlog. A change of member in a rollout is faster.
+const SHORT_ABSENCE: u64 = 30_000;
 /// A revision of unknown size counts with up to this many bytes.
 const LARGE: u64 = 64 << 10;
 
@@ -30,10 +32,13 @@ pub(super) struct Sample {
 /// Whether the writes after the last revision of `recorded` may be too much for a member. An error says why they surely are.
 pub(super) fn is_costly(recorded: &Header, now: Sample) -> Result<bool, String> {
     let revisions = now.at.revision.abs_diff(recorded.last);
+    let is_short =
+        recorded.marks.last().is_some_and(|(at, _)| now.at.time.0.saturating_sub(*at) <= SHORT_ABSENCE);
+    let excused = if is_short { u64::MAX } else { BYTES };
     let before = match recorded.in_use {
         Some((member, before)) if member == now.member => before,
         other => other
-            .map_or(0, |(_, before)| before.saturating_add(before / DIFFERENCE))
+            .map_or(0, |(_, before)| before.saturating_add(excused.min(before / DIFFERENCE)))
             .max(now.in_use.saturating_sub(revisions.saturating_mul(LARGE))),
     };
     let usual = (revisions.saturating_mul(recorded.recent_bytes) / RECENT).min(now.in_use);
@@ -53,9 +58,25 @@ mod tests {
 
     use super::*;
 
+    fn recorded() -> Header {
+        Header {
+            in_use: Some((1, 500 << 20)),
+            recent_bytes: 10 << 20,
+            marks: vec![(0, 0)],
+            ..Header::default()
+        }
+    }
+
+    #[test]
+    fn after_a_long_absence_another_members_size_hides_little() {
+        let at = Point { revision: 900, time: Time(SHORT_ABSENCE + 1) };
+        let follows = |mib: u64| is_costly(&recorded(), Sample { at, member: 2, in_use: mib << 20 }).is_ok();
+        assert!(follows(540) && !follows(560));
+    }
+
     #[test]
     fn growth_or_the_usual_size_of_writes_shows_a_large_backlog() {
-        let recorded = Header { in_use: Some((1, 500 << 20)), recent_bytes: 10 << 20, ..Header::default() };
+        let recorded = recorded();
         let follows = |member, revision, mib: u64| {
             is_costly(&recorded, Sample { at: Point { revision, time: Time(0) }, member, in_use: mib << 20 })
                 .is_ok()
