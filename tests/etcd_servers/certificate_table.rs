@@ -40,12 +40,16 @@ async fn etcdctl(server: &Server, row: &Row) -> Result<(), String> {
         .unwrap();
     let (mut lines, mut log) = (BufReader::new(child.stderr.take().unwrap()).lines(), String::new());
     while let Some(line) = lines.next_line().await.unwrap() {
-        if ["tls: ", "x509: ", "ecdsa: "].iter().any(|package| line.contains(package)) {
+        // In TLS 1.3 a client writes before the server has judged its certificate. That write can fail before the alert is read.
+        if ["tls: ", "x509: ", "ecdsa: ", "broken pipe", "reset by peer"]
+            .iter()
+            .any(|sign| line.contains(sign))
+        {
             return Err(line);
         }
-        log += &line;
+        log = line + "\n" + &log;
     }
-    assert!(child.wait().await.unwrap().success(), "{}: {log}", row.name);
+    assert!(child.wait().await.unwrap().success(), "{}, last line first: {log}", row.name);
     Ok(())
 }
 
