@@ -143,7 +143,7 @@ pub(crate) fn unhealthy_without<'a>(
 ) -> Option<String> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
-    let good = s.cluster.recorded.last_good.as_deref().filter(|_| is_on_trial(s));
+    let good = fallback(s);
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.stays_down());
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
@@ -164,7 +164,12 @@ pub(crate) fn unhealthy_without<'a>(
 }
 
 fn runs_with(m: &MemberFacts, good: &LastGood) -> bool {
-    is_up_to_date(m) && !good.blueprint.differs_reversibly(&m.member.blueprint)
+    is_up_to_date(m) && has_good(m, good)
+}
+
+/// Whether the member's spec has the last good settings.
+pub(crate) fn has_good(m: &MemberFacts, good: &LastGood) -> bool {
+    !good.blueprint.differs_reversibly(&m.member.blueprint)
 }
 
 /// Whether the member's Pod may have other settings than the last good ones.
@@ -178,10 +183,15 @@ pub(crate) fn has_third_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
     has_left_good(s, m) && !(has_target && is_up_to_date(m))
 }
 
+/// What a rollback would restore. None if there is nothing to take back.
+pub(crate) fn fallback(s: &ClusterSituation) -> Option<&LastGood> {
+    let target = s.target()?;
+    s.cluster.recorded.last_good.as_deref().filter(|good| good.blueprint.differs_reversibly(target))
+}
+
 /// Whether the target has settings that can still be taken back.
 pub(crate) fn is_on_trial(s: &ClusterSituation) -> bool {
-    let good = s.cluster.recorded.last_good.as_deref();
-    good.zip(s.target()).is_some_and(|(good, target)| good.blueprint.differs_reversibly(target))
+    fallback(s).is_some()
 }
 
 /// Whether the state of this member's links or of a transfer is in doubt, so that its metrics must be read soon again.

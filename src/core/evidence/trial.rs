@@ -72,6 +72,14 @@ impl Trial {
     }
 }
 
+/// Whether the member has failed with the Pod that it has, even if its spec has changed since. A restart costs it nothing.
+pub(crate) fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    match m.pod.present() {
+        Some(pod) if !pod.deleting && !is_up_to_date(m) => failure(s, m, pod).is_some(),
+        _ => Trial::of(s, m).is_failed(),
+    }
+}
+
 /// Whether a Pod was refused by a ResourceQuota. Any other refusal applies to the next Pod of every member.
 pub(crate) fn is_over_quota(refusal: &str) -> bool {
     refusal.contains("exceeded quota")
@@ -105,7 +113,7 @@ pub(crate) fn has_got_worse(s: &ClusterSituation, good: &LastGood, m: &MemberFac
     cannot_start(m) && !good.not_starting.contains(&m.member.name) && !runs_elsewhere(s, m)
 }
 
-/// Whether the member's failure is put down to the member. Any other failure is rolled back, so no cure waits for either.
+/// Whether the member's failure is put down to the member. Any other failure is rolled back.
 pub(crate) fn is_excused(s: &ClusterSituation, good: &LastGood, m: &MemberFacts) -> bool {
     good.failing.contains(&m.member.name) && !has_got_worse(s, good, m)
 }

@@ -132,7 +132,8 @@ fn rare_schedules_converge() {
         assert_eq!(schedule::run(seed, None).violation, None, "seed {seed}");
     }
     // More memory ends the failures of a defragmentation. A minor is reverted after etcd has migrated the data.
-    for seed in [EDITS.start + 2_535, EDITS.start + 3_535] {
+    // A member runs out of memory after its permit was withdrawn. A member that is to leave is cut off from the leader.
+    for seed in [2_535, 3_535, 4_437, 2_876].map(|n| EDITS.start + n) {
         passes(seed, 1, &[]);
     }
 }

@@ -95,6 +95,19 @@ fn larger_volumes_raise_a_derived_quota_although_that_of_an_absent_member_cannot
 }
 
 #[test]
+fn more_memory_reaches_a_killed_member_whose_first_restart_was_withdrawn() {
+    let mut s = healthy(3);
+    edit(&mut s, more_memory);
+    let first = restart(&mut s);
+    stop(&mut s, first, crash("open db: read-only file system"));
+    let (wants, m) = (target(&s), &mut s.members[0].member);
+    (m.blueprint, m.generation, m.pod_generation) = (wants, m.generation + 1, m.generation + 1);
+    s.cluster.recorded.last_good = None;
+    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    assert_eq!(next(&s), Some(0));
+}
+
+#[test]
 fn a_limit_that_is_refused_costs_no_second_pod_and_is_tried_again_while_the_outage_lasts() {
     for voters in [1, 3] {
         let mut s = healthy(voters);

@@ -1,7 +1,9 @@
 //! Which member may be removed, and in which order.
 
+use std::time::Duration;
+
 use etcd_operator_core::{
-    reason::Reason, record::BrokenLink, situation::*, time::Time,
+    etcd::Probe, reason::Reason, record::BrokenLink, situation::*, time::Time,
     topics::membership::removal_check::departure,
 };
 
@@ -63,6 +65,23 @@ fn a_dead_voter_goes_at_once_if_the_others_hold_a_quorum_and_lives_on_if_not() {
     assert_eq!(may_leave(&s, 2), hold(Reason::AwaitingQuorum));
     let s = cluster(1, vec![leaving(dead(0))]);
     assert_eq!(may_leave(&s, 0), hold(Reason::AwaitingQuorum), "the last voter");
+}
+
+#[test]
+fn a_voter_that_answers_and_has_not_served_for_a_minute_leaves_like_a_dead_one() {
+    let hangs = Probe::Answered { at: NOW, status: status(2), linearizable: false };
+    for probe in [answers(2), hangs] {
+        let stuck = MemberFacts { probe, no_progress_since: Some(NOW), ..dead(2) };
+        let mut s = cluster(3, vec![leaving(voter(0)), voter(1), leaving(stuck), voter(3)]);
+        assert_eq!(may_leave(&s, 2), hold(Reason::AnotherMemberFirst));
+        s.now = NOW + Duration::from_secs(60);
+        assert_eq!(
+            [may_leave(&s, 2), may_leave(&s, 0)],
+            [RemovalCheck::Go, hold(Reason::AnotherMemberFirst)]
+        );
+        (s.members[1].probe, s.members[3].probe) = (answers(1), answers(3));
+        assert_eq!(may_leave(&s, 2), hold(Reason::AwaitingQuorum));
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use etcd_operator_core::{
     cluster::decide,
     member::decide as decide_member,
     reason::Reason,
+    record::BrokenLink,
     situation::*,
     spec::Permit,
     status::report,
@@ -90,6 +91,24 @@ fn data_in_memory_is_given_up_only_if_the_others_have_a_quorum() {
     assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { .. })));
     (s.members[0].probe, s.members[1].probe) = (answers(0), answers(1));
     assert_held(&s, "would lose its data in memory");
+}
+
+#[test]
+fn members_in_memory_are_replaced_one_at_a_time_also_beside_a_broken_link() {
+    let mut s = healthy(3);
+    for m in &mut s.members {
+        (m.member.memory, m.pvc) = (true, Presence::Absent);
+    }
+    s = edited(s);
+    s.cluster.recorded.broken_links = vec![BrokenLink { from: "m1".into(), to: "m2".into() }];
+    s.pdb = PdbState::Present { min_available: 3, right: true };
+    assert!(
+        matches!(decide(&s), ClusterDecision::Act(ClusterAction::DeleteMember { .. })),
+        "{:?}",
+        decide(&s)
+    );
+    s.members[1].member.deleting = Some(NOW);
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
 }
 
 #[test]

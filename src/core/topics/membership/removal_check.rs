@@ -8,6 +8,7 @@ use crate::{
     etcd::{MemberList, quorum},
     ids::MemberName,
     reason::Reason,
+    running::is_stuck,
     situation::{ClusterSituation, MemberFacts, RemovalCheck},
 };
 
@@ -31,8 +32,9 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     }
     // Beside broken links the leader may have no successor until others have been replaced.
     let is_hub = |m: &MemberFacts| s.is_leader(m) && !s.cluster.recorded.broken_links.is_empty();
-    let rank =
-        |m: &MemberFacts| (s.is_voter(m), !m.is_down(), is_hub(m), m.member.deleting, m.member.name.clone());
+    let rank = |m: &MemberFacts| {
+        (s.is_voter(m), !is_dead(s, m), is_hub(m), m.member.deleting, m.member.name.clone())
+    };
     let first = s.members.iter().filter(|m| !m.member.stays() && s.is_listed(m)).min_by_key(|m| rank(m));
     if first.is_some_and(|f| f.member.name != *name) {
         return RemovalCheck::Hold(Reason::AnotherMemberFirst);
@@ -40,7 +42,7 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     if !s.is_voter(facts) {
         return RemovalCheck::Go;
     }
-    if facts.is_down() {
+    if is_dead(s, facts) {
         return dead_voter(s, list, facts);
     }
     let Some(wanted) = s.wanted() else { return RemovalCheck::Hold(Reason::NotKnownYet) };
@@ -54,6 +56,11 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
         true if s.serving() > wanted.max(1) => RemovalCheck::Go,
         true => RemovalCheck::Hold(Reason::ReplacementFirst),
     }
+}
+
+/// Whether the member is down, or answers and comes no closer to serving, as when it is cut off from the leader or its disk hangs.
+fn is_dead(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    m.is_down() || (m.probe.status().is_some() && !m.probe.serves() && is_stuck(s, m))
 }
 
 /// A dead voter leaves only while the other voters have a quorum. Otherwise its Pod is started again, because it may bring

@@ -14,11 +14,10 @@ use super::{
 use crate::{
     evidence::{
         canary,
-        trial::{Trial, has_got_worse, has_read_only_volume, is_excused, is_over_quota},
+        trial::{Trial, has_failed, has_got_worse, has_read_only_volume, is_excused, is_over_quota},
     },
-    health::{self, is_on_trial},
+    health::{self, fallback, is_on_trial},
     reason::Reason,
-    record::LastGood,
     running::{fails, has_settings, is_up_to_date, quorum_is_up, runs_elsewhere, up_with},
     situation::{ClusterSituation, MemberFacts},
 };
@@ -82,8 +81,12 @@ fn data_only_in_memory(s: &ClusterSituation, step: &Step<'_>) -> Option<String> 
         .then(|| "a new Pod would lose its data in memory, which may still be needed".into())
 }
 
+/// A member in memory is restarted by replacing it. A leader that leaves does not count, because it may have no successor until
+/// others have been replaced.
 fn another_restart(s: &ClusterSituation, _: &Step<'_>) -> Option<String> {
-    s.restarting().map(is_restarted)
+    let is_replaced =
+        |m: &&MemberFacts| m.member.memory && !m.member.stays() && s.is_listed(m) && !s.is_leader(m);
+    s.restarting().or_else(|| s.members.iter().find(is_replaced)).map(is_restarted)
 }
 
 fn is_restarted(m: &MemberFacts) -> String {
@@ -108,7 +111,7 @@ fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
     match Trial::of_target(s, m) {
         Trial::Open => false,
         Trial::Away => true,
-        Trial::Failed(_) if way_back(s).is_none() && runs_elsewhere(s, m) => true,
+        Trial::Failed(_) if !is_on_trial(s) && runs_elsewhere(s, m) => true,
         Trial::Failed(_) if m.refused.as_ref().is_some_and(|why| !is_over_quota(why)) => false,
         Trial::Failed(_) => match s.cluster.recorded.last_good.as_deref() {
             Some(good) => is_excused(s, good, m),
@@ -116,11 +119,6 @@ fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
             None => m.member.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_none()),
         },
     }
-}
-
-/// What a rollback would restore. None if there is nothing to take back.
-fn way_back(s: &ClusterSituation) -> Option<&LastGood> {
-    s.cluster.recorded.last_good.as_deref().filter(|_| is_on_trial(s))
 }
 
 /// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
@@ -168,9 +166,9 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let is_awaited = |other: &&MemberFacts| match Trial::of_target(s, other) {
         Trial::Open => can_start(other) && !is_blocked(other),
         Trial::Away => false,
-        Trial::Failed(_) if way_back(s).is_some_and(|good| has_got_worse(s, good, other)) => true,
+        Trial::Failed(_) if fallback(s).is_some_and(|good| has_got_worse(s, good, other)) => true,
         // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
-        Trial::Failed(_) => !Trial::of(s, m).is_failed(),
+        Trial::Failed(_) => !has_failed(s, m),
     };
     if let Some(other) = others(s, step).filter(|other| step.changes_spec() && has_it(other)).find(is_awaited)
     {

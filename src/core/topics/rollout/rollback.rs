@@ -10,7 +10,7 @@ use crate::{
     condition::ReasonMessage,
     etcd::quorum,
     evidence::trial::{Trial, cannot_start, is_excused},
-    health::{self, Direction, directions, is_on_trial},
+    health::{self, Direction, directions, has_good, is_on_trial},
     ids::MemberName,
     reason::Reason,
     record::{LastGood, Rollback},
@@ -33,10 +33,12 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
         })
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
-    let has_good = |m: &MemberFacts| !good.blueprint.differs_reversibly(&m.member.blueprint);
     let is_upgraded =
         |m: &MemberFacts| m.member.recorded.version.is_some_and(|ran| Some(ran) < good.blueprint.version);
-    if s.staying().all(|m| has_good(m) && !is_upgraded(m)) && s.rollback().is_none() && finds_no_leader(s) {
+    if s.staying().all(|m| has_good(m, &good) && !is_upgraded(m))
+        && s.rollback().is_none()
+        && finds_no_leader(s)
+    {
         return None;
     }
     note_faults(s, &mut good);
@@ -101,9 +103,8 @@ fn fails_anyway(s: &ClusterSituation, m: &MemberFacts) -> bool {
 fn note_faults(s: &ClusterSituation, good: &mut LastGood) {
     let listed = |before: &[MemberName], counts: fn(&MemberFacts) -> bool| {
         let fails = |m: &&MemberFacts| {
-            let has_good = !good.blueprint.differs_reversibly(&m.member.blueprint);
             (before.contains(&m.member.name) && !m.probe.serves())
-                || (has_good && counts(m) && fails_anyway(s, m))
+                || (has_good(m, good) && counts(m) && fails_anyway(s, m))
         };
         s.staying().filter(fails).map(|m| m.member.name.clone()).collect()
     };
