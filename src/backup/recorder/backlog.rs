@@ -4,6 +4,8 @@
 //! costs it no memory, so beyond these limits a gap is the lesser harm. etcd does not report the bytes of a backlog. They are
 //! estimated in two ways, because a compaction hides growth, and the size of writes can change.
 
+use std::time::Duration;
+
 use etcd_operator_core::kinds::windows::Point;
 
 use crate::segment::Header;
@@ -16,8 +18,8 @@ pub(super) const BYTES: u64 = 24 << 20;
 pub(super) const RECENT: u64 = 1_000;
 /// The sizes of two members may differ by this fraction without any write.
 const DIFFERENCE: u64 = 8;
-/// Milliseconds for which the recent writes show the size of a backlog. A change of member in a rollout is faster.
-const SHORT_ABSENCE: u64 = 30_000;
+/// For this long, the recent writes show the size of a backlog. An idle recorder stores a segment each minute.
+const BRIEF: Duration = Duration::from_secs(120);
 /// A revision of unknown size counts with up to this many bytes.
 const LARGE: u64 = 64 << 10;
 
@@ -32,11 +34,12 @@ pub(super) struct Sample {
 /// Whether the writes after the last revision of `recorded` may be too much for a member. An error says why they surely are.
 pub(super) fn is_costly(recorded: &Header, now: Sample) -> Result<bool, String> {
     let revisions = now.at.revision.abs_diff(recorded.last);
-    let is_short =
-        recorded.marks.last().is_some_and(|(at, _)| now.at.time.0.saturating_sub(*at) <= SHORT_ABSENCE);
-    let excused = if is_short { u64::MAX } else { BYTES };
+    let is_brief = now.at.time.since(recorded.span().to.time) < BRIEF;
+    let excused = if is_brief { u64::MAX } else { BYTES };
     let before = match recorded.in_use {
         Some((member, before)) if member == now.member => before,
+        // Segments of early releases have no size.
+        None if is_brief => now.in_use,
         other => other
             .map_or(0, |(_, before)| before.saturating_add(excused.min(before / DIFFERENCE)))
             .max(now.in_use.saturating_sub(revisions.saturating_mul(LARGE))),
@@ -69,9 +72,18 @@ mod tests {
 
     #[test]
     fn after_a_long_absence_another_members_size_hides_little() {
-        let at = Point { revision: 900, time: Time(SHORT_ABSENCE + 1) };
+        let at = Point { revision: 900, time: Time(0) + BRIEF };
         let follows = |mib: u64| is_costly(&recorded(), Sample { at, member: 2, in_use: mib << 20 }).is_ok();
         assert!(follows(540) && !follows(560));
+    }
+
+    #[test]
+    fn a_chain_without_sizes_is_continued_after_a_brief_absence() {
+        let follows = |time| {
+            let now = Sample { at: Point { revision: 900, time }, member: 1, in_use: 500 << 20 };
+            is_costly(&Header { in_use: None, recent_bytes: 0, ..recorded() }, now).is_ok()
+        };
+        assert!(follows(Time(10_000)) && !follows(Time(0) + BRIEF));
     }
 
     #[test]

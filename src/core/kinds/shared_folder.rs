@@ -53,11 +53,12 @@ pub fn candidates(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Life
     let Some(last) = all.iter().copied().filter(has_target).max_by_key(|one| one.to) else {
         return Vec::new();
     };
-    // Retention may have deleted the backups that show which cluster began first.
+    // Retention may have deleted the backups that show which cluster began first, and a drill may run in an old EtcdCluster. So a
+    // cluster is younger only if its creation and its first backup both say so.
     let began = |one: &Lifetime| {
         (snapshots(one.cluster).filter_map(|base| base.created).fold(one.from, Time::min), one.from)
     };
-    let is_younger = |other: &Lifetime| began(other) > began(&last);
+    let is_younger = |other: &Lifetime| began(other) > began(&last) && other.from > last.from;
     // A drill that is over must not block an unattended restore for good.
     let came_and_went = |other: &Lifetime| {
         let has_stopped = spans(other.cluster).next().is_some() && last.to.since(other.to) > STOPPED;
@@ -97,7 +98,8 @@ mod tests {
     fn production_does_not_look_like_the_drill_once_its_first_backups_are_deleted() {
         let drill = Base { cluster: Some(ClusterId(2)), created: Some(Time(390_000)), ..base(400) };
         let bases = [drill, Base { created: Some(Time(0)), ..base(520) }];
-        for (to, expected) in [(9_000, &[1, 2][..]), (600, &[1])] {
+        // The second looks like a drill in an older EtcdCluster that has outlived production.
+        for (to, expected) in [(9_000, &[1, 2][..]), (600, &[1, 2]), (500, &[1])] {
             let recorded = [span(520, 1_000), Span { cluster: ClusterId(2), ..span(400, to) }];
             let found = candidates(&bases, &recorded, Target::Latest);
             assert_eq!(Vec::from_iter(found.iter().map(|one| one.cluster.0)), expected);
