@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::refusal::{applies_to_all, is_over_quota};
 use crate::{
     health::has_left_good,
     lost::lost_volume,
@@ -80,9 +81,10 @@ pub(crate) fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
     }
 }
 
-/// Whether a Pod was refused by a ResourceQuota. Any other refusal applies to the next Pod of every member.
-pub(crate) fn is_over_quota(refusal: &str) -> bool {
-    refusal.contains("exceeded quota")
+/// Whether the next Pod of every member would fail as this member's has, although their present Pods run.
+pub(crate) fn fails_for_all(m: &MemberFacts) -> bool {
+    m.refused.as_deref().is_some_and(applies_to_all)
+        || matches!(m.trouble(), Some(PodFailure::CannotStart(_)))
 }
 
 /// Whether the kernel has made the member's volume read-only, as after an I/O error. No other member shares that.

@@ -58,6 +58,46 @@ fn a_larger_quota_stops_at_a_member_that_its_restart_has_left_unable_to_start() 
 }
 
 #[test]
+fn a_larger_quota_waits_if_the_next_pod_would_not_come_back() {
+    let over = |used: u8| format!("exceeded quota: q, requested: pods=1, used: pods={used}, limited: pods=2");
+    for (refusal, goes_on) in [(Some(over(2)), true), (Some(over(3)), false), (None, false)] {
+        let mut s = healthy(3);
+        stop(&mut s, 2, Some(PodFailure::CannotStart("secret \"x\" not found".into())));
+        raise(&mut s, "NOSPACE");
+        edit(&mut s, |b| b.quota = 3 * GIB);
+        assert_eq!(restart(&mut s), 2);
+        if refusal.is_some() {
+            (s.members[2].pod, s.members[2].refused) = (Presence::Absent, refusal.clone());
+        }
+        pass(&mut s, 60);
+        assert_eq!(next(&s), goes_on.then_some(1), "{refusal:?}");
+    }
+}
+
+#[test]
+fn a_size_that_only_one_pvc_got_can_be_lowered_on_full_disks() {
+    let mut s = healthy(3);
+    (0..3).for_each(|n| stop(&mut s, n, crash("no space left")));
+    edit(&mut s, |b| b.size = Some(5 * SIZE));
+    let wants = target(&s);
+    s.members.iter_mut().for_each(|m| m.member.blueprint = wants.clone());
+    create_with(&mut s.members[0], &wants);
+    edit(&mut s, |b| b.size = Some(2 * SIZE));
+    assert_eq!(target(&s).size, Some(2 * SIZE));
+}
+
+#[test]
+fn volumes_grow_one_at_a_time_while_the_operator_reaches_no_member() {
+    let mut s = healthy(3);
+    edit(&mut s, |b| b.size = Some(2 * SIZE));
+    s.members[0].member.blueprint.size = Some(2 * SIZE);
+    for probe in [unknown(), silent()] {
+        s.members.iter_mut().for_each(|m| m.probe = probe.clone());
+        assert_eq!(next(&s), None);
+    }
+}
+
+#[test]
 fn settings_that_recover_by_themselves_stay_the_good_ones() {
     let mut s = healthy(3);
     (1..3).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));

@@ -352,6 +352,14 @@ fn a_healthy_voter_does_not_go_while_another_is_down() {
 }
 
 #[test]
+fn a_voter_without_a_leader_goes_while_another_is_out() {
+    let case = all_well((0..5).map(listed).collect()).probe(3, answers(3)).probe(4, answers(4));
+    assert_eq!(case.judge(&remove(3)), Verdict::Allow(Call::Remove(id(3))));
+    let hangs = Probe::Answered { at: NOW, status: status(3), linearizable: false };
+    assert_eq!(case.probe(3, hangs).reason(&remove(3)), Reason::VoterNotServing);
+}
+
+#[test]
 fn a_voter_that_nobody_could_look_at_counts_as_alive() {
     let five: Vec<_> = (0..5).map(listed).collect();
     let case = all_well(five).probe(4, silent()).probe(3, unknown());

@@ -79,8 +79,8 @@ fn a_voter_that_answers_and_has_not_served_for_a_minute_leaves_like_a_dead_one()
             [may_leave(&s, 2), may_leave(&s, 0)],
             [RemovalCheck::Go, hold(Reason::AnotherMemberFirst)]
         );
-        (s.members[1].probe, s.members[3].probe) = (answers(1), answers(3));
-        assert_eq!(may_leave(&s, 2), hold(Reason::AwaitingQuorum));
+        s.members[3] = leaving(dead(3));
+        assert_eq!(may_leave(&s, 2), hold(Reason::AnotherMemberFirst), "a member that is down goes first");
     }
 }
 

@@ -5,7 +5,7 @@
 //! member leaves at a time, dead members go first, and a healthy voter leaves only when enough other voters remain.
 
 use crate::{
-    etcd::{MemberList, quorum},
+    etcd::{MemberList, MemberStatus, quorum},
     ids::MemberName,
     reason::Reason,
     running::is_stuck,
@@ -33,7 +33,7 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     // Beside broken links the leader may have no successor until others have been replaced.
     let is_hub = |m: &MemberFacts| s.is_leader(m) && !s.cluster.recorded.broken_links.is_empty();
     let rank = |m: &MemberFacts| {
-        (s.is_voter(m), !is_dead(s, m), is_hub(m), m.member.deleting, m.member.name.clone())
+        (s.is_voter(m), !m.is_down(), !is_dead(s, m), is_hub(m), m.member.deleting, m.member.name.clone())
     };
     let first = s.members.iter().filter(|m| !m.member.stays() && s.is_listed(m)).min_by_key(|m| rank(m));
     if first.is_some_and(|f| f.member.name != *name) {
@@ -58,9 +58,11 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     }
 }
 
-/// Whether the member is down, or answers and comes no closer to serving, as when it is cut off from the leader or its disk hangs.
+/// Whether the member is down, or answers and comes no closer to serving, as when it is cut off or its disk hangs. While it knows
+/// the leader it may still vote, so the guard removes it only if all others serve.
 fn is_dead(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    m.is_down() || (m.probe.status().is_some() && !m.probe.serves() && is_stuck(s, m))
+    let is_spare = |status: &MemberStatus| status.leader.is_none() || s.serving() + 1 == s.voters().count();
+    m.is_down() || (!m.probe.serves() && is_stuck(s, m) && m.probe.status().is_some_and(is_spare))
 }
 
 /// A dead voter leaves only while the other voters have a quorum. Otherwise its Pod is started again, because it may bring

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     evidence::{
         canary,
-        trial::{Trial, has_failed, has_got_worse, has_read_only_volume, is_excused, is_over_quota},
+        trial::{Trial, fails_for_all, has_failed, has_got_worse, has_read_only_volume, is_excused},
     },
     health::{self, fallback, is_on_trial},
     reason::Reason,
@@ -112,7 +112,7 @@ fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
         Trial::Open => false,
         Trial::Away => true,
         Trial::Failed(_) if !is_on_trial(s) && runs_elsewhere(s, m) => true,
-        Trial::Failed(_) if m.refused.as_ref().is_some_and(|why| !is_over_quota(why)) => false,
+        Trial::Failed(_) if fails_for_all(m) => false,
         Trial::Failed(_) => match s.cluster.recorded.last_good.as_deref() {
             Some(good) => is_excused(s, good, m),
             None if has_read_only_volume(m) => true,

@@ -63,6 +63,12 @@ fn before(s: &ClusterSituation) -> Option<&Blueprint> {
     s.target().or_else(|| old_volumes(s, &s.cluster.blueprint))
 }
 
+/// Whether the edit expands a voter's volume, which shows that the data fits. That expansion may end an outage.
+fn grows_a_voter(s: &ClusterSituation, had: &Blueprint, wanted: &Blueprint) -> bool {
+    let sizes = s.voters().filter_map(|m| m.pvc.present()?.requested);
+    had.class == wanted.class && sizes.map(Some).any(|size| size < wanted.size)
+}
+
 /// Gives `next` its size and StorageClass. Returns why they differ from the spec. An edit that replaces no voter needs no answer
 /// from etcd.
 pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<ReasonMessage> {
@@ -74,7 +80,7 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
             let still_fits = begins && (under_way(s).is_none() || does_not_fit(s, had).is_none());
             (if still_fits { had } else { old }, (Reason::StorageChangeRefused, message))
         }
-        None if begins && ready(s).is_none_or(|serving| serving == 0) => {
+        None if begins && !grows_a_voter(s, had, &wanted) && ready(s).is_none_or(|serving| serving == 0) => {
             let message = "the change of storage waits until a voter serves, because the size of the data must be checked first";
             (had, (Reason::StorageChanged, message.into()))
         }
