@@ -41,11 +41,10 @@ pub(crate) async fn names(folder: &dyn Folder) -> Result<Vec<String>, Failure> {
     let listed = folder.list(FOLDER).await?;
     let mut names: Vec<String> =
         listed.iter().filter_map(|found| found.path.strip_suffix('/')).map(str::to_owned).collect();
+    // Users make copies, such as `Copy of <chain>` and `<chain>.bak`.
+    names.retain(|name| start(name).is_some());
     names.sort_unstable();
-    // A copy that someone has made, such as `<chain>.bak`.
-    names.dedup_by(|name, chain| {
-        name.starts_with(&*chain) && start(chain).is_some() && !timeline(chain).is_empty()
-    });
+    names.dedup_by(|name, chain| name.starts_with(&*chain) && !timeline(chain).is_empty());
     Ok(names)
 }
 

@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 /// The database of `tests/fixtures/backups-v1`, at revision 2.
 const BASE: &[u8] = include_bytes!("seeds/snapshot/sample");
+const CHAIN: &str = "20261226T204427.533Z-t";
 const PAGE: usize = 4_096;
 /// In an input, this byte stands for the zeros up to the end of a page.
 const PADDING: u8 = 0xfe;
@@ -86,7 +87,7 @@ fn read(
     let checksum = format!("sha256:{:x}", Sha256::digest(snapshot));
     write("db.db", snapshot);
     write("catalog/db.db.json", &with(entry, json!({"sizeBytes": snapshot.len(), "checksum": checksum})));
-    segments.iter().enumerate().for_each(|(n, segment)| write(&format!("segments/c-t/{n:012}"), segment));
+    segments.iter().enumerate().for_each(|(n, segment)| write(&format!("segments/{CHAIN}/{n:012}"), segment));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(export_all(folder.path(), targets))
 }

@@ -128,7 +128,7 @@ async fn a_restore_outlasts_throttling_and_ignores_foreign_objects() {
     let folder = store.store.file("prod");
     shell(
         &folder,
-        "touch $'Icon\\r' segments/.DS_Store; cd segments/*/; mkdir ../other; touch 20261230 000000000009.bak ../other/7; cp -r . $PWD.bak",
+        "touch $'Icon\\r' segments/.DS_Store; cd segments/*/; mkdir ../other; touch 20261230 000000000009.bak ../other/7; cp -r . $PWD.bak; cp -r . \"../Copy of ${PWD##*/}\"",
     );
     fs::write(folder.join("Thumbs.db"), b"\xd0\xcf\x11\xe0").unwrap();
     let since = Arc::new(Mutex::new(None));
