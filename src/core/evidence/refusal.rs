@@ -1,4 +1,7 @@
-//! What the API server's refusal of one member's Pod says about the next Pod of the others.
+//! What the refusal of one member's Pod or container says about the next Pod of the others.
+
+/// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
+const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
 
 const SUFFIXES: [(&str, f64); 9] = [
     ("m", 1e-3),
@@ -22,6 +25,11 @@ pub(crate) fn applies_to_all(refusal: &str) -> bool {
     let mut pairs = amounts(refusal, " used: ").zip(amounts(refusal, " limited: "));
     !is_over_quota(refusal)
         || pairs.any(|(used, limit)| used.zip(limit).is_some_and(|(used, limit)| used > limit))
+}
+
+/// Whether every kubelet would refuse to create the container.
+pub(crate) fn is_config_error(message: &str) -> bool {
+    CONFIG_ERRORS.iter().any(|error| message.contains(error))
 }
 
 /// The quantities of a list such as `pods=2,requests.cpu=1500m`. Each list of one message names the same resources, in order.

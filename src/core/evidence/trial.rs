@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::refusal::{applies_to_all, is_over_quota};
+use super::refusal::{applies_to_all, is_config_error, is_over_quota};
 use crate::{
     health::has_left_good,
     lost::lost_volume,
@@ -84,7 +84,7 @@ pub(crate) fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// Whether the next Pod of every member would fail as this member's has, although their present Pods run.
 pub(crate) fn fails_for_all(m: &MemberFacts) -> bool {
     m.refused.as_deref().is_some_and(applies_to_all)
-        || matches!(m.trouble(), Some(PodFailure::CannotStart(_)))
+        || matches!(m.trouble(), Some(PodFailure::CannotStart(message)) if is_config_error(message))
 }
 
 /// Whether the kernel has made the member's volume read-only, as after an I/O error. No other member shares that.

@@ -443,7 +443,7 @@ pub struct PvcView {
     /// Its StorageClass.
     pub class: Option<String>,
     /// Since when the PVC has the condition `FileSystemResizePending`: the volume has grown, and a node still has to grow
-    /// the file system.
+    /// the file system. None if that has failed.
     pub resize_pending: Option<Time>,
 }
 

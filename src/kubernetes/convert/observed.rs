@@ -305,7 +305,9 @@ pub fn pvc(object: &PersistentVolumeClaim, owner: &EtcdMember) -> PvcView {
     let requested = object.spec.as_ref().and_then(|s| s.resources.as_ref()?.requests.as_ref());
     let status = object.status.as_ref();
     let conditions = status.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let pending = conditions.iter().find(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
+    let condition = |kind: &str| conditions.iter().find(|c| c.type_ == kind && c.status == "True");
+    // The kubelet leaves the resize pending after it has failed.
+    let pending = condition("FileSystemResizePending").filter(|_| condition("NodeResizeError").is_none());
     let resize_pending = pending.map(|c| c.last_transition_time.as_ref().map(from_api).unwrap_or_default());
     let record = VolumeRecord::of(&object.metadata);
     PvcView {

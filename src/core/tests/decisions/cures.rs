@@ -27,7 +27,9 @@ fn more_memory(b: &mut Blueprint) {
 
 #[test]
 fn a_larger_quota_does_not_wait_for_a_member_that_could_not_start_before() {
-    for trouble in [crash("read-only file system"), Some(PodFailure::ImagePull("timeout".into()))] {
+    let of_its_node =
+        [PodFailure::ImagePull("timeout".into()), PodFailure::CannotStart("no space left".into())];
+    for trouble in of_its_node.map(Some).into_iter().chain([crash("read-only file system")]) {
         for also in [(|_| {}) as fn(&mut Blueprint), more_memory] {
             let mut s = healthy(3);
             stop(&mut s, 2, trouble.clone());

@@ -419,6 +419,13 @@ fn a_claim_is_ours_by_uid_and_may_be_on_its_way_out() {
     let labels = etcd_operator_api::labels::for_member("db", "db-x7k2p");
     assert!(!view.labels_correct);
     assert!(claim(json!({"metadata": {"labels": labels}})).labels_correct);
+    let is_pending = |kinds: &[&str]| {
+        let conditions: Vec<Value> =
+            kinds.iter().map(|kind| json!({"type": kind, "status": "True"})).collect();
+        claim(json!({"status": {"conditions": conditions}})).resize_pending.is_some()
+    };
+    assert!(is_pending(&["FileSystemResizePending"]));
+    assert!(!is_pending(&["FileSystemResizePending", "NodeResizeError"]));
 }
 
 // The IDs that real etcd 3.6.16 servers reported for these peer URLs and tokens.
