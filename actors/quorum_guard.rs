@@ -371,6 +371,7 @@ impl GuardState {
         if let Call::MoveLeader { to, .. } = &call
             && let Some(transferee) = by_id.get(to)
         {
+            self.memory.transfers_for(change, self.now());
             self.record_transfer(&transferee.member, result.as_ref().err());
         }
         match result {

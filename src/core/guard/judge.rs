@@ -140,6 +140,9 @@ pub struct Evidence<'a> {
     pub ambiguous_call: Option<&'a AmbiguousCall>,
     /// The earliest time for a leadership transfer. A transferee that cannot win the election still deposes the leader.
     pub transfer_not_before: Time,
+    /// Whether leadership has just been transferred for a change of another member. That change goes first, or the two would
+    /// pass leadership back and forth.
+    pub yields: bool,
 }
 
 /// The minimum time between the two probes of a learner. A process that is about to crash may still answer once, and etcd
@@ -499,6 +502,7 @@ fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
         .max_by_key(|m| (e.probe(m.id).and_then(Probe::status).map(|s| s.applied_index), m.id));
     match transferee {
         Some(_) if e.now < e.transfer_not_before => wait(Reason::LeaderTransferFailed),
+        Some(_) if e.yields => wait(Reason::InProgress),
         Some(transferee) => Some(Verdict::Allow(Call::MoveLeader { from: member.id, to: transferee.id })),
         None if needed > 0 => wait(Reason::PeerUnreachable),
         None => wait(Reason::AwaitingQuorum),

@@ -6,7 +6,7 @@ use super::judge::{AmbiguousCall, Change, Evidence};
 use crate::{
     backoff::Backoff,
     etcd::{MemberList, Probe},
-    ids::{MemberId, MemberName, Uid},
+    ids::{MemberId, MemberName, PeerUrl, Uid},
     observed::{ObservedCluster, ObservedMember},
     running::{is_idle, weighed},
     time::{Time, timeouts},
@@ -21,6 +21,9 @@ const RESTART: Duration = Duration::from_secs(timeouts::API_CALL.as_secs() + 3);
 /// How long a grant is valid: the restart must begin within this time.
 pub const GRANT_TTL: Duration = Duration::from_secs(2);
 
+/// How long a change has to use the leadership transfer that was made for it. Its requester asks again at once.
+const TURN: Duration = Duration::from_secs(5);
+
 /// The state of one guard. It is lost when the guard restarts.
 #[derive(Debug, Clone)]
 pub struct GuardMemory {
@@ -30,6 +33,8 @@ pub struct GuardMemory {
     pub granted: Option<Grant>,
     transfers: Backoff,
     transfer_not_before: Time,
+    /// The member from which leadership was transferred last, and when.
+    transferred: Option<(PeerUrl, Time)>,
     began: Time,
 }
 
@@ -60,7 +65,14 @@ impl GuardMemory {
     pub fn new(now: Time, fresh: bool) -> Self {
         let ambiguous_call = (!fresh).then(|| AmbiguousCall::of_previous_process(now));
         let transfers = Backoff::new(Duration::from_secs(1), Duration::from_secs(120));
-        Self { ambiguous_call, granted: None, transfers, transfer_not_before: Time(0), began: now }
+        Self {
+            ambiguous_call,
+            granted: None,
+            transfers,
+            transfer_not_before: Time(0),
+            transferred: None,
+            began: now,
+        }
     }
 
     /// Whether a restart that a previous operator process granted may still delete a Pod. Nothing is judged meanwhile.
@@ -89,7 +101,16 @@ impl GuardMemory {
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),
             transfer_not_before: self.transfer_not_before,
+            yields: self
+                .transferred
+                .as_ref()
+                .is_some_and(|(from, at)| !from.meets(change.peer_url()) && etcd.began < *at + TURN),
         }
+    }
+
+    /// Records that leadership is transferred for this change.
+    pub fn transfers_for(&mut self, change: &Change, now: Time) {
+        self.transferred = Some((change.peer_url().clone(), now));
     }
 
     /// Records a leadership transfer that etcd did not confirm, which delays the next.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
-    guard::{AmbiguousCall, Call, Change, DefragThreshold, Evidence, GuardMemory, Verdict, judge},
+    guard::{
+        AmbiguousCall, Call, Change, DefragThreshold, Evidence, GuardMemory, Observation, Verdict, judge,
+    },
     ids::{ClusterId, MemberId},
     reason::Reason,
     time::Time,
@@ -72,6 +74,7 @@ impl Case {
             change,
             &Evidence {
                 transfer_not_before: Time(0),
+                yields: false,
                 raises_quota: self.raises_quota,
                 broken_links: self.broken_links.clone(),
                 now: NOW,
@@ -541,4 +544,22 @@ fn leadership_moves_only_to_a_voter_that_reaches_a_quorum_without_the_leader() {
     assert_eq!(with(3, &[(1, 2), (2, 1)]).reason(&restart_of(0)), Reason::PeerUnreachable);
     assert_eq!(with(3, &[(1, 2)]).judge(&restart_of(0)), to(2), "one direction carries both");
     assert_eq!(with(5, &[(4, 1), (1, 4), (4, 2), (2, 4)]).judge(&restart_of(0)), to(3));
+}
+
+#[test]
+fn two_changes_do_not_pass_leadership_back_and_forth() {
+    let (case, cached) = (all_well(three()), observed(&cluster(3, (0..3).map(voter).collect())));
+    let verdict = |memory: &GuardMemory, change: &Change, began: Time| {
+        let etcd = Observation { began, list: &case.list, probes: &case.probes, second_probe: None };
+        judge(change, &memory.evidence(change, &etcd, &cached))
+    };
+    let (mut memory, of_former) =
+        (GuardMemory::new(NOW, true), Change::Restart { peer_url: url(1), pod_uid: "pod1".into() });
+    memory.transfers_for(&of_former, NOW);
+    assert!(matches!(verdict(&memory, &remove(0), NOW), Verdict::Wait { reason: Reason::InProgress, .. }));
+    assert_eq!(verdict(&memory, &of_former, NOW), Verdict::Allow(Call::Restart(id(1))));
+    assert!(matches!(
+        verdict(&memory, &remove(0), Time(NOW.0 + 5_000)),
+        Verdict::Allow(Call::MoveLeader { .. })
+    ));
 }

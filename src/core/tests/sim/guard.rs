@@ -159,6 +159,9 @@ impl Operator {
             let done = matches!(reply, Reply::Done(_));
             // Once leadership has moved the change itself is judged anew.
             let moves = matches!(call, Call::MoveLeader { .. });
+            if moves {
+                guard.memory.transfers_for(&change, w.now);
+            }
             self.call_ended(w, guard, Some(asker).filter(|_| !reconcile.stray && !moves), &change, reply);
             return done;
         }
