@@ -27,6 +27,7 @@ const SKIPPED: &[&str] = &[
     // Patterns for the messages of other programs.
     "src/core/evidence/termination_message.rs",
     "src/core/evidence/lost_node.rs",
+    "src/core/evidence/refusal.rs",
     // Metrics are in `docs/metrics.md`.
     "actors/metrics/table.rs",
 ];

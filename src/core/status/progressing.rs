@@ -118,7 +118,9 @@ fn held_until_probed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn held(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let messages: Vec<&str> = case.held.iter().map(|(_, message)| message.as_str()).collect();
     let (reason, _) = case.held.iter().min_by_key(|(reason, _)| !reason.is_warning())?;
-    Some((*reason, messages.join(". ")))
+    // The other parts of the spec go ahead, and one of them may be the cure of an outage.
+    let also = plan::held(case.s).filter(|_| !case.s.takes_writes()).map(|held| format!(". Also, {held}"));
+    Some((*reason, messages.join(". ") + &also.unwrap_or_default()))
 }
 
 /// Whether the recorded target already matches the spec.

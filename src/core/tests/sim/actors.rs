@@ -532,7 +532,7 @@ impl Operator {
                 let blueprint = o.view.blueprint.clone();
                 let refusal = (w.flaw(&blueprint) == Some(Flaw::NotAdmitted)
                     || w.is_broken(m, Breakdown::NotAdmitted))
-                .then_some("exceeded quota");
+                .then_some("exceeded quota: q, requested: pods=1, used: pods=2, limited: pods=2");
                 self.memory.member_refused(&o.view.uid, refusal);
                 if refusal.is_some() {
                     return None;
