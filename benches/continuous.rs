@@ -1,8 +1,8 @@
 //! What a continuous backup risks and costs, and how fast it is restored. One etcd without fsync, the agent and an object
 //! store run as processes of this machine.
 //!
-//! Part of `make bench-data`. `SCALE=10` makes the snapshot and the number of revisions ten times as large, and leaves out
-//! the comparisons.
+//! Part of `make bench-data`. `SCALE=10` makes the snapshot and the number of revisions ten times as large. Any `SCALE`, also
+//! 1, leaves out the comparisons.
 
 mod support;
 
@@ -127,8 +127,9 @@ async fn catch_up(megabytes: usize, table: &mut Table) -> Result<()> {
 
 async fn bench() -> Result<Table> {
     let (mut table, scale) = (Table::default(), u64::from(number("SCALE", 1).max(1)));
+    let compares = std::env::var_os("SCALE").is_none();
     let (keys, revisions) = (KEYS * scale, REVISIONS * scale);
-    for megabytes in [22, 400].into_iter().filter(|_| scale == 1) {
+    for megabytes in [22, 400].into_iter().filter(|_| compares) {
         catch_up(megabytes, &mut table).await?;
     }
     let rig = Rig::open().await?;
@@ -165,7 +166,7 @@ async fn bench() -> Result<Table> {
     ));
     recorder.kill().await.context("ending the recorder")?;
 
-    if scale == 1 {
+    if compares {
         say("comparing throughput …");
         throughput(&rig, &mut client, &etcd, &mut table).await?;
     }
@@ -178,7 +179,7 @@ async fn bench() -> Result<Table> {
     let applied = since.elapsed();
     let restore = format!("a restore of {} MB and {revisions} revisions", size / 1_000_000);
     table.note(format!("the restore's peak: {peak:.0} MB for {keys} keys"));
-    if scale > 1 {
+    if !compares {
         table.note(format!("{restore}: {applied:.1?}"));
         return Ok(table);
     }
