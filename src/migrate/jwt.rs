@@ -7,8 +7,12 @@ use k8s_openapi::api::core::v1::{Container, LocalObjectReference, PodSpec};
 
 /// None for simple tokens. The error is a refusal.
 pub(crate) fn translate(flag: &str, pod: &PodSpec, container: &Container) -> Result<Option<Jwt>, String> {
-    if flag.split(',').next() != Some("jwt") {
-        return Ok(None);
+    match flag.split(',').next() {
+        Some("" | "simple") => return Ok(None),
+        Some("jwt") if !flag.contains("$(") => {}
+        _ => {
+            return Err("the value of --auth-token is not in the Pod template. Write it out first".to_owned());
+        }
     }
     let setting = |name: &str| flag.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
     let name = setting("priv-key").and_then(|file| secret_of(Path::new(file), pod, container)).ok_or(format!(

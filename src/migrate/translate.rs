@@ -102,7 +102,7 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
     let mut options = options(&mut flags, &mut refusals);
     match jwt::translate(&token, template, container) {
         Ok(jwt) => options.jwt = jwt,
-        Err(why) if security.enable_auth => refusals.push(why),
+        Err(why) if security.enable_auth && observed.legacy.standalone => refusals.push(why),
         Err(why) => warnings.push(format!("new Pods will have simple tokens, because {why}")),
     }
     spec.options = (options != EtcdOptions::default()).then_some(options);

@@ -339,6 +339,18 @@ fn certificates_that_restarted_members_could_not_work_with_are_refused() {
 }
 
 #[test]
+fn a_jwt_key_that_cannot_be_carried_over_is_a_warning() {
+    let mut all = objects();
+    of(&mut all, "LegacyCluster", "db")["spec"]["security"] = json!({"enableAuth": true});
+    let args =
+        of(&mut all, "StatefulSet", "db")["spec"]["template"]["spec"]["containers"][0]["args"].as_array_mut();
+    args.unwrap().push(json!("--auth-token=jwt,priv-key=/key,sign-method=RS256"));
+    let plan = planned(&all);
+    assert!(!plan.refusals.concat().contains("--auth-token"), "{:?}", plan.refusals);
+    assert!(plan.warnings.concat().contains("simple tokens"), "{:?}", plan.warnings);
+}
+
+#[test]
 fn root_gets_a_password_before_anything_else_and_no_plan_shows_one() {
     let mut all = objects();
     of(&mut all, "LegacyCluster", "db")["spec"]["security"] =

@@ -279,3 +279,19 @@ async fn a_password_without_tls_is_migrated_only_on_request() {
         assert_eq!(refused.to_lowercase().contains("tls"), !allow_plaintext_auth, "{refused}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn tokens_that_new_pods_would_not_accept_are_refused() {
+    let overrides = Overrides { auth_secret: Some("root".to_owned()), ..Overrides::default() };
+    for (mut variable, is_refused) in [
+        (json!({"value": "simple"}), false),
+        (json!({"value": "jwt,priv-key=/key,sign-method=RS256"}), true),
+        (json!({"valueFrom": {"configMapKeyRef": {"name": "c", "key": "token"}}}), true),
+    ] {
+        let mut all = BITNAMI.objects();
+        variable["name"] = json!("ETCD_AUTH_TOKEN");
+        container(&mut all)["env"].as_array_mut().unwrap().push(variable);
+        let refused = BITNAMI.plan(&server(&all), &overrides).await.refusals.concat();
+        assert_eq!(refused.contains("--auth-token"), is_refused, "{refused}");
+    }
+}
