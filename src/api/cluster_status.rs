@@ -190,7 +190,7 @@ pub struct RollbackStatus {
     /// How it failed.
     pub message: String,
 
-    /// Whether the spec came in an outage, and etcd did not get to run with it. It is tried again if members keep crashing.
+    /// Whether the spec has Pod settings that etcd did not get to run with. It is tried again if members keep crashing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_cure: bool,
 }

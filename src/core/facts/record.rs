@@ -112,7 +112,7 @@ pub struct Rollback {
     pub member: MemberName,
     /// How it failed.
     pub why: String,
-    /// Whether the spec came in an outage, and etcd did not get to run with it.
+    /// Whether the spec has Pod settings that etcd did not get to run with.
     pub may_cure: bool,
 }
 

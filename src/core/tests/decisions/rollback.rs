@@ -514,18 +514,12 @@ fn a_spec_is_tried_again_if_members_keep_crashing_without_it_and_not_in_another_
         s
     };
     let mut not_started = tried(bad, no_image());
-    let mut in_good_health = not_started.clone();
-    stop(&mut not_started, 0, Some(PodFailure::OutOfMemory));
-    for s in [&mut not_started, &mut in_good_health] {
-        pass(s, 60);
-        serve(s, 0);
-        assert_eq!(settle(s), 1);
-    }
+    pass(&mut not_started, 60);
+    assert_eq!(settle(&mut not_started), 1);
     let stands = |down: &[usize], trouble, restarts| {
         outage(not_started.clone(), down, trouble, restarts).rollback().is_some()
     };
     let killed = || Some(PodFailure::OutOfMemory);
-    assert!(outage(in_good_health, &[0, 2], killed(), 2).rollback().is_some(), "it was not meant as a cure");
     assert!(outage(rolled_back(), &[0, 2], killed(), 2).rollback().is_some(), "it has even less memory");
 
     let mut again = outage(not_started.clone(), &[0, 2], killed(), 2);
@@ -540,4 +534,24 @@ fn a_spec_is_tried_again_if_members_keep_crashing_without_it_and_not_in_another_
         stands(&[0, 2], None, 9) && stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into())), 0)
     );
     assert!(stands(&[0, 2], Some(PodFailure::CrashLooping("walpb: crc mismatch".into())), 9));
+}
+
+#[test]
+fn a_short_burst_of_crashes_does_not_bring_a_failed_spec_back() {
+    for voters in 1..=3 {
+        let mut s = healthy(voters);
+        edit(&mut s, bad);
+        let n = restart(&mut s);
+        stop(&mut s, n, Some(PodFailure::ImagePull("typo".into())));
+        pass(&mut s, 60);
+        assert_eq!(settle(&mut s), 1);
+        for n in 0..s.members.len() {
+            stop(&mut s, n, Some(PodFailure::OutOfMemory));
+            pod_of(&mut s.members[n]).restarts = 9;
+        }
+        pass(&mut s, 119);
+        assert!(s.rollback().is_some() && next(&s).is_none(), "{voters}");
+        pass(&mut s, 1);
+        assert!(s.rollback().is_none(), "{voters}");
+    }
 }

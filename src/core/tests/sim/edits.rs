@@ -21,7 +21,7 @@ use super::{
     kube::{CRASHES, ClusterObj, M, Server, name_of},
     load::{
         Breakdown, Flaw, LARGEST_VOLUME, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED,
-        NOTICED, REFUSES_PEERS, USUAL_MEMORY,
+        NOTICED, REFUSES_PEERS, USUAL_MEMORY, backoff,
     },
     schedule::round,
     world::World,
@@ -274,7 +274,17 @@ impl World {
         });
         let dropped = self.load.as_ref().and_then(|load| load.links.dropped);
         let is_cut = dropped.is_some_and(|(one, other, _)| [one, other].map(name_of).contains(&ended.member));
-        if is_calm && !is_away && !is_cut && self.server.cluster.as_deref().and_then(rollback).is_none() {
+        // The kubelet would have all members back before another attempt has failed.
+        let is_brief = self.server.members.iter().all(|o| {
+            let pod =
+                self.server.pod(o.m).filter(|p| !p.view.deleting && !p.node_lost && o.view.permit.is_none());
+            pod.is_some_and(|p| p.killed.is_some() && backoff(p.view.restarts).as_secs() < 40)
+        });
+        if (is_calm || is_brief)
+            && !is_away
+            && !is_cut
+            && self.server.cluster.as_deref().and_then(rollback).is_none()
+        {
             self.violated(|| format!("harm: the spec that {} failed with is tried again", ended.member));
         }
     }

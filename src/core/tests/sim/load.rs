@@ -62,8 +62,11 @@ pub(crate) const USUAL_MEMORY: u64 = 2;
 const UNTIL_KILLED: Duration = Duration::from_secs(6);
 /// Longer than a dry run and the restart that follows it.
 pub(crate) const NOTICED: Duration = Duration::from_secs(21);
-/// The kubelet's backoff.
-const UNTIL_RESTARTED: Duration = Duration::from_secs(10);
+
+/// The kubelet's backoff after this many crashes.
+pub(crate) fn backoff(crashes: u32) -> Duration {
+    Duration::from_secs((5 << crashes.clamp(1, 6)).min(300))
+}
 
 pub(crate) struct Load {
     /// The memory that etcd needs for its clients.
@@ -114,7 +117,12 @@ impl World {
             Some(Flaw::NoNode) => PodFailure::Unschedulable("Insufficient cpu".into()),
             Some(Flaw::NoSandbox) => return Some(false),
             Some(Flaw::NoImage) if pod.view.ip.is_some() => PodFailure::ImagePull("no such image".into()),
-            _ => return pod.killed.filter(|at| self.now.since(*at) < UNTIL_RESTARTED).map(|_| false),
+            _ => {
+                return pod
+                    .killed
+                    .filter(|at| self.now.since(*at) < backoff(pod.view.restarts))
+                    .map(|_| false);
+            }
         };
         let news = pod.view.trouble.as_ref() != Some(&trouble);
         if news {

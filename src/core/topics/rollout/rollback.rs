@@ -4,6 +4,8 @@
 //! new ones first, the recorded settings are the target again, until the user edits the spec. Sizes, labels and the quota are
 //! not taken back: no member fails because of them, and the data may need them by now.
 
+use std::time::Duration;
+
 use super::{drift, plan, upgrade};
 use crate::{
     action::{ClusterDecision, Wait},
@@ -15,12 +17,15 @@ use crate::{
     lost::lost_volume,
     reason::Reason,
     record::{LastGood, Rollback},
-    running::{STUCK, is_stuck, is_up, is_up_to_date},
+    running::{STUCK, is_stuck, is_up, is_up_to_date, stalled_for},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     version::EtcdVersion,
     view::PodFailure,
 };
+
+/// The kubelet doubles its backoff with each crash. After this long, the backoff is longer than a failed attempt with the spec.
+const BACKED_OFF: Duration = STUCK.saturating_mul(2);
 
 /// What the next status records beside the target `next` and the mode `drift`.
 pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<Box<LastGood>> {
@@ -157,7 +162,7 @@ fn is_futile(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool
         if has_good(m, good) { m.member.permit.is_none() || has_tried } else { is_up(m) }
     };
     rollback.may_cure
-        && s.voters().any(keeps_crashing)
+        && s.voters().any(|m| keeps_crashing(m) && stalled_for(s, m) >= BACKED_OFF)
         && !s.has_quorum()
         && !s.is_quorum(|m| !is_out(m))
         && s.member(&rollback.member).is_none_or(is_back)
@@ -179,9 +184,8 @@ fn failure(s: &ClusterSituation, good: &LastGood) -> Option<Rollback> {
         Trial::Away => None,
     })?;
     let (generation, restart) = (s.cluster.generation, s.cluster.restart.clone());
-    let is_outage = good.lost_quorum || !good.failing.is_empty() || !s.takes_writes();
     // In another attempt, any other kind of failure would be put down to the member, and stay.
-    let may_cure = is_outage && target.pod != good.blueprint.pod && cannot_start(m);
+    let may_cure = target.pod != good.blueprint.pod && cannot_start(m);
     Some(Rollback { generation, restart, member: m.member.name.clone(), why, may_cure })
 }
 
