@@ -1,7 +1,7 @@
 //! Replaces a Pod whose liveness probe would kill a long defragmentation. Only the Pods of earlier releases have such a probe.
 
 use crate::{
-    running::COPY_RATE,
+    running::{COPY_RATE, predates_spec},
     situation::{ClusterSituation, MemberFacts},
 };
 
@@ -10,7 +10,9 @@ const PROBE_SECONDS: u64 = 120;
 
 /// Whether the member is to be restarted before it is defragmented.
 pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let may_restart = s.cluster.rolls && !m.member.memory && !m.defragmenting;
+    // With OnDelete, only the user brings a new spec to a Pod.
+    let updates = m.pod.present().is_some_and(|pod| predates_spec(m, pod));
+    let may_restart = (s.cluster.rolls || !updates) && !m.member.memory && !m.defragmenting;
     may_restart
         && s.to_defragment.contains(&m.member.name)
         && m.pod.present().is_some_and(|pod| pod.probe_reads_database)
