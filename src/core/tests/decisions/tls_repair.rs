@@ -16,6 +16,7 @@ use etcd_operator_core::{
 
 use crate::{
     fixtures::*,
+    steps,
     tls_both_ports::secured,
     tls_rotation::{DAY, by, renewed},
 };
@@ -247,5 +248,20 @@ fn the_expiry_of_a_separate_client_ca_is_announced_and_reported() {
         s.now = Time(40 * DAY);
         assert_eq!(report(&s).available.reason, Reason::CertificateExpired);
         assert!(!report(&s).spec_warnings.unwrap().message.contains("does not verify"));
+    }
+}
+
+#[test]
+fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
+    let mut s = secured(by("n", "n"));
+    s.cluster.tls.peer.as_mut().unwrap().copies.values_mut().for_each(|copy| *copy = None);
+    for (n, is_written, restarts) in [(1, false, vec![]), (2, true, vec!["m0"])] {
+        steps::stop(&mut s, n, None);
+        let pod = steps::pod_of(&mut s.members[n]);
+        (pod.ip, pod.started) = (None, false);
+        steps::pass(&mut s, 60);
+        settle(&mut s);
+        assert_eq!(s.cluster.tls.peer.as_ref().unwrap().copies["a"].is_some(), is_written);
+        assert_eq!(restarting(&s), restarts);
     }
 }

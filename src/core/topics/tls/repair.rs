@@ -16,7 +16,7 @@ use crate::{
     reason::Reason,
     running::{STUCK, is_stuck, is_up_to_date},
     situation::{ClusterSituation, MemberFacts, MemberSituation},
-    topics::resources::dry_run,
+    topics::{resources::dry_run, tls::lost_copy},
     view::Presence,
 };
 
@@ -63,6 +63,9 @@ fn source(s: &ClusterSituation, port: Port) -> Option<&Certificates> {
 /// Whether the members' certificates for this port do not work, and the spec's would after a restart.
 fn is_broken(s: &ClusterSituation, port: Port) -> bool {
     let (Some(view), Some(source)) = (s.cluster.tls.port(port), source(s, port)) else { return false };
+    if port == Port::Peer && lost_copy::costs_quorum(s, view, source) {
+        return true;
+    }
     let useless = port == Port::Peer && lacks_sans(s, source) && !fixes_in_place(s, port);
     in_use(s, port, view).any(|copy| {
         (useless && copy.id != source.id) || (copy.has_expired(s.now) && !copy.accepts(source, s.now))
@@ -145,6 +148,11 @@ fn refuses_operator(s: &ClusterSituation) -> bool {
     };
     let fit = |m: &MemberFacts| m.member.blueprint.tls.mutual && !m.member.memory && is_ready(m);
     in_use(s, Port::Client, view).any(refuses) && source.accepts(own, s.now) && s.staying().all(fit)
+}
+
+/// Whether this port's copies get the spec's certificates, whatever running members trust.
+pub(super) fn writes(s: &ClusterSituation, port: Port) -> bool {
+    recorded(s).is_some_and(|repair| repair.ports.contains(&port))
 }
 
 /// The copy for this port that has yet to get the spec's certificates.

@@ -18,15 +18,19 @@ use crate::{
     condition::ReasonMessage,
     evidence::canary::lost_host,
     reason::Reason,
-    running::{has_ended, has_outdated_pod},
+    running::has_outdated_pod,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
         membership::pause,
         rollout::drift,
-        tls::{cert_manager, client_ca_grace, client_trust, repair, self_signed, transition},
+        tls::{
+            cert_manager, client_ca_grace, client_trust,
+            lost_copy::{postdates_a_pod, reads_copy},
+            repair, self_signed, transition,
+        },
     },
-    view::{PodView, Presence},
+    view::Presence,
 };
 
 /// The next step for one port.
@@ -265,7 +269,8 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
     let Some(copy) = view.copies.get(name)?.as_ref() else {
         // The copy is missing. Its members trust the CAs that it had when they started. Newer CAs reach them through the
         // other copy.
-        let known = |ca: &&Ca| port == Port::Client || !postdates_a_pod(s, view, ca);
+        let known =
+            |ca: &&Ca| port == Port::Client || repair::writes(s, port) || !postdates_a_pod(s, view, ca);
         let trusts = unexpired(&source.trusts, s.now).filter(known).cloned().collect();
         let first = Certificates { trusts, ..source.clone() };
         if !first.accepts(source, s.now) {
@@ -462,24 +467,9 @@ fn keeps_peers(s: &ClusterSituation, view: &PortView, copy: &Certificates, step:
     none_runs || (accept(copy) && (s.members.iter().all(|m| reads_copy(m, view)) || accept(&direct)))
 }
 
-/// Whether this member mounts a copy, and not the spec's Secret directly.
-fn reads_copy(m: &MemberFacts, view: &PortView) -> bool {
-    m.member.blueprint.tls.peer.as_ref().is_some_and(|name| view.copies.contains_key(name))
-}
-
-/// Whether a running member cannot trust this CA, because the CA is newer than its Pod. The kubelet keeps the mounted files
-/// while their Secret is missing.
-///
-/// A CA that is backdated to before the Pods is not noticed. Distrusting CAs from shortly before the Pods would be worse:
-/// most clusters have such a CA, and a copy that was deleted by mistake would never be written again.
-fn postdates_a_pod(s: &ClusterSituation, view: &PortView, ca: &Ca) -> bool {
-    let older = |pod: &PodView| !has_ended(pod) && pod.created < ca.from;
-    s.members.iter().any(|m| reads_copy(m, view) && m.pod.present().is_some_and(older))
-}
-
 fn orphaned(copy: &str) -> ReasonMessage {
     let message = format!(
-        "the Secret with the members' certificates is missing, and the current CA does not verify those certificates. The operator changes no certificate. Restore Secret {copy} from a backup, or set replicas to 0, wait until no member runs, and set it back. That is an outage, and may delete the volumes of all members but one"
+        "the Secret with the members' certificates is missing, and the current CA does not verify those certificates. No stopped member can start. Restore Secret {copy} from a backup. Or delete the Pods of all members at once, which is an outage and destroys data in memory. If the quorum is lost first, the operator replaces the certificates itself"
     );
     (Reason::CertificatesHeldBack, message)
 }
