@@ -11,7 +11,7 @@ use etcd_operator_core::{
     view::*,
 };
 
-use crate::{adoption::volume, fixtures::*};
+use crate::{adoption::volume, fixtures::*, tls_both_ports::secured, tls_rotation::by};
 
 const CLIENT: Owned = Owned::Service(ServiceKind::Client);
 const PASSWORD: PasswordId = PasswordId(1);
@@ -84,7 +84,7 @@ fn a_service_that_may_have_endpoints_is_never_closed() {
 }
 
 #[test]
-fn a_deleted_service_comes_back_open_only_if_authentication_was_on() {
+fn a_deleted_service_comes_back_closed_until_authentication_was_on() {
     let mut s = with_auth(running(), ObjectState::Absent);
     assert_eq!(does(&s), Some(ClusterAction::CloseService { exists: false }));
     // This process has not reached etcd, and may never.
@@ -106,4 +106,11 @@ fn an_unusable_secret_is_reported_before_the_cluster_forms_and_the_service_stays
             assert!(condition.message.contains(why), "{}", condition.message);
         }
     }
+}
+
+#[test]
+fn a_service_that_is_deleted_while_clients_move_to_tls_comes_back_open() {
+    let mut s = with_auth(secured(by("o", "o")), ObjectState::Absent);
+    s.members.iter_mut().for_each(|m| m.member.blueprint.tls.also_plain = true);
+    assert_eq!(does(&s), Some(ClusterAction::Create(CLIENT)));
 }

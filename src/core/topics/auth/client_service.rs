@@ -10,7 +10,7 @@ use crate::{
     login::Login,
     reason::Reason,
     situation::ClusterSituation,
-    topics::auth::root_password,
+    topics::auth::{enabling, root_password},
     view::{ObjectState, Owned, ServiceKind},
 };
 
@@ -23,6 +23,8 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
         s.cluster.root.as_ref().is_some_and(|root| !root.was_enabled) && s.login == Login::Unknown;
     let is_empty = !s.is_formed() && s.members.is_empty() && s.former.is_empty();
     let action = match s.objects.get(&CLIENT)? {
+        // Its clients were let in until now, and the change to TLS may take days.
+        ObjectState::Absent if s.is_formed() && enabling::awaits_tls(s) => return None,
         ObjectState::Absent if awaits_auth => ClusterAction::CloseService { exists: false },
         // Left by a former cluster of this name.
         ObjectState::Right | ObjectState::Drifted if awaits_auth && is_empty => {
