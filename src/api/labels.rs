@@ -43,6 +43,8 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Kubernetes' well-known topology key for a zone. Since 1.35 a Pod gets this label too, when it is bound.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
+/// Velero's own label on each object that it restores.
+pub const VELERO_RESTORE: &str = "velero.io/restore-name";
 /// The cluster autoscaler's own annotation. Without it, the autoscaler keeps every node with a Pod of a custom kind.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 

@@ -39,6 +39,8 @@ pub struct SnapshotView {
     pub image_known: bool,
     /// Whether it is to be stored on the volume of a member.
     pub into_member: bool,
+    /// Why it must not begin.
+    pub refusal: Option<&'static str>,
 }
 
 /// Whether a cluster has data that can be read.
@@ -252,6 +254,9 @@ pub fn next(snapshot: &SnapshotView, now: Time) -> SnapshotDecision {
 }
 
 fn begin(snapshot: &SnapshotView) -> SnapshotDecision {
+    if let Some(why) = snapshot.refusal {
+        return SnapshotDecision::SetStatus(Cause::Refused(why.to_owned()));
+    }
     SnapshotDecision::SetStatus(match snapshot.cluster {
         ClusterState::Absent => Cause::NoCluster,
         ClusterState::Forming => Cause::Forming,
@@ -324,6 +329,7 @@ mod tests {
             pod,
             image_known: true,
             into_member: false,
+            refusal: None,
         }
     }
 
@@ -447,6 +453,14 @@ mod tests {
         }
         seen = SnapshotView { image_known: false, ..view(None) };
         assert_eq!(reported(&seen), (Phase::Pending, Reason::OperatorImageUnknown));
+    }
+
+    #[test]
+    fn a_refusal_is_final_whatever_the_cluster_does() {
+        for cluster in [ClusterState::Forming, ClusterState::Formed] {
+            let seen = SnapshotView { refusal: Some("no"), cluster, ..view(None) };
+            assert_eq!(reported(&seen).0, Phase::Failed);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The EtcdPrefixRestore controller. It reconciles like the EtcdSnapshot controller, with another Pod and other messages.
 
-use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation};
+use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation, labels};
 use etcd_operator_core::{
     kinds::{prefix_restore, snapshot::Cause},
     reason::Reason,
@@ -40,6 +40,14 @@ impl AgentTask for EtcdPrefixRestore {
 
     fn location(&self) -> &SnapshotLocation {
         &self.spec.source
+    }
+
+    fn refusal(&self) -> Option<&'static str> {
+        self.metadata
+            .labels
+            .as_ref()?
+            .contains_key(labels::VELERO_RESTORE)
+            .then_some(prefix_restore::FROM_BACKUP)
     }
 }
 
@@ -99,5 +107,15 @@ mod tests {
         assert!(!has(&restore, "EXISTING_KEYS=Replace"));
         spec["existingKeys"] = json!("Replace");
         assert!(has(&given::<EtcdPrefixRestore>(spec), "EXISTING_KEYS=Replace"));
+    }
+
+    #[test]
+    fn a_restore_that_velero_has_brought_back_is_refused() {
+        let mut restore: EtcdPrefixRestore = object(
+            json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"}),
+        );
+        assert_eq!(restore.refusal(), None);
+        restore.metadata.labels = Some([("velero.io/restore-name".into(), "monday".into())].into());
+        assert_eq!(restore.refusal(), Some(prefix_restore::FROM_BACKUP));
     }
 }

@@ -61,6 +61,11 @@ pub(crate) trait AgentTask: Stored {
 
     /// Where the file is or will be.
     fn location(&self) -> &SnapshotLocation;
+
+    /// Why it must not begin.
+    fn refusal(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 /// Builds the agent's Pod from the task, its cluster, the cluster's members and the operator's image.
@@ -126,6 +131,7 @@ impl ControllerContext {
             cluster: cluster.as_deref().map_or(ClusterState::Absent, cluster_state),
             pod: pod.map(|pod| agent(pod, cluster.as_deref())),
             image_known: self.image.is_some(),
+            refusal: snapshot.refusal(),
             // The cache holds only the PVCs of members.
             into_member: snapshot.location().pvc.as_ref().is_some_and(|pvc| {
                 self.stores.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).is_some()
