@@ -62,6 +62,7 @@ pub use pod::{instruction_annotations, pod, read_instruction, recovery_pod};
 pub use pod_defaults::PodSettings;
 pub(crate) use pod_defaults::{resources, security_context};
 pub use pvc::pvc;
+pub(crate) use scheduling::prefer_vacated_zone;
 pub use snapshot_and_defrag::{scheduled_defrag, scheduled_snapshot, upgrade_snapshot};
 
 /// Why an object cannot be built.

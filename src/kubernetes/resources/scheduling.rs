@@ -1,12 +1,14 @@
 //! The scheduling fields of a member's Pod: those of the spec, or a soft spread by default.
 
+use std::sync::Arc;
+
 use etcd_operator_api::{EtcdMember, EtcdMemberSpec, labels};
 use k8s_openapi::{
     api::core::v1::{
-        Affinity, PodAffinityTerm, PodAntiAffinity, PodSpec, TopologySpreadConstraint,
+        Affinity, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, TopologySpreadConstraint,
         WeightedPodAffinityTerm,
     },
-    apimachinery::pkg::apis::meta::v1::LabelSelector,
+    apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
 };
 
 /// The highest weight that Kubernetes allows.
@@ -32,6 +34,34 @@ pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
         pod.topology_spread_constraints = Some(vec![over_zones(spec)]);
     }
     pod
+}
+
+/// Makes a successor prefer a zone without a member that stays. A spread over zones also counts the members that are being
+/// replaced, so it alone could leave a quorum in one zone.
+pub(crate) fn prefer_vacated_zone(pod: &mut Pod, member: &EtcdMember, all: &[Arc<EtcdMember>]) {
+    let Some(pod) = &mut pod.spec else { return };
+    let is_replaced = |other: &&Arc<EtcdMember>| {
+        other.metadata.deletion_timestamp.is_some() || other.spec.storage != member.spec.storage
+    };
+    let replaced: Vec<String> =
+        all.iter().filter(is_replaced).filter_map(|other| other.metadata.name.clone()).collect();
+    let spreads =
+        pod.topology_spread_constraints.iter().flatten().any(|spread| spread.topology_key == labels::ZONE);
+    if replaced.is_empty() || !spreads || member.status.as_ref().is_some_and(|status| status.is_voter) {
+        return;
+    }
+    let stays = LabelSelectorRequirement {
+        key: labels::COMPONENT.to_owned(),
+        operator: "NotIn".to_owned(),
+        values: Some(replaced),
+    };
+    let label_selector = siblings(&member.spec.cluster_name)
+        .map(|all| LabelSelector { match_expressions: Some(vec![stays]), ..all });
+    let pod_affinity_term =
+        PodAffinityTerm { label_selector, topology_key: labels::ZONE.to_owned(), ..Default::default() };
+    let anti = pod.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_default();
+    let preferred = anti.preferred_during_scheduling_ignored_during_execution.get_or_insert_default();
+    preferred.push(WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term });
 }
 
 pub(super) fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
