@@ -191,7 +191,7 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<EtcdOptions>,
 
-    /// Pull secrets for the etcd image.
+    /// Pull secrets for the images of members and helper Pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::local_object_references")]
     pub image_pull_secrets: Vec<LocalObjectReference>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_api::{EtcdOptions, LogLevel, MetricsDetail, labels};
+use etcd_operator_api::{EtcdMember, EtcdOptions, LogLevel, MetricsDetail, labels};
 use k8s_openapi::api::core::v1::Toleration;
 use kube::ResourceExt as _;
 
@@ -39,6 +39,20 @@ async fn three_members_have_a_node_and_a_zone_each_also_after_five_had_to_share(
 
 mod slow {
     use super::*;
+
+    #[tokio::test]
+    async fn each_successor_takes_the_zone_of_the_member_that_it_replaces() {
+        let scene = Scene::new("vacated").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        for member in scene.members().await {
+            scene.api::<EtcdMember>().delete(&member.name_any(), &Default::default()).await.unwrap();
+            converged(&scene, "db", 3, LIMIT).await;
+            assert!(scene.members().await.iter().all(|other| other.uid() != member.uid()));
+            assert_eq!(places(&scene).await.1.len(), 3);
+        }
+        scene.finish().await;
+    }
 
     #[tokio::test]
     async fn a_cluster_with_every_option_of_etcds_process_forms_and_serves() {

@@ -83,3 +83,24 @@ fn only_the_members_pods_are_kept_apart() {
     helper.remove(labels::CLUSTER);
     assert!(!matches(&helper));
 }
+
+#[test]
+fn a_successor_avoids_only_the_zones_of_members_that_stay() {
+    let target = ObservedClusterSpec::from(&EtcdClusterSpec::new("3.6.16"));
+    let [mut new, stays, mut deleted, mut moves] = ["new", "stays", "deleted", "moves"]
+        .map(|name| EtcdMember::new(name, EtcdMemberSpec::from_target("db", "t", &target)));
+    deleted.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+    moves.spec.storage.storage_class_name = Some("old".to_owned());
+    let all = [stays, deleted, moves].map(Arc::new);
+    let placed = |new: &EtcdMember, all: &[Arc<EtcdMember>]| {
+        let mut pod = Pod { spec: Some(scheduling(new)), ..Default::default() };
+        prefer_vacated_zone(&mut pod, new, all);
+        pod.spec.unwrap()
+    };
+    let anti = &json!(placed(&new, &all).affinity)["podAntiAffinity"];
+    let term = &anti["preferredDuringSchedulingIgnoredDuringExecution"][1]["podAffinityTerm"];
+    assert_eq!(term["labelSelector"]["matchExpressions"][0]["values"], json!(["deleted", "moves"]));
+    assert_eq!(placed(&new, &all[..1]), scheduling(&new), "no member is replaced");
+    new.spec.affinity = Some(Affinity::default());
+    assert_eq!(placed(&new, &all), scheduling(&new), "no spread is wanted");
+}
