@@ -55,7 +55,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
 }
 
 /// The refusal of an EtcdPrefixRestore that has come back with its namespace. It would replace newer keys.
-pub const FROM_BACKUP: &str = "Velero has restored this EtcdPrefixRestore, so it does not run again. Nothing was changed. To run it, create it without the label velero.io/restore-name";
+pub const FROM_BACKUP: &str = "Velero has restored this EtcdPrefixRestore, so it does not run again. If the backup was taken while it ran, the prefix may be incomplete. To run it, create it without the label velero.io/restore-name";
 
 /// The message for a failed restore that may have written keys.
 pub fn unfinished(why: &str) -> String {

@@ -181,8 +181,15 @@ impl Kubernetes {
         let pod = resources::pod(member, &self.0.settings, instruction).map_err(build_failure)?;
         let cluster = self.stored_cluster(&key.cluster);
         let mut pod = resources::with_helper_settings(pod, cluster.as_deref());
-        resources::prefer_vacated_zone(&mut pod, member, &self.0.stores.owned_by(&key.cluster.uid));
         if let Some(cluster) = cluster {
+            let replaces_volumes =
+                cluster.status.as_ref().is_some_and(|status| status.volume_replacement.is_some());
+            resources::prefer_vacated_zone(
+                &mut pod,
+                member,
+                &self.0.stores.owned_by(&key.cluster.uid),
+                replaces_volumes,
+            );
             let references = owners::of_pod(&pod.metadata, member, &cluster);
             owners::set(&mut pod.metadata, references);
         }

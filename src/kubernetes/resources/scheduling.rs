@@ -38,10 +38,16 @@ pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
 
 /// Makes a successor prefer a zone without a member that stays. A spread over zones also counts the members that are being
 /// replaced, so it alone could leave a quorum in one zone.
-pub(crate) fn prefer_vacated_zone(pod: &mut Pod, member: &EtcdMember, all: &[Arc<EtcdMember>]) {
+pub(crate) fn prefer_vacated_zone(
+    pod: &mut Pod,
+    member: &EtcdMember,
+    all: &[Arc<EtcdMember>],
+    replaces_volumes: bool,
+) {
     let Some(pod) = &mut pod.spec else { return };
     let is_replaced = |other: &&Arc<EtcdMember>| {
-        other.metadata.deletion_timestamp.is_some() || other.spec.storage != member.spec.storage
+        other.metadata.deletion_timestamp.is_some()
+            || (replaces_volumes && other.spec.storage != member.spec.storage)
     };
     let replaced: Vec<String> =
         all.iter().filter(is_replaced).filter_map(|other| other.metadata.name.clone()).collect();
@@ -61,7 +67,8 @@ pub(crate) fn prefer_vacated_zone(pod: &mut Pod, member: &EtcdMember, all: &[Arc
         PodAffinityTerm { label_selector, topology_key: labels::ZONE.to_owned(), ..Default::default() };
     let anti = pod.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_default();
     let preferred = anti.preferred_during_scheduling_ignored_during_execution.get_or_insert_default();
-    preferred.push(WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term });
+    // It must outweigh the preferences of both Pods for a node of their own, because the zone may have only one.
+    preferred.extend(std::iter::repeat_n(WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term }, 3));
 }
 
 pub(super) fn some<T>(list: Vec<T>) -> Option<Vec<T>> {

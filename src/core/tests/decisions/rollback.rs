@@ -548,6 +548,9 @@ fn a_short_burst_of_crashes_does_not_bring_a_failed_spec_back() {
         for n in 0..s.members.len() {
             stop(&mut s, n, Some(PodFailure::OutOfMemory));
             pod_of(&mut s.members[n]).restarts = 9;
+            if s.has_quorum() {
+                pass(&mut s, 600);
+            }
         }
         pass(&mut s, 119);
         assert!(s.rollback().is_some() && next(&s).is_none(), "{voters}");

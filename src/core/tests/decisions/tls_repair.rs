@@ -11,7 +11,7 @@ use etcd_operator_core::{
     situation::{ClusterSituation, MemberFacts, MemberSituation},
     status::report,
     time::Time,
-    view::{PodView, Presence},
+    view::{PodFailure, PodView, Presence},
 };
 
 use crate::{
@@ -255,13 +255,23 @@ fn the_expiry_of_a_separate_client_ca_is_announced_and_reported() {
 fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
     let mut s = secured(by("n", "n"));
     s.cluster.tls.peer.as_mut().unwrap().copies.values_mut().for_each(|copy| *copy = None);
-    for (n, is_written, restarts) in [(1, false, vec![]), (2, true, vec!["m0"])] {
-        steps::stop(&mut s, n, None);
+    let lose_sandbox = |s: &mut ClusterSituation, n: usize| {
+        steps::stop(s, n, Some(PodFailure::CrashLooping("the node has rebooted".into())));
         let pod = steps::pod_of(&mut s.members[n]);
-        (pod.ip, pod.started) = (None, false);
-        steps::pass(&mut s, 60);
-        settle(&mut s);
-        assert_eq!(s.cluster.tls.peer.as_ref().unwrap().copies["a"].is_some(), is_written);
-        assert_eq!(restarting(&s), restarts);
-    }
+        (pod.ip, pod.node) = (None, Some("node".into()));
+    };
+    lose_sandbox(&mut s, 1);
+    steps::stop(&mut s, 2, None);
+    steps::pass(&mut s, 60);
+    assert_eq!(s.cluster.recorded.tls_repair, None, "a container that restarts keeps its files");
+
+    lose_sandbox(&mut s, 2);
+    steps::pass(&mut s, 60);
+    let mut unwritten = s.clone();
+    unwritten.members[2].pod = Presence::Present(pod(2));
+    steps::record(&mut unwritten);
+    assert!(restarting(&unwritten).is_empty(), "the next Pod could not mount the copy");
+    settle(&mut s);
+    assert!(s.cluster.tls.peer.as_ref().unwrap().copies["a"].is_some());
+    assert_eq!(restarting(&s), ["m0"]);
 }

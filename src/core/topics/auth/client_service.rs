@@ -24,7 +24,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     let is_empty = !s.is_formed() && s.members.is_empty() && s.former.is_empty();
     let action = match s.objects.get(&CLIENT)? {
         // Its clients were let in until now, and the change to TLS may take days.
-        ObjectState::Absent if s.is_formed() && enabling::awaits_tls(s) => return None,
+        ObjectState::Absent if s.is_formed() && enabling::moves_to_tls(s) => return None,
         ObjectState::Absent if awaits_auth => ClusterAction::CloseService { exists: false },
         // Left by a former cluster of this name.
         ObjectState::Right | ObjectState::Drifted if awaits_auth && is_empty => {

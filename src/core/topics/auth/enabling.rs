@@ -19,16 +19,19 @@ pub(super) fn is_under_way(s: &ClusterSituation) -> bool {
     is_off(s) && s.objects.get(&Owned::Service(ServiceKind::Client)) != Some(&ObjectState::Closed)
 }
 
-/// Whether a member lacks the client TLS of the spec.
-pub(super) fn awaits_tls(s: &ClusterSituation) -> bool {
+/// Whether an EtcdMember lacks the client TLS of the spec.
+pub(super) fn moves_to_tls(s: &ClusterSituation) -> bool {
     let has_it = |m: &MemberFacts| {
         let tls = &m.member.blueprint.tls;
-        tls.client.is_some()
-            && !tls.also_plain
-            && (tls.mutual || !s.cluster.tls.mutual)
-            && (is_up_to_date(m) || m.is_down())
+        tls.client.is_some() && !tls.also_plain && (tls.mutual || !s.cluster.tls.mutual)
     };
-    is_off(s) && s.cluster.tls.client.is_some() && !s.staying().all(has_it)
+    s.cluster.tls.client.is_some() && !s.staying().all(has_it)
+}
+
+/// Whether a running member may lack the client TLS of the spec.
+pub(super) fn awaits_tls(s: &ClusterSituation) -> bool {
+    let lags = || s.cluster.tls.client.is_some() && !s.staying().all(|m| is_up_to_date(m) || m.is_down());
+    is_off(s) && (moves_to_tls(s) || lags())
 }
 
 /// Why authentication is not turned on yet.

@@ -10,9 +10,11 @@ const PROBE_SECONDS: u64 = 120;
 
 /// Whether the member is to be restarted before it is defragmented.
 pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    // With OnDelete, only the user brings a new spec to a Pod.
-    let updates = m.pod.present().is_some_and(|pod| predates_spec(m, pod));
-    let may_restart = (s.cluster.rolls || !updates) && !m.member.memory && !m.defragmenting;
+    // With OnDelete, only the user brings a new spec to a Pod, or restarts one while etcd takes writes.
+    let updates =
+        m.pod.present().is_some_and(|pod| predates_spec(m, pod) || pod.made_from < m.member.pod_generation);
+    let may_restart =
+        (s.cluster.rolls || (s.has_alarm("NOSPACE") && !updates)) && !m.member.memory && !m.defragmenting;
     may_restart
         && s.to_defragment.contains(&m.member.name)
         && m.pod.present().is_some_and(|pod| pod.probe_reads_database)

@@ -162,9 +162,9 @@ fn is_futile(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool
         if has_good(m, good) { m.member.permit.is_none() || has_tried } else { is_up(m) }
     };
     rollback.may_cure
-        && s.voters().any(|m| keeps_crashing(m) && stalled_for(s, m) >= BACKED_OFF)
+        && s.voters().any(keeps_crashing)
         && !s.has_quorum()
-        && !s.is_quorum(|m| !is_out(m))
+        && !s.is_quorum(|m| stalled_for(s, m) < BACKED_OFF && lost_volume(m).is_none())
         && s.member(&rollback.member).is_none_or(is_back)
 }
 

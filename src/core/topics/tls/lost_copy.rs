@@ -2,10 +2,16 @@
 
 use crate::{
     certificates::{Ca, Certificates, PortView},
+    lost::lost_volume,
     running::{has_ended, is_stuck},
     situation::{ClusterSituation, MemberFacts},
     view::PodView,
 };
+
+/// Whether the Secret is a copy that does not exist.
+pub(super) fn is_lost(view: &PortView, secret: Option<&String>) -> bool {
+    secret.and_then(|name| view.copies.get(name)).is_some_and(Option::is_none)
+}
 
 /// Whether this member mounts a copy, and not the spec's Secret directly.
 pub(super) fn reads_copy(m: &MemberFacts, view: &PortView) -> bool {
@@ -24,12 +30,15 @@ pub(super) fn postdates_a_pod(s: &ClusterSituation, view: &PortView, ca: &Ca) ->
 
 /// Whether the quorum needs a member that cannot start without its copy, and running members would reject it with `source`.
 pub(super) fn costs_quorum(s: &ClusterSituation, view: &PortView, source: &Certificates) -> bool {
-    let cannot_start = |m: &MemberFacts| {
-        let copy = m.member.blueprint.tls.peer.as_ref().and_then(|name| view.copies.get(name));
-        let waits = m.pod.present().is_some_and(|pod| pod.ip.is_none() && pod.trouble.is_none());
-        copy.is_some_and(Option::is_none) && waits && is_stuck(s, m)
+    // A Pod that has an IP has its files too, so it may be back at any moment.
+    let has_no_sandbox =
+        |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ip.is_none()) && is_stuck(s, m);
+    let is_out = |m: &MemberFacts| has_no_sandbox(m) || m.stranded.is_some() || lost_volume(m).is_some();
+    let cannot_mount = |m: &MemberFacts| {
+        let has_node = m.pod.present().is_some_and(|pod| pod.node.is_some());
+        is_lost(view, m.member.blueprint.tls.peer.as_ref()) && has_node && has_no_sandbox(m)
     };
-    s.voters().any(cannot_start)
-        && !s.is_quorum(|m| m.probe.serves() || m.pod.present().is_some_and(|pod| pod.ready))
+    s.voters().any(cannot_mount)
+        && !s.is_quorum(|m| !is_out(m))
         && source.signed_by.iter().all(|ca| postdates_a_pod(s, view, ca))
 }

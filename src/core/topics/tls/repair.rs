@@ -185,7 +185,13 @@ pub(crate) fn record(s: &ClusterSituation) -> Option<Repair> {
         return Some(Repair { ports, outage, pods: None });
     }
     let repair = recorded?;
-    let written = ports.iter().all(|port| source(s, *port).is_some() && unwritten(s, *port).is_none());
+    let is_lost = |port: Port| {
+        let secret = s.target().and_then(|target| target.tls.port(port));
+        s.cluster.tls.port(port).is_some_and(|view| lost_copy::is_lost(view, secret))
+    };
+    let written = ports
+        .iter()
+        .all(|port| source(s, *port).is_some() && unwritten(s, *port).is_none() && !is_lost(*port));
     let pods = match &repair.pods {
         None if !written => return Some(repair.clone()),
         None => stale_pods(s, &ports),

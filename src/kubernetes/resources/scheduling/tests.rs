@@ -94,7 +94,7 @@ fn a_successor_avoids_only_the_zones_of_members_that_stay() {
     let all = [stays, deleted, moves].map(Arc::new);
     let placed = |new: &EtcdMember, all: &[Arc<EtcdMember>]| {
         let mut pod = Pod { spec: Some(scheduling(new)), ..Default::default() };
-        prefer_vacated_zone(&mut pod, new, all);
+        prefer_vacated_zone(&mut pod, new, all, true);
         pod.spec.unwrap()
     };
     let anti = &json!(placed(&new, &all).affinity)["podAntiAffinity"];

@@ -1,0 +1,40 @@
+//! All Secrets of a cluster with `selfSigned` are deleted, and then a majority of its Pods.
+
+use std::time::Duration;
+
+use etcd_operator_api::EtcdCluster;
+use etcd_operator_testbed::eventually;
+use kube::ResourceExt as _;
+use serde_json::{from_value, json};
+
+use crate::support::converged::{converged, message};
+use crate::support::shell::sh;
+use crate::support::{LIMIT, Scene, etcd, spec};
+
+#[tokio::test]
+async fn the_quorum_returns_with_a_new_ca_and_the_old_data() {
+    let mut scene = Scene::new("secrets").await;
+    let mut cluster = spec::cluster("db", 3);
+    cluster.spec.tls = from_value(json!({"peer": {"selfSigned": {}}})).unwrap();
+    scene.api::<EtcdCluster>().create(&Default::default(), &cluster).await.unwrap();
+    converged(&scene, "db", 3, LIMIT).await;
+    etcd::ask(&scene, "db", &["put", "key", "value"]).await.unwrap();
+    // A new CA is backdated by five minutes, and must be younger than the Pods.
+    tokio::time::sleep(Duration::from_secs(301)).await;
+
+    let kubectl = format!("kubectl -n {}", scene.namespace.name());
+    scene.operator.as_mut().unwrap().kill().await.unwrap();
+    sh(&scene, &format!("{kubectl} delete secrets --all")).await;
+    scene.start(&[]).await;
+    eventually("the lost Secret in the status", LIMIT, async || {
+        let said = message(&scene.get("db").await);
+        if said.contains("No stopped member can start") { Ok(()) } else { Err(said) }
+    })
+    .await
+    .unwrap();
+    let members = scene.members().await;
+    sh(&scene, &format!("{kubectl} delete pods {} {}", members[0].name_any(), members[1].name_any())).await;
+    converged(&scene, "db", 3, LIMIT * 2).await;
+    assert_eq!(etcd::ask(&scene, "db", &["get", "key"]).await.unwrap()["count"], 1);
+    scene.finish().await;
+}
