@@ -7,6 +7,7 @@ mod dashboards;
 mod fields;
 mod jwt;
 mod kube_apiserver;
+mod lost_secrets;
 mod operation_failpoints;
 mod point_in_time;
 mod prefix_restore;

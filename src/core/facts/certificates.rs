@@ -143,6 +143,9 @@ pub enum Issuer {
     Operator(Signing),
 }
 
+/// How far the operator puts notBefore behind the API server's time, for verifiers whose clock is behind.
+pub const BACKDATED: Duration = Duration::from_secs(5 * 60);
+
 /// The state of a Secret that holds a self-signed CA, or a certificate from that CA.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Signed<T> {

@@ -3,9 +3,10 @@
 //! Each port has a Secret with its CA, which no Pod mounts, and one Secret for each certificate. The remaining code treats
 //! those like Secrets from cert-manager or the user.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use etcd_operator_api::{EtcdCluster, labels, names};
+pub(crate) use etcd_operator_core::certificates::BACKDATED;
 use etcd_operator_core::{
     certificates::{CaValidity, CertificateKind, IssuanceStep, Port, Signed, Signer, Signing},
     topics::tls::self_signed::{self, CA_VALIDITY_FACTOR},
@@ -24,9 +25,6 @@ use crate::{
         secret::NEXT_CA,
     },
 };
-
-/// How far notBefore lies in the past, for verifiers whose clock is behind.
-pub(crate) const BACKDATED: Duration = Duration::from_secs(5 * 60);
 
 /// The certificates of a port that the operator signs. None if it signs none there.
 pub(crate) fn signed(cluster: &EtcdCluster, port: Port) -> Option<&'static [CertificateKind]> {

@@ -1,7 +1,5 @@
 //! All Secrets of a cluster with `selfSigned` are deleted, and then a majority of its Pods.
 
-use std::time::Duration;
-
 use etcd_operator_api::EtcdCluster;
 use etcd_operator_testbed::eventually;
 use kube::ResourceExt as _;
@@ -19,8 +17,6 @@ async fn the_quorum_returns_with_a_new_ca_and_the_old_data() {
     scene.api::<EtcdCluster>().create(&Default::default(), &cluster).await.unwrap();
     converged(&scene, "db", 3, LIMIT).await;
     etcd::ask(&scene, "db", &["put", "key", "value"]).await.unwrap();
-    // A new CA is backdated by five minutes, and must be younger than the Pods.
-    tokio::time::sleep(Duration::from_secs(301)).await;
 
     let kubectl = format!("kubectl -n {}", scene.namespace.name());
     scene.operator.as_mut().unwrap().kill().await.unwrap();

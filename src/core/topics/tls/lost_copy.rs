@@ -1,7 +1,7 @@
 //! What members trust after the Secret with their certificates has been deleted.
 
 use crate::{
-    certificates::{Ca, Certificates, PortView},
+    certificates::{BACKDATED, Ca, Certificates, Issuer, PortView},
     lost::lost_volume,
     running::{has_ended, is_stuck},
     situation::{ClusterSituation, MemberFacts},
@@ -21,10 +21,11 @@ pub(super) fn reads_copy(m: &MemberFacts, view: &PortView) -> bool {
 /// Whether a running member cannot trust this CA, because the CA is newer than its Pod. The kubelet keeps the mounted files
 /// while their Secret is missing.
 ///
-/// A CA that is backdated to before the Pods is not noticed. Distrusting CAs from shortly before the Pods would be worse:
+/// A foreign CA that is backdated to before the Pods is not noticed. Distrusting CAs from shortly before the Pods would be worse:
 /// most clusters have such a CA, and a copy that was deleted by mistake would never be written again.
 pub(super) fn postdates_a_pod(s: &ClusterSituation, view: &PortView, ca: &Ca) -> bool {
-    let older = |pod: &PodView| !has_ended(pod) && pod.created < ca.from;
+    let created = if matches!(view.issuer, Issuer::Operator(_)) { ca.from + BACKDATED } else { ca.from };
+    let older = |pod: &PodView| !has_ended(pod) && pod.created < created;
     s.members.iter().any(|m| reads_copy(m, view) && m.pod.present().is_some_and(older))
 }
 
