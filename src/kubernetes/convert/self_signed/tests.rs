@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use etcd_operator_core::certificates::Source;
 use serde_json::json;
 
