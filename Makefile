@@ -67,7 +67,7 @@ crds: ## Regenerate deploy/crds and deploy/examples from the Rust types, and cop
 	hack/chart-files
 
 image: ## Build the operator's image as an archive, without a container engine. ARCH=arm64 cross-compiles
-	@hack/image
+	@PROFILE="$(or $(PROFILE),quick)" hack/image
 
 plugin: ## Build kubectl-etcd for this machine, with its krew manifest
 	@hack/plugin
