@@ -934,7 +934,7 @@ spec:
                     type: object
                 type: object
               imagePullSecrets:
-                description: Pull secrets for the etcd image.
+                description: Pull secrets for the images of members and helper Pods.
                 items:
                   properties:
                     name:
@@ -2198,7 +2198,7 @@ spec:
                         format: int64
                         type: integer
                       mayCure:
-                        description: Whether the spec came in an outage, and etcd did not get to run with it. It is tried again if members keep crashing.
+                        description: Whether the spec has Pod settings that etcd did not get to run with. It is tried again if members keep crashing.
                         type: boolean
                       member:
                         description: The member on which the spec failed.
