@@ -45,6 +45,8 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Velero's own label on each object that it restores.
 pub const VELERO_RESTORE: &str = "velero.io/restore-name";
+/// Velero's own label: "true" keeps an object out of backups.
+pub const VELERO_EXCLUDE: &str = "velero.io/exclude-from-backup";
 /// The cluster autoscaler's own annotation. Without it, the autoscaler keeps every node with a Pod of a custom kind.
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 

@@ -45,7 +45,9 @@ mod slow {
         let scene = Scene::new("vacated").await;
         scene.cluster("db", 3).await;
         converged(&scene, "db", 3, LIMIT).await;
-        for member in scene.members().await {
+        for _ in 0..3 {
+            let member =
+                scene.members().await.into_iter().max_by_key(EtcdMember::creation_timestamp).unwrap();
             scene.api::<EtcdMember>().delete(&member.name_any(), &Default::default()).await.unwrap();
             converged(&scene, "db", 3, LIMIT).await;
             assert!(scene.members().await.iter().all(|other| other.uid() != member.uid()));

@@ -4,6 +4,7 @@ pub(crate) mod canary;
 pub mod endpoint;
 pub mod health;
 pub mod lost;
+pub(crate) mod lost_copy;
 pub mod lost_node;
 pub mod running;
 pub mod termination_message;

@@ -185,7 +185,8 @@ reasons! {
     /// and a new cluster waits. Fix the Secret that the message names. Reconciliation then resumes.
     Warning CertificatesUnusable,
     /// A new certificate [failed on the first member](tls.md#one-member-first) and was rolled back, or it would cut off
-    /// members or clients. The members keep their current certificate. The message says what to do.
+    /// members or clients, or the members' Secret is missing. The members keep their current certificate. The message says
+    /// what to do.
     Warning CertificatesHeldBack,
     /// The members run with --peer-auto-tls, so peer traffic is encrypted but any peer is accepted. Set tls.peer to
     /// [give them certificates](tls.md#leaving-auto-tls).

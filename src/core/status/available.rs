@@ -42,6 +42,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, all_serve),
     (ConditionStatus::True, quorum_by_pod_readiness),
     (ConditionStatus::False, no_quorum_by_pod_readiness),
+    (ConditionStatus::False, too_few_run),
     (ConditionStatus::Unknown, not_all_probed),
     (ConditionStatus::True, a_quorum_serves),
     (ConditionStatus::Unknown, cut_off),
@@ -88,6 +89,17 @@ fn all_serve(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let (serving, voters) = (case.s.serving(), case.s.voters().count());
     let all = serving > 0 && serving == voters && serving >= case.s.wanted().unwrap_or(voters);
     all.then(|| (Reason::QuorumHealthy, format!("all {serving} voters serve")))
+}
+
+/// No answer from the other voters could change that, so a handshake that keeps failing is not waited for.
+fn too_few_run(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let s = case.s;
+    let is_late =
+        |m: &MemberFacts| matches!(m.probe, Probe::Unknown { since } if s.now.since(since) >= ELECTION);
+    let is_lost = s.serving() == 0 && !s.is_quorum(|m| !m.is_down());
+    let message =
+        "too few voters run for a quorum, so etcd accepts no writes. Check the Pods with kubectl etcd doctor";
+    (is_lost && s.voters().any(|m| !m.is_down() && is_late(m))).then(|| (Reason::QuorumLost, message.into()))
 }
 
 /// Holds right after the operator starts, and briefly after a Pod was created. The condition is not rewritten for that.

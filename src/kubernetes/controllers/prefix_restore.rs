@@ -115,6 +115,8 @@ mod tests {
             json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"}),
         );
         assert_eq!(restore.refusal(), None);
+        let pod = resources::prefix_restore_pod(&restore, &object(json!({"version": "3.6.16"})), &[], "i");
+        assert_eq!(pod.unwrap().metadata.labels.unwrap()["velero.io/exclude-from-backup"], "true");
         restore.metadata.labels = Some([("velero.io/restore-name".into(), "monday".into())].into());
         assert_eq!(restore.refusal(), Some(prefix_restore::FROM_BACKUP));
     }

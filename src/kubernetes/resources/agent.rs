@@ -228,7 +228,9 @@ pub fn prefix_restore_pod(
         inputs.set("EXISTING_KEYS", "Replace");
     }
     let name = names::snapshot_pod(owner.name, owner.uid);
-    let pod = agent_pod(&owner, name, inputs, "restore-prefix", cluster, image);
+    let mut pod = agent_pod(&owner, name, inputs, "restore-prefix", cluster, image);
+    // A restored Pod has no owner, and would run unseen.
+    pod.labels_mut().insert(labels::VELERO_EXCLUDE.to_owned(), "true".to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
 }
 

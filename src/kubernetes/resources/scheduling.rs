@@ -49,17 +49,24 @@ pub(crate) fn prefer_vacated_zone(
         other.metadata.deletion_timestamp.is_some()
             || (replaces_volumes && other.spec.storage != member.spec.storage)
     };
-    let replaced: Vec<String> =
-        all.iter().filter(is_replaced).filter_map(|other| other.metadata.name.clone()).collect();
+    let staying: Vec<String> = all
+        .iter()
+        .filter(|other| !is_replaced(other))
+        .filter_map(|other| other.metadata.name.clone())
+        .collect();
     let spreads =
         pod.topology_spread_constraints.iter().flatten().any(|spread| spread.topology_key == labels::ZONE);
-    if replaced.is_empty() || !spreads || member.status.as_ref().is_some_and(|status| status.is_voter) {
+    if !(1..all.len()).contains(&staying.len())
+        || !spreads
+        || member.status.as_ref().is_some_and(|status| status.is_voter)
+    {
         return;
     }
+    // By name, because the scheduler also applies this Pod's terms to later Pods.
     let stays = LabelSelectorRequirement {
         key: labels::COMPONENT.to_owned(),
-        operator: "NotIn".to_owned(),
-        values: Some(replaced),
+        operator: "In".to_owned(),
+        values: Some(staying),
     };
     let label_selector = siblings(&member.spec.cluster_name)
         .map(|all| LabelSelector { match_expressions: Some(vec![stays]), ..all });

@@ -9,12 +9,14 @@ use kube::ResourceExt as _;
 use serde_json::{from_value, json};
 
 use crate::support::converged::{message, wait_condition, wait_condition_within};
+use crate::support::failpoint_chain::IDENTITY;
 use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, etcd, spec};
 
 #[tokio::test]
 async fn the_quorum_returns_with_a_new_ca_and_the_old_data() {
-    let mut scene = Scene::new("secrets").await;
+    let mut scene = Scene::without_operator("secrets").await;
+    scene.start(&[IDENTITY]).await;
     let mut cluster = spec::cluster("db", 3);
     cluster.spec.tls = from_value(json!({"peer": {"selfSigned": {}}})).unwrap();
     scene.api::<EtcdCluster>().create(&Default::default(), &cluster).await.unwrap();
@@ -22,9 +24,9 @@ async fn the_quorum_returns_with_a_new_ca_and_the_old_data() {
     etcd::ask(&scene, "db", &["put", "key", "value"]).await.unwrap();
 
     let kubectl = format!("kubectl -n {}", scene.namespace.name());
-    scene.operator.as_mut().unwrap().kill().await.unwrap();
+    scene.operator.take().unwrap().kill().await.unwrap();
     sh(&scene, &format!("{kubectl} delete secrets --all")).await;
-    scene.start(&[]).await;
+    scene.start(&[IDENTITY]).await;
     eventually("the lost Secret in the status", LIMIT, async || {
         let said = message(&scene.get("db").await);
         if said.contains("No stopped member can start") { Ok(()) } else { Err(said) }

@@ -5,6 +5,7 @@ use etcd_operator_core::{
     certificates::*,
     cluster::decide,
     condition::ConditionStatus,
+    etcd::Probe,
     member,
     memory::ClusterMemory,
     reason::Reason,
@@ -255,6 +256,7 @@ fn the_expiry_of_a_separate_client_ca_is_announced_and_reported() {
 fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
     let mut s = secured(by("n", "n"));
     s.cluster.tls.peer.as_mut().unwrap().copies.values_mut().for_each(|copy| *copy = None);
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, blocks: false }));
     let lose_sandbox = |s: &mut ClusterSituation, n: usize| {
         steps::stop(s, n, Some(PodFailure::CrashLooping("the node has rebooted".into())));
         let pod = steps::pod_of(&mut s.members[n]);
@@ -267,6 +269,12 @@ fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
 
     lose_sandbox(&mut s, 2);
     steps::pass(&mut s, 60);
+    let mut refused = s.clone();
+    refused.members[0].probe = Probe::Unknown { since: Time(s.now.0 - 5_000) };
+    refused.cluster.recorded.tls_repair = None;
+    refused.members.iter_mut().for_each(|m| m.no_progress_since = Some(s.now));
+    let available = report(&refused).available;
+    assert_eq!((available.status, available.reason), (ConditionStatus::False, Reason::QuorumLost));
     let mut unwritten = s.clone();
     unwritten.members[2].pod = Presence::Present(pod(2));
     steps::record(&mut unwritten);

@@ -17,6 +17,7 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait},
     condition::{Condition, ConditionStatus, ReasonMessage},
     etcd::quorum,
+    evidence::lost_copy,
     health,
     ids::{MemberName, PeerUrl},
     reason::Reason,
@@ -68,6 +69,9 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
 fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
     if s.members.iter().any(|m| m.defragmenting) {
         return Some("a member is being defragmented");
+    }
+    if s.voters().any(|m| lost_copy::blocks_start(s, m)) {
+        return Some("no member can start while the Secret with its certificates is missing");
     }
     health::broken_links(s)
         .iter()
@@ -156,7 +160,7 @@ pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord, no_quorum:
         n if no_quorum || s.voters().filter(serves).count() <= quorum(n) || hidden_weakness(s).is_some() => {
             let why = hidden_weakness(s).unwrap_or("too few voters serve");
             let message =
-                format!("no voter can be evicted without losing quorum, because {why}. Node drains wait");
+                format!("no voter can be evicted without risking quorum, because {why}. Node drains wait");
             return Some(Condition {
                 status: ConditionStatus::False,
                 reason: Reason::BudgetExhausted,

@@ -3,7 +3,6 @@
 pub(crate) mod cert_manager;
 pub(crate) mod client_ca_grace;
 mod client_trust;
-mod lost_copy;
 pub(crate) mod mtls_removal;
 pub(crate) mod repair;
 pub mod rotation;

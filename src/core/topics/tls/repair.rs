@@ -11,12 +11,12 @@ use crate::{
     certificates::{Certificates, Issuer, Port, PortView, Repair, Source, StalePod},
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::canary::lost_host,
+    evidence::{canary::lost_host, lost_copy},
     lost::lost_volume,
     reason::Reason,
     running::{STUCK, is_stuck, is_up_to_date},
     situation::{ClusterSituation, MemberFacts, MemberSituation},
-    topics::{resources::dry_run, tls::lost_copy},
+    topics::resources::dry_run,
     view::Presence,
 };
 
@@ -63,7 +63,7 @@ fn source(s: &ClusterSituation, port: Port) -> Option<&Certificates> {
 /// Whether the members' certificates for this port do not work, and the spec's would after a restart.
 fn is_broken(s: &ClusterSituation, port: Port) -> bool {
     let (Some(view), Some(source)) = (s.cluster.tls.port(port), source(s, port)) else { return false };
-    if port == Port::Peer && lost_copy::costs_quorum(s, view, source) {
+    if port == Port::Peer && lost_copy::costs_quorum(s) {
         return true;
     }
     let useless = port == Port::Peer && lacks_sans(s, source) && !fixes_in_place(s, port);

@@ -16,7 +16,10 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, unless_held},
     certificates::{Ca, Certificates, Copy, Issuer, MemberTls, Port, PortView, Rejection, Source},
     condition::ReasonMessage,
-    evidence::canary::lost_host,
+    evidence::{
+        canary::lost_host,
+        lost_copy::{postdates_a_pod, reads_copy},
+    },
     reason::Reason,
     running::has_outdated_pod,
     situation::{ClusterSituation, MemberFacts},
@@ -24,11 +27,7 @@ use crate::{
     topics::{
         membership::pause,
         rollout::drift,
-        tls::{
-            cert_manager, client_ca_grace, client_trust,
-            lost_copy::{postdates_a_pod, reads_copy},
-            repair, self_signed, transition,
-        },
+        tls::{cert_manager, client_ca_grace, client_trust, repair, self_signed, transition},
     },
     view::Presence,
 };

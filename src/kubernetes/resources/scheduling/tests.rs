@@ -99,7 +99,7 @@ fn a_successor_avoids_only_the_zones_of_members_that_stay() {
     };
     let anti = &json!(placed(&new, &all).affinity)["podAntiAffinity"];
     let term = &anti["preferredDuringSchedulingIgnoredDuringExecution"][1]["podAffinityTerm"];
-    assert_eq!(term["labelSelector"]["matchExpressions"][0]["values"], json!(["deleted", "moves"]));
+    assert_eq!(term["labelSelector"]["matchExpressions"][0]["values"], json!(["stays"]));
     assert_eq!(placed(&new, &all[..1]), scheduling(&new), "no member is replaced");
     new.spec.affinity = Some(Affinity::default());
     assert_eq!(placed(&new, &all), scheduling(&new), "no spread is wanted");
