@@ -256,7 +256,12 @@ fn the_expiry_of_a_separate_client_ca_is_announced_and_reported() {
 fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
     let mut s = secured(by("n", "n"));
     s.cluster.tls.peer.as_mut().unwrap().copies.values_mut().for_each(|copy| *copy = None);
+    settle(&mut s);
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, blocks: false }));
+    let mut edited = s.clone();
+    steps::edit(&mut edited, |b| b.pod = "new".into());
+    assert_eq!(steps::settle(&mut edited), 0, "a restarted member could not start");
+
     let lose_sandbox = |s: &mut ClusterSituation, n: usize| {
         steps::stop(s, n, Some(PodFailure::CrashLooping("the node has rebooted".into())));
         let pod = steps::pod_of(&mut s.members[n]);

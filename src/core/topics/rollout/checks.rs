@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     evidence::{
-        canary,
+        canary, lost_copy,
         trial::{Trial, fails_for_all, has_failed, has_got_worse, has_read_only_volume, is_excused},
     },
     health::{self, fallback, is_on_trial},
@@ -31,6 +31,7 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (members_differ, &[NoSpace, Routine]),
     (snapshot_in_transfer, &[Down]),
     (data_only_in_memory, &[Down]),
+    (certificates_missing, &[Routine]),
     (another_restart, &[Routine]),
     (another_cure, &[NoSpace]),
     (certificate_not_proved, &[Permitted, Down, NoSpace, Routine]),
@@ -79,6 +80,12 @@ fn data_only_in_memory(s: &ClusterSituation, step: &Step<'_>) -> Option<String> 
     let spare = || s.has_quorum() && (fails(s, m) || is_proved(s, m));
     (loses_data && !spare())
         .then(|| "a new Pod would lose its data in memory, which may still be needed".into())
+}
+
+/// The only member has no peer to reject it, so its copy is written once its Pod is gone.
+fn certificates_missing(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    (lost_copy::blocks_start(s, step.member) && others(s, step).next().is_some())
+        .then(|| "the Secret with its certificates is missing".into())
 }
 
 /// A member in memory is restarted by replacing it. A leader that leaves does not count, because it may have no successor until
