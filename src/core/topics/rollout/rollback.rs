@@ -143,8 +143,12 @@ fn keep_cure(s: &ClusterSituation, good: &mut LastGood, target: &Blueprint) {
 /// While no write is taken, any way counts, because the spec may be the cure of the others.
 fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
     let is_same = |m: &MemberFacts| matches!(Trial::of(s, m), Trial::Failed(why) if why == rollback.why);
-    let member = s.member(&rollback.member).filter(|m| is_excused(s, good, m));
-    member.is_some_and(|m| m.member.permit.is_some() && (!s.takes_writes() || is_same(m)))
+    // A learner may have been replaced since. Then its successor counts.
+    let cannot_join = |m: &MemberFacts| !s.is_voter(m) && has_good(m, good) && is_stuck(s, m);
+    match s.member(&rollback.member) {
+        Some(m) => is_excused(s, good, m) && m.member.permit.is_some() && (!s.takes_writes() || is_same(m)),
+        None => rollback.may_cure && s.has_alarm("NOSPACE") && s.staying().any(cannot_join),
+    }
 }
 
 /// Whether the rollback is done, and etcd keeps crashing with the last good settings until there is no quorum. The spec may be
