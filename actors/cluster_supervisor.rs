@@ -224,6 +224,7 @@ impl Actor for ClusterSupervisor {
             SupervisorMsg::Defragmented(name, of, change, answer) => {
                 state.on_defragmented(name, of, &change, answer);
             }
+            SupervisorMsg::SnapshotInterrupted(at, result) => state.on_snapshot_interrupted(at, result),
             SupervisorMsg::AlarmDisarmed(result) => state.on_alarm_disarmed(result),
             SupervisorMsg::Compared(hashes) => state.shared.with(|memory| memory.compared(hashes)),
             SupervisorMsg::Users(result) => state.users.ended(result, state.context.clock.now()),
@@ -268,7 +269,9 @@ impl SupervisorState {
         let Some(InFlight::Writing(action)) = self.in_flight.take() else { return };
         let now = self.context.clock.now();
         // A create that failed may still be applied. A retry under another name could create a second member.
-        if matches!(action, ClusterAction::CreateMember { .. }) && result.is_ok() {
+        if matches!(action, ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember)
+            && result.is_ok()
+        {
             self.pending_name = None;
         }
         if let Some((name, until)) = self.non_blocking.record(&self.key.name, &action, &result, now) {
@@ -361,6 +364,8 @@ impl SupervisorState {
         let observed = self.context.reads.cluster(&self.key);
         let login = self.root.login();
         let defrags = self.context.reads.defrag_queue(&self.key);
+        let nodes = self.context.reads.nodes(&self.key).unwrap_or_default();
+        let window = self.context.reads.maintenance_window(&self.key, now);
         self.controller_refusal.clone_from(&defrags.refused);
         if observed.metadata_drift.is_empty() {
             self.metadata_refusal.clear();
@@ -370,6 +375,8 @@ impl SupervisorState {
         let situation = self.shared.with(|memory| {
             memory.logged_in(login);
             memory.set_queue(&defrags);
+            memory.set_nodes(nodes, now);
+            memory.set_window(window);
             memory.situation(&observed, now)
         });
         if situation.is_none() {
@@ -524,10 +531,12 @@ impl SupervisorState {
             self.record_drift_repair(object, s, now);
         }
         // A create whose response was lost may have been applied.
-        self.pending_name =
-            self.pending_name.take().filter(|name| s.members.iter().all(|m| m.member.name != *name));
+        self.pending_name = self
+            .pending_name
+            .take()
+            .filter(|name| s.members.iter().chain(&s.waiting).all(|m| m.member.name != *name));
         let name = self.pending_name.clone().unwrap_or_else(|| (self.context.names)(&self.key.name));
-        if matches!(action, ClusterAction::CreateMember { .. }) {
+        if matches!(action, ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember) {
             self.pending_name = Some(name.clone());
         }
         let effect = match action {

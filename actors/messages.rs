@@ -51,6 +51,8 @@ pub(crate) enum SupervisorMsg {
     Defragmented(MemberName, Option<Uid>, Change, Answer),
     /// Result of disarming the NOSPACE alarm.
     AlarmDisarmed(Result<(), EtcdFailure>),
+    /// The result of interrupting a snapshot, and the compacted revision before it.
+    SnapshotInterrupted(u64, Result<Outcome, ApiFailure>),
     /// The members' data hashes.
     Compared(Vec<KvHash>),
     /// Result of reading or changing etcd's users.

@@ -221,6 +221,7 @@ fn change_label(change: &Change) -> &'static str {
         Change::Update { .. } => "update",
         Change::Remove { .. } => "remove",
         Change::Restart { .. } => "restart",
+        Change::MoveLeader { .. } => "move_leader",
         Change::Defragment { .. } => "defragment",
     }
 }

@@ -176,6 +176,7 @@ impl GuardState {
         let by_id: HashMap<MemberId, Endpoint> =
             list.members.iter().filter_map(|m| Some((m.id, listed(&list, m.id, &observed)?))).collect();
         let probes = self.probe_all(&list, &by_id, &observed).await;
+        self.memory.unschedulable = self.args.shared.with(|memory| memory.unschedulable());
         let mut order: Vec<Uid> = self.requests.keys().cloned().collect();
         order.sort_by_key(|uid| {
             let request = self.requests.get(uid);
@@ -338,8 +339,9 @@ impl GuardState {
             return Answer::Done;
         }
         let mut voters = voters(by_id, probes);
-        if matches!(call, Call::Promote(_)) {
+        if matches!(call, Call::Promote(_) | Call::Add(_)) {
             // A follower forwards a promotion to the leader, and older releases of etcd 3.5 and 3.6 drop the token on the way.
+            // A voter that has just joined refuses an add until its own connections are 5 s old.
             let status = |voter: &Endpoint| probes.get(&voter.expected.member_id?)?.status();
             voters.sort_by_key(|voter| status(voter).is_none_or(|s| s.leader != Some(s.member_id)));
         }
@@ -469,7 +471,7 @@ impl GuardState {
                 (Reason::PeerUrlsChanged, format!("etcd lists member {name} at {peer_url}"))
             }
             Change::Remove { .. } => (Reason::MemberRemoved, format!("member {name} was removed from etcd")),
-            Change::Restart { .. } | Change::Defragment { .. } => return,
+            Change::Restart { .. } | Change::MoveLeader { .. } | Change::Defragment { .. } => return,
         };
         self.args.context.writes.publish_event(&self.args.key, reason, Some(name), note);
     }

@@ -99,6 +99,12 @@ impl SupervisorState {
                 // No answer is awaited, so an EtcdDefrag can go next.
                 self.defrag.request_not_before = now;
             }
+            DefragAction::InterruptSnapshot(name) => {
+                let effect = self.context.writes.interrupt_snapshot(&self.key, &name);
+                let compacted = s.compacted;
+                let done = move |result| SupervisorMsg::SnapshotInterrupted(compacted, result);
+                self.tasks.run(myself, effect, done, SupervisorMsg::Panicked);
+            }
             DefragAction::EndAlarm => {
                 let (maintenance, voters) = (self.context.etcd.maintenance(&self.key), endpoints(observed));
                 let task = async move { maintenance.disarm_nospace(&voters).await };
@@ -170,6 +176,22 @@ impl SupervisorState {
                 self.defrag.request_not_before = now + RESYNC_INTERVAL;
             }
             Answer::Done => {}
+        }
+    }
+
+    pub(super) fn on_snapshot_interrupted(&mut self, compacted: u64, result: Result<Outcome, ApiFailure>) {
+        let now = self.context.clock.now();
+        self.defrag.request_not_before = now + Duration::from_secs(2);
+        match result {
+            Ok(Outcome::Done) => {
+                self.defrag.memory.snapshot_interrupted(compacted);
+                // Before the next attempt begins.
+                self.defrag.request_not_before = now;
+            }
+            Ok(Outcome::Outdated) => {}
+            Err(failure) => {
+                tracing::warn!(target: LOG_TARGET, %failure, "cannot interrupt a snapshot. Trying again")
+            }
         }
     }
 

@@ -72,6 +72,8 @@ pub enum Wait {
     CreationQueued,
     /// The rollouts of other clusters in the namespace.
     RolloutQueued,
+    /// The first member.
+    WaitingForSeed,
     /// A member that is to become a voter.
     MemberJoining,
     /// A member that is to leave.
@@ -98,6 +100,7 @@ impl Wait {
             Wait::RollingUpdate => Reason::RollingUpdate,
             Wait::CreationQueued => Reason::CreationQueued,
             Wait::RolloutQueued => Reason::RolloutQueued,
+            Wait::WaitingForSeed => Reason::WaitingForSeed,
             Wait::MemberJoining => Reason::MemberJoining,
             Wait::MemberLeaving => Reason::MemberLeaving,
             Wait::AllMembersLost => Reason::AllMembersLost,
@@ -138,6 +141,15 @@ pub enum ClusterAction {
     CreateMember {
         /// Whether the member is the seed, which forms the cluster.
         seed: bool,
+    },
+    /// Create a waiting EtcdMember under a new name.
+    PrepareMember,
+    /// Let a waiting member join.
+    AdmitMember {
+        /// Its name.
+        name: MemberName,
+        /// Its UID.
+        uid: Uid,
     },
     /// Take ownership of a former member's EtcdMember, or recreate it from the record on its PVC.
     Adopt {
@@ -232,6 +244,7 @@ impl ClusterAction {
             ClusterAction::PutClientSecret(ClientContent { name, .. })
             | ClusterAction::DeleteClient(name) => format!("the Secret of client {name}"),
             ClusterAction::PutClientCertificate(name) => format!("the Certificate of client {name}"),
+            ClusterAction::PrepareMember => "a waiting EtcdMember".to_owned(),
             ClusterAction::StageMember => "the EtcdMember for the restore".to_owned(),
             ClusterAction::RemoveVoterLabel { name } => format!("Pod {name}"),
             ClusterAction::KeepPasswords(_) => "the Secret with the passwords of root".to_owned(),
@@ -253,7 +266,8 @@ impl ClusterAction {
             ClusterAction::ConfigureService => "ConfigureService",
             ClusterAction::PutPdb { .. } => "PutBudget",
             ClusterAction::DeletePdb => "DeleteBudget",
-            ClusterAction::CreateMember { .. } => "CreateMember",
+            ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember => "CreateMember",
+            ClusterAction::AdmitMember { .. } => "AdmitMember",
             ClusterAction::Adopt { .. } => "AdoptMember",
             ClusterAction::RemoveVoterLabel { .. } => "RemoveVoterLabel",
             ClusterAction::StageMember => "StageMember",
@@ -299,6 +313,7 @@ impl ClusterAction {
             ClusterAction::Downgrade(Downgrade::Enable(_)) => Basis::Cluster,
             ClusterAction::DeleteMember { name, .. } => Basis::Loss(name.clone()),
             ClusterAction::CreateMember { seed: false }
+            | ClusterAction::AdmitMember { .. }
             | ClusterAction::ParkMember { .. }
             | ClusterAction::DeletePdb => Basis::Members,
             ClusterAction::Create(_)
@@ -308,6 +323,7 @@ impl ClusterAction {
             | ClusterAction::PutPdb { .. }
             | ClusterAction::RemoveVoterLabel { .. }
             | ClusterAction::StageMember
+            | ClusterAction::PrepareMember
             | ClusterAction::WakeMember { .. }
             | ClusterAction::UpdateMember { .. }
             | ClusterAction::PutCertificates(_)
@@ -494,7 +510,8 @@ impl MemberAction {
     /// The objects that must be read live before this action runs. `s` is the situation that it was decided on.
     pub fn basis(&self, s: &MemberSituation) -> Basis {
         let unformed = matches!(s.owner, Owner::Present { cluster_id: None, .. });
-        let never_started = s.list.at(&s.facts.member.peer_url).is_some_and(|listed| !listed.started());
+        let never_started = s.facts.member.waiting
+            || s.list.at(&s.facts.member.peer_url).is_some_and(|listed| !listed.started());
         match self {
             // The volume has no data to lose. No member is promoted before the guard has seen it started.
             MemberAction::CreatePod { pvc_uid: Some(_), .. } if never_started => Basis::Cached,

@@ -13,7 +13,7 @@ use crate::{
         auth::{client_service, root_password},
         clients, creation_limit,
         halt::{self, halt_reason},
-        membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up},
+        membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up, waiting},
         recovery::{quorum_loss, restore_in_place},
         resources::{owned_objects, pdb},
         rollout::{budget, downgrade, log_padding, plan, rollback, volume_replacement},
@@ -35,6 +35,7 @@ const ALWAYS: &[Check] = &[
     stopped,
     rotation::decide,
     cert_manager::decide,
+    waiting::discard,
     // Before a recovery: a restore is the way out of a recovery that is stuck.
     restore_in_place::decide,
     quorum_loss::decide,
@@ -96,7 +97,8 @@ pub const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 pub fn decide(s: &ClusterSituation) -> ClusterDecision {
     let decision = match next(s) {
         busy @ (ClusterDecision::Act(_) | ClusterDecision::ReadMembers) => busy,
-        idle => owned_objects::configure_service(s)
+        idle => waiting::prepare(s, &idle)
+            .or_else(|| owned_objects::configure_service(s))
             .or_else(|| clients::decide(s))
             .filter(|_| !s.cluster.deleting)
             .unwrap_or(idle),
@@ -108,7 +110,7 @@ pub fn decide(s: &ClusterSituation) -> ClusterDecision {
         .map_or(decision, |drift| act(ClusterAction::RepairMetadata(drift.object)))
 }
 
-/// Like [`decide`], without labels, annotations and what only clients need. The status reports only this.
+/// Like [`decide`], without new waiting members, labels, annotations and what only clients need. The status reports only this.
 pub(crate) fn next(s: &ClusterSituation) -> ClusterDecision {
     let checks = if s.is_formed() { FORMED } else { FORMING };
     ALWAYS.iter().chain(checks).find_map(|check| check(s)).unwrap_or(ClusterDecision::Settled)

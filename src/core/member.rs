@@ -9,7 +9,7 @@ use crate::{
     record::MemberRecord,
     situation::{MemberSituation, Owner},
     topics::{
-        membership::{join, teardown},
+        membership::{join, shutdown, teardown},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::{pod, restart, storage},
         tls::{repair, transition},
@@ -91,6 +91,9 @@ pub fn decide(s: &MemberSituation) -> MemberDecision {
     }
     let idle = matches!(decision, MemberDecision::Wait { .. } | MemberDecision::Settled);
     let acts = matches!(s.owner, Owner::Present { halt_reason: None, .. });
+    if let Some(transfer) = shutdown::move_leader(s, &decision).filter(|_| acts) {
+        return transfer;
+    }
     let drift = s.facts.metadata_drift.first().filter(|_| idle && acts);
     drift.map_or(decision, |drift| MemberDecision::Act(MemberAction::RepairMetadata(drift.object)))
 }

@@ -88,6 +88,7 @@ impl Etcd {
         let (pod, member, volume) = process;
         let (instance, id) = match (self.volumes.get(&volume), instruction) {
             (Some(data), _) => *data,
+            (None, JoinInstruction::Wait) => unreachable!("the kubelet creates no container"),
             (None, JoinInstruction::New { .. }) => self.form(url, of),
             (None, JoinInstruction::Existing { initial_cluster }) => self.join(url, initial_cluster)?,
         };

@@ -66,7 +66,7 @@ fn try_start(shared: &Shared, name: &str, uid: &Uid) -> Option<Duration> {
         shared.news.notify_one();
         return (!done).then_some(CRASH_BACK_OFF);
     }
-    if state.held.contains(name) {
+    if state.held.contains(name) || pod.view.instruction == Some(JoinInstruction::Wait) {
         return Some(Duration::from_millis(200));
     }
     if pod.settings == TOO_LITTLE_MEMORY {

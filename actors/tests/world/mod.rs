@@ -221,6 +221,7 @@ impl World {
                 replicas,
                 blueprint: etcd_operator_core::spec::Blueprint::default(),
                 has_quota: false,
+                evacuate_after: None,
                 min_ready: secs(10),
                 restores: false,
                 rolls: true,

@@ -202,17 +202,33 @@ impl KubeWrites for FakeApi {
                 };
                 self.call("DeleteBudget", key, "", Box::new(change))
             }
-            ClusterAction::CreateMember { seed } => {
+            ClusterAction::PrepareMember => {
                 let name = member_name.clone();
                 let change =
-                    move |state: &mut State, now| create_member(state, now, cluster, name, seed, false);
+                    move |state: &mut State, now| create_member(state, now, cluster, name, New::Waiting);
+                self.call("CreateMember", key, member_name.as_str(), Box::new(change))
+            }
+            ClusterAction::AdmitMember { name, uid } => {
+                let change = move |state: &mut State, now| {
+                    if !state.truth.members.get(&uid).is_some_and(|m| m.view.stays()) {
+                        return Ok(Outcome::Outdated);
+                    }
+                    state.edit_member(now, &uid, |m| m.view.waiting = false);
+                    Ok(Outcome::Done)
+                };
+                self.call("AdmitMember", key, name.as_str(), Box::new(change))
+            }
+            ClusterAction::CreateMember { seed } => {
+                let new = if seed { New::Seed } else { New::Joining };
+                let name = member_name.clone();
+                let change = move |state: &mut State, now| create_member(state, now, cluster, name, new);
                 self.call("CreateMember", key, member_name.as_str(), Box::new(change))
             }
             ClusterAction::StageMember => {
                 let shown = self.0.lock().stores.objects.clusters[&key.uid].view.recorded.in_place.clone();
                 let name = shown.unwrap().member;
                 let change =
-                    move |state: &mut State, now| create_member(state, now, cluster, name, true, true);
+                    move |state: &mut State, now| create_member(state, now, cluster, name, New::Staged);
                 self.call("StageMember", key, "", Box::new(change))
             }
             ClusterAction::DeleteMember { name, uid, .. } => {
@@ -448,6 +464,14 @@ impl KubeWrites for FakeApi {
         Some(self.call("WriteMemberStatus", &key.cluster, key.name.as_str(), change))
     }
 
+    fn interrupt_snapshot(&self, key: &ClusterKey, snapshot: &str) -> ActionFuture {
+        let change = |state: &mut State, _| {
+            state.snapshot = None;
+            Ok(Outcome::Done)
+        };
+        self.call("InterruptSnapshot", key, snapshot, Box::new(change))
+    }
+
     fn write_defrag_status(
         &self,
         key: &ClusterKey,
@@ -541,14 +565,22 @@ fn put_budget(
     Ok(Outcome::Done)
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum New {
+    Seed,
+    Staged,
+    Joining,
+    Waiting,
+}
+
 fn create_member(
     state: &mut State,
     now: Time,
     cluster: ClusterKey,
     name: MemberName,
-    seed: bool,
-    restores: bool,
+    new: New,
 ) -> Result<Outcome, ApiFailure> {
+    let (seed, restores) = (matches!(new, New::Seed | New::Staged), new == New::Staged);
     if !state.truth.clusters.contains_key(&cluster.uid) {
         return Err(ApiFailure::NotFound);
     }
@@ -568,6 +600,7 @@ fn create_member(
         founds: super::etcd::founded_at(&peer_url),
         peer_url,
         seed,
+        waiting: new == New::Waiting,
         dormant: false,
         memory: false,
         blueprint,

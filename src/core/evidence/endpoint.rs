@@ -4,12 +4,14 @@ use crate::{
     etcd::MemberList,
     ids::{ClusterId, MemberId},
     observed::{Endpoint, Expected, ObservedCluster, ObservedMember},
+    view::JoinInstruction,
     volume::may_hold_data,
 };
 
 /// The endpoint of this member. None unless it owns a running Pod.
 pub fn endpoint(m: &ObservedMember, cluster_id: Option<ClusterId>) -> Option<Endpoint> {
-    let pod = m.pod.present().filter(|pod| pod.ours && !pod.ended && may_hold_data(&m.member, pod))?;
+    let pod = m.pod.present().filter(|pod| pod.instruction != Some(JoinInstruction::Wait) || pod.has_run());
+    let pod = pod.filter(|pod| pod.ours && !pod.ended && may_hold_data(&m.member, pod))?;
     let expected = Expected { cluster_id, member_id: m.member.recorded.member_id };
     Some(Endpoint::new(m.member.name.clone(), pod.uid.clone(), pod.ip?, m.member.peer_url.host(), expected))
 }

@@ -6,6 +6,7 @@
 //! in ([`crate::lost_node`]).
 
 use crate::{
+    evidence::placement::is_evacuated,
     lost_node::is_lost,
     reason::Reason,
     running::{is_up_to_date, runs_elsewhere},
@@ -32,7 +33,10 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
         return Some(Reason::MemoryLost);
     }
     let fatal_exit = || fatal_exit(m).filter(|why| is_proof(s, m, *why));
-    lost_volume(m).or_else(fatal_exit).or_else(|| is_lost(s, m).then_some(Reason::NodeLost))
+    lost_volume(m)
+        .or_else(fatal_exit)
+        .or_else(|| is_lost(s, m).then_some(Reason::NodeLost))
+        .or_else(|| is_evacuated(s, m).then_some(Reason::NodeUnschedulable))
 }
 
 /// Crashes prove that a voter's data is bad only if etcd runs with the same spec elsewhere. Otherwise the spec may be the

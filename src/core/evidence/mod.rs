@@ -6,6 +6,7 @@ pub mod health;
 pub mod lost;
 pub(crate) mod lost_copy;
 pub mod lost_node;
+pub(crate) mod placement;
 pub mod running;
 pub mod termination_message;
 pub(crate) mod trial;

@@ -24,6 +24,9 @@ const TERMINATION: Duration = Duration::from_secs(10);
 /// A ResourceQuota counts a deleted Pod until kube-controller-manager has seen it go. A failover of that takes 15 s.
 const QUOTA_LAG: Duration = Duration::from_secs(20);
 
+/// How long a container may fail to start while there is no quorum. The kubelet tries a second time after 10 s.
+pub(crate) const SECOND_ATTEMPT: Duration = Duration::from_secs(20);
+
 /// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
 const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
 
@@ -138,6 +141,11 @@ fn failure(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<Strin
             let is_final = match trouble {
                 PodFailure::OutOfMemory => true,
                 PodFailure::Unschedulable(_) => is_overdue,
+                PodFailure::ImagePull(_) | PodFailure::CannotStart(_)
+                    if !s.has_quorum() && has_left_good(s, m) =>
+                {
+                    stalled_for(s, m) >= SECOND_ATTEMPT
+                }
                 PodFailure::CrashLooping(_) if follows_from_spec(trouble) => true,
                 // One crash may be an accident, and an old Pod may have had several.
                 PodFailure::CrashLooping(_) if pod.restarts > 1 && has_left_good(s, m) => true,

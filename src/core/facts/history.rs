@@ -46,6 +46,11 @@ impl History {
         }
     }
 
+    /// The revision of the last compaction, or 0.
+    pub(crate) fn compacted(&self) -> u64 {
+        self.readings[0].1.compacted
+    }
+
     /// Bytes a day. None if it is too early to tell, or if most writes add keys, which no compaction would remove.
     pub(crate) fn growth(&self) -> Option<u64> {
         let [(from, first), _, (to, last)] = self.readings;

@@ -436,6 +436,10 @@ reasons! {
     /// The rollout [waits for those of other clusters](maintenance.md#changing-the-spec) in the namespace, and starts by
     /// itself.
     Normal RolloutQueued,
+    /// A change waits for the [maintenance window](maintenance.md#maintenance-windows). The message says when that opens.
+    Normal OutsideMaintenanceWindow,
+    /// updateStrategy.maintenanceWindow never opens, so only urgent changes roll out. Correct the field that the message names.
+    Warning MaintenanceWindowInvalid,
     /// Members restart one at a time, because the trusted CAs have changed or a new certificate is tested on one member
     /// first. etcd loads CAs only at startup.
     Normal CertificatesChanged,
@@ -487,6 +491,12 @@ reasons! {
     /// others hold a quorum. If the [node is gone for good](troubleshooting.md#a-node-is-gone-for-good), run
     /// `kubectl delete node <node>` so that the Pod can be deleted.
     Warning NodeLost,
+    /// The member's node is cordoned, tainted or deleted, so the member [moves to another node](maintenance.md#replacing-nodes)
+    /// after evacuation.afterSeconds.
+    Normal NodeUnschedulable,
+    /// Losing one node or zone would cost the quorum, although there are enough of them to avoid that. Delete the EtcdMember of
+    /// one voter there. It stays until its successor votes.
+    Warning SingleFailureDomain,
     /// etcd has raised the CORRUPT alarm: members hold different data. The operator does not add or remove members on its
     /// own. The message names the member that differs, and the
     /// [steps that replace it](troubleshooting.md#members-hold-different-data).
@@ -555,6 +565,9 @@ reasons! {
     Normal InProgress,
     /// A member is joining and is not a voter yet.
     Normal MemberJoining,
+    /// The member's volume and Pod are prepared while others join before it. Its Pod shows CreateContainerConfigError
+    /// meanwhile, and starts by itself.
+    Normal WaitingToJoin,
     /// The last membership change got no clear answer from etcd, and may still take effect. The operator makes no other
     /// change meanwhile, and continues by itself once etcd answers.
     Warning MembershipInDoubt,

@@ -186,6 +186,8 @@ pub struct MemberRecord {
     /// The data directory from which the member has answered, see [`crate::view::PodView::data_dir`]. None until it has
     /// answered.
     pub data_dir: Option<String>,
+    /// The node of its last scheduled Pod, if the cluster asks for evacuation.
+    pub node: Option<String>,
     /// The UID of the current Pod. For a member in memory, the UID of the Pod that has the data, and never that of another
     /// Pod.
     pub pod_uid: Option<Uid>,

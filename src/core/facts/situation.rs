@@ -11,6 +11,7 @@ use crate::{
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     links::Peers,
     login::Login,
+    nodes::NodesView,
     reason::Reason,
     record::Rollback,
     spec::Blueprint,
@@ -19,6 +20,7 @@ use crate::{
         ClusterView, MemberView, MetadataDrift, ObjectState, Owned, PdbState, PodFailure, PodView, Presence,
         PvcView,
     },
+    window::MaintenanceWindow,
 };
 
 /// Everything that is known about one member.
@@ -51,6 +53,8 @@ pub struct MemberFacts {
     pub stranded: Option<Time>,
     /// The restart count at which the member last served.
     pub last_up: Option<LastUp>,
+    /// When a kubelet with the default backoff starts its crashed container again.
+    pub backoff_until: Option<Time>,
     /// Since when this process has seen the member come no closer to serving. None if the member serves, or has no Pod and none
     /// is refused.
     pub no_progress_since: Option<Time>,
@@ -69,6 +73,11 @@ impl MemberFacts {
     /// Why the member's Pod does not run.
     pub fn trouble(&self) -> Option<&PodFailure> {
         self.pod.present()?.trouble.as_ref()
+    }
+
+    /// Whether etcd has exited or was killed, and has not started up since.
+    pub(crate) fn crashes(&self) -> bool {
+        matches!(self.trouble(), Some(PodFailure::OutOfMemory | PodFailure::CrashLooping(_)))
     }
 }
 
@@ -162,10 +171,20 @@ pub struct ClusterSituation {
     pub pdb_awaited_since: Option<Time>,
     /// Where the Services and the PDB differ from `additionalMetadata`, if a repair is due.
     pub metadata_drift: Vec<MetadataDrift>,
-    /// The EtcdMembers with the cluster's UID as their owner, except the staged one, sorted by name.
+    /// The EtcdMembers with the cluster's UID as their owner, except those of the next three fields, sorted by name.
     pub members: Vec<MemberFacts>,
     /// The first member of a restore in place, until it has become the cluster.
     pub staged: Option<Box<MemberFacts>>,
+    /// The members whose volumes and Pods are prepared before their turn to join.
+    pub waiting: Vec<MemberFacts>,
+    /// The members that etcd has removed, and whose objects linger, as on a lost node.
+    pub removed: Vec<MemberFacts>,
+    /// The nodes. Empty if the operator may not read them.
+    pub nodes: NodesView,
+    /// Since when this process has seen each member's node unschedulable, by the member's UID.
+    pub unschedulable_since: BTreeMap<Uid, Time>,
+    /// The maintenance window. Open too while a rollout must not wait for it.
+    pub window: MaintenanceWindow,
     /// Objects with the cluster's name that belong to none of its members, sorted by name.
     pub former: Vec<FormerMember>,
     /// The last member list.
@@ -192,6 +211,8 @@ pub struct ClusterSituation {
     pub to_defragment: Vec<MemberName>,
     /// Bytes a day by which old revisions grow, if nothing compacts them.
     pub history_growth: Option<u64>,
+    /// The revision of the last compaction, or 0.
+    pub compacted: u64,
     /// Entries with which etcd's log is still to be padded.
     pub padding: u64,
     /// The message of a fault of the operator itself, while the fault lasts.
@@ -321,6 +342,15 @@ impl ClusterSituation {
         self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(quorum(wanted) + 1))
     }
 
+    /// Whether rollouts wait for the maintenance window.
+    pub(crate) fn is_outside_window(&self) -> bool {
+        match self.window {
+            MaintenanceWindow::Open => false,
+            MaintenanceWindow::Closed { opens, .. } => self.now < opens,
+            MaintenanceWindow::Invalid(_) => true,
+        }
+    }
+
     /// The settings in the recorded target.
     pub fn target(&self) -> Option<&Blueprint> {
         self.cluster.recorded.target.as_ref().map(|target| &target.blueprint)
@@ -367,6 +397,17 @@ pub enum RemovalCheck {
     Go,
 }
 
+/// What comes before a member's removal from etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Shutdown {
+    /// Its Pod is evicted after a grant.
+    Evict,
+    /// The PDB's status lags, or etcd is shutting down.
+    Wait,
+    /// Nothing.
+    Skip,
+}
+
 /// What a member does while its cluster is being recovered or restored in place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RecoveryRole {
@@ -400,7 +441,7 @@ pub enum RestartMethod {
     Withdraw,
     /// The Pod is deleted without a grant, because no quorum depends on it.
     Unguarded,
-    /// The cluster grows first, or the member is receiving a raft snapshot.
+    /// The cluster grows first, the member is receiving a raft snapshot, or its certificates are missing.
     Later,
     /// The PDB would refuse the eviction.
     AwaitPdb,
@@ -423,6 +464,12 @@ pub struct MemberSituation {
     pub list: ObservedList,
     /// Whether the member may be removed, if it is being deleted (see [`crate::topics::membership::removal_check`]).
     pub departure: RemovalCheck,
+    /// What comes before that removal.
+    pub shutdown: Shutdown,
+    /// Whether the member leads, and is about to stop.
+    pub moves_leader: bool,
+    /// Whether its node is recorded, for an evacuation.
+    pub records_node: bool,
     /// Whether the guard has just granted the restart of its present Pod.
     pub granted: bool,
     /// Whether a restart must follow a dry run of the next Pod.

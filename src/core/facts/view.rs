@@ -66,6 +66,8 @@ pub struct ClusterView {
     pub has_retention: bool,
     /// `updateStrategy.minReadySeconds`.
     pub min_ready: Duration,
+    /// `evacuation.afterSeconds`. None if the spec asks for no evacuation.
+    pub evacuate_after: Option<Duration>,
     /// Whether running members may be restarted for a changed spec (`updateStrategy` is not OnDelete).
     pub rolls: bool,
     /// The annotation `recover-from`: the member to recover the cluster from, and options.
@@ -207,6 +209,8 @@ pub struct MemberView {
     pub founds: ClusterId,
     /// `spec.dormant`: the member has no Pod, and keeps its identity and volume.
     pub dormant: bool,
+    /// Whether it has the annotation `waiting`, and etcd has never listed it.
+    pub waiting: bool,
     /// Whether the data is in a tmpfs and is lost with the Pod (`spec.storage.medium: Memory`). Such a member has no PVC.
     pub memory: bool,
     /// `spec.initialCluster`: empty until etcd has accepted the member.
@@ -239,6 +243,17 @@ impl MemberView {
         self.deleting.is_none()
     }
 
+    /// How long the member in this Pod is likely to keep running.
+    pub(crate) fn stability(&self, pod: &Presence<PodView>, node_is_unschedulable: bool) -> Stability {
+        if pod.present().is_none_or(|pod| pod.deleting) {
+            Stability::Terminating
+        } else if node_is_unschedulable || !self.stays() {
+            Stability::Leaving
+        } else {
+            Stability::Staying
+        }
+    }
+
     /// Whether the member has had data. If so, it must never start without data.
     pub fn had_data(&self) -> bool {
         self.adopted || self.recorded.member_id.is_some()
@@ -254,6 +269,17 @@ impl MemberView {
         self.quota_in(pod) < self.blueprint.quota
             || self.permit.as_ref().is_some_and(|permit| permit.reason == Reason::Defragmenting)
     }
+}
+
+/// How long a member is likely to keep running, shortest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stability {
+    /// Its Pod is being deleted.
+    Terminating,
+    /// It is to be removed, or its node is about to be drained.
+    Leaving,
+    /// Nothing is known against it.
+    Staying,
 }
 
 /// A member's Pod.
@@ -351,6 +377,8 @@ impl PodView {
 /// holds a member.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum JoinInstruction {
+    /// None yet. The kubelet prepares the Pod, but does not create etcd's container.
+    Wait,
     /// `--initial-cluster-state=new`: form a cluster of this member alone. Only ever for the seed,
     /// and only until the cluster ID is recorded.
     New {
@@ -369,6 +397,7 @@ impl JoinInstruction {
     /// The value of `--initial-cluster`.
     pub fn initial_cluster(&self) -> &str {
         match self {
+            JoinInstruction::Wait => "",
             JoinInstruction::New { initial_cluster } | JoinInstruction::Existing { initial_cluster } => {
                 initial_cluster
             }
@@ -378,6 +407,7 @@ impl JoinInstruction {
     /// The value of `--initial-cluster-state`.
     pub fn state(&self) -> &'static str {
         match self {
+            JoinInstruction::Wait => "",
             JoinInstruction::New { .. } => "new",
             JoinInstruction::Existing { .. } => "existing",
         }

@@ -12,6 +12,7 @@ use crate::{
     ids::{ClusterId, MemberId, PeerUrl, Uid},
     reason::Reason,
     time::{Time, timeouts},
+    view::Stability,
 };
 
 /// A requested membership change. Its `Debug` output is logged, so the names of variants and fields are released.
@@ -47,6 +48,11 @@ pub enum Change {
         /// The Pod to delete.
         pod_uid: Uid,
     },
+    /// Transfer the leadership from the member at this peer URL to one that will run for longer.
+    MoveLeader {
+        /// The member's peer URL.
+        peer_url: PeerUrl,
+    },
     /// Defragment the member at this peer URL. It does not answer meanwhile, which is as dangerous as a restart.
     Defragment {
         /// The member's peer URL.
@@ -81,6 +87,7 @@ impl Change {
             Change::Add { peer_url }
             | Change::Promote { peer_url }
             | Change::Update { peer_url }
+            | Change::MoveLeader { peer_url }
             | Change::Remove { peer_url, .. }
             | Change::Restart { peer_url, .. }
             | Change::Defragment { peer_url, .. } => peer_url,
@@ -143,6 +150,8 @@ pub struct Evidence<'a> {
     /// Whether leadership has just been transferred for a change of another member. That change goes first, or the two would
     /// pass leadership back and forth.
     pub yields: bool,
+    /// How long each member is likely to keep running.
+    pub stability: BTreeMap<MemberId, Stability>,
 }
 
 /// The minimum time between the two probes of a learner. A process that is about to crash may still answer once, and etcd
@@ -271,6 +280,7 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             promote,
         ],
         Change::Update { .. } => &[not_listed, learner_present, update],
+        Change::MoveLeader { .. } => &[not_listed, move_leader],
         Change::Remove { .. } => &[
             removed_already,
             id_mismatch,
@@ -483,14 +493,35 @@ fn defragment(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     target(change, e).map(|m| Verdict::Allow(Call::Defragment(m.id)))
 }
 
-/// The leader first transfers leadership to the serving voter with the highest applied index, among those that reach a
-/// quorum without it.
+/// The leader first transfers leadership.
 fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let member = target(change, e)?;
     if e.leader() != Some(member.id) || !e.serves(member) {
         return None;
     }
+    transfer(change, member, e)
+}
+
+/// A leader whose Pod is terminating does not count as serving, but can still hand over.
+fn move_leader(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    let member = target(change, e)?;
+    if e.leader().is_some_and(|leader| leader != member.id) {
+        return Some(Verdict::AlreadyDone);
+    }
+    match transfer(change, member, e)? {
+        Verdict::Allow(Call::MoveLeader { from, to }) if e.stability.get(&to) <= e.stability.get(&from) => {
+            wait(Reason::VoterNotServing)
+        }
+        verdict => Some(verdict),
+    }
+}
+
+/// The transferee reaches a quorum without the leader. It should have caught up, because etcd drops writes until it has, and
+/// should not have to hand over again soon.
+fn transfer(change: &Change, member: &ListedMember, e: &Evidence<'_>) -> Option<Verdict> {
     let others = || e.list.voters().filter(|m| m.id != member.id && e.serves(m));
+    let applied = |m: &ListedMember| e.probe(m.id).and_then(Probe::status).map_or(0, |s| s.applied_index);
+    let caught_up = others().map(applied).max().unwrap_or(0).saturating_sub(MAX_LEARNER_LAG);
     // The only voter has no member to hand over to, and is never removed.
     if others().next().is_none() && matches!(change, Change::Restart { .. } | Change::Defragment { .. }) {
         return None;
@@ -498,7 +529,7 @@ fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let needed = quorum(e.list.voters().count()).min(others().count());
     let transferee = others()
         .filter(|m| others().filter(|other| !e.are_apart(m.id, other.id)).count() >= needed)
-        .max_by_key(|m| (e.probe(m.id).and_then(Probe::status).map(|s| s.applied_index), m.id));
+        .max_by_key(|m| (applied(m) >= caught_up, e.stability.get(&m.id), applied(m), m.id));
     match transferee {
         Some(_) if e.now < e.transfer_not_before => wait(Reason::LeaderTransferFailed),
         Some(_) if e.yields => wait(Reason::InProgress),

@@ -31,6 +31,8 @@ pub struct GuardMemory {
     pub ambiguous_call: Option<AmbiguousCall>,
     /// The restart that was granted last.
     pub granted: Option<Grant>,
+    /// The members on unschedulable nodes.
+    pub unschedulable: Vec<Uid>,
     transfers: Backoff,
     transfer_not_before: Time,
     /// The member from which leadership was transferred last, and when.
@@ -68,6 +70,7 @@ impl GuardMemory {
         Self {
             ambiguous_call,
             granted: None,
+            unschedulable: Vec::new(),
             transfers,
             transfer_not_before: Time(0),
             transferred: None,
@@ -77,7 +80,9 @@ impl GuardMemory {
 
     /// Whether a restart that a previous operator process granted may still delete a Pod. Nothing is judged meanwhile.
     pub fn waits_for_previous_restart(&self, cached: &ObservedCluster, now: Time) -> bool {
-        let permitted = cached.members.iter().any(|m| m.member.permit.is_some());
+        let shuts_down =
+            |m: &ObservedMember| !m.member.stays() && m.pod.present().is_some_and(|pod| pod.ready);
+        let permitted = cached.members.iter().any(|m| m.member.permit.is_some() || shuts_down(m));
         permitted && self.ambiguous_call.is_some() && now.since(self.began) < RESTART
     }
 
@@ -89,6 +94,10 @@ impl GuardMemory {
         cached: &ObservedCluster,
     ) -> Evidence<'a> {
         let affected = cached.members.iter().find(|m| m.member.peer_url.meets(change.peer_url()));
+        let stability = |m: &ObservedMember| {
+            let stability = m.member.stability(&m.pod, self.unschedulable.contains(&m.member.uid));
+            Some((etcd.list.at(&m.member.peer_url)?.id, stability))
+        };
         Evidence {
             now: etcd.began,
             cluster_id: cached.cluster.present().and_then(|cluster| cluster.recorded.cluster_id),
@@ -101,6 +110,7 @@ impl GuardMemory {
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),
             transfer_not_before: self.transfer_not_before,
+            stability: cached.members.iter().filter_map(stability).collect(),
             yields: self
                 .transferred
                 .as_ref()
@@ -169,7 +179,7 @@ pub fn weigh(id: MemberId, answer: Option<Probe>, pod: &Presence<PodView>, now: 
     }
 }
 
-/// The priority of a request, lowest first: remove a dead member, promote a learner, add or update a member, remove or
+/// The priority of a request, lowest first: remove a dead member or move the leader, promote a learner, add or update a member, remove or
 /// restart a healthy member, defragment.
 pub fn rank(change: &Change, probes: &BTreeMap<MemberId, Probe>, list: &MemberList) -> u8 {
     match change {
@@ -177,6 +187,7 @@ pub fn rank(change: &Change, probes: &BTreeMap<MemberId, Probe>, list: &MemberLi
             let dead = list.at(peer_url).and_then(|m| probes.get(&m.id)).is_none_or(Probe::is_cut_off);
             if dead { 0 } else { 3 }
         }
+        Change::MoveLeader { .. } => 0,
         Change::Promote { .. } => 1,
         Change::Add { .. } | Change::Update { .. } => 2,
         Change::Restart { .. } => 3,

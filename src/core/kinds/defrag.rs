@@ -184,6 +184,8 @@ pub struct DefragMemory {
     leaks: Option<Attempt>,
     /// The failures since the last defragmentation that helped against the alarm.
     backoff: Option<DefragBackoff>,
+    /// The compacted revision when a snapshot was last interrupted during this alarm.
+    interrupted_at: Option<u64>,
 }
 
 /// Backoff after defragmentations that failed or made no room. During the alarm a member serves reads, but during an attempt it
@@ -240,6 +242,8 @@ pub enum DefragAction {
     },
     /// Have the members count their free pages again.
     Recount,
+    /// Delete the Pod of this EtcdSnapshot, which then starts over.
+    InterruptSnapshot(String),
     /// Disarm the NOSPACE alarm.
     EndAlarm,
 }
@@ -335,9 +339,15 @@ impl DefragMemory {
         self.not_before = now + MAX_PROBE_AGE;
     }
 
+    /// Records that a snapshot was interrupted after the compaction to this revision.
+    pub fn snapshot_interrupted(&mut self, compacted: u64) {
+        self.interrupted_at = Some(compacted);
+    }
+
     /// Records that the alarm was disarmed.
     pub fn alarm_ended(&mut self, now: Time) {
         self.not_before = now + MAX_PROBE_AGE;
+        self.interrupted_at = None;
         self.backoff.take_if(|backoff| backoff.given_up.is_some());
     }
 }
@@ -372,14 +382,19 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
     if stopped || busy || s.cluster.deleting || s.now < memory.not_before {
         return None;
     }
+    let interrupt =
+        || s.snapshot.clone().filter(|_| !s.has_alarm("CORRUPT")).map(DefragAction::InterruptSnapshot);
     match nospace::remedy(s)? {
         NospaceStep::EndAlarm => Some(DefragAction::EndAlarm),
-        NospaceStep::Recount | NospaceStep::Defragment(_) if s.snapshot.is_some() => None,
-        NospaceStep::Recount => Some(DefragAction::Recount),
+        // Pages that were freed during a snapshot count as in use until it ends. During the alarm, only a compaction frees any.
+        NospaceStep::Recount => {
+            interrupt().filter(|_| memory.interrupted_at != Some(s.compacted)).or(Some(DefragAction::Recount))
+        }
         NospaceStep::Defragment(_) if awaits_restarted(s) => None,
         NospaceStep::Defragment(m) if memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m)) => {
             None
         }
+        NospaceStep::Defragment(_) if s.snapshot.is_some() => interrupt(),
         NospaceStep::Defragment(m) => {
             let size = nospace::room(m);
             Some(ask(m, DefragThreshold { min_free_space: u64::MAX, size, min_reclaim: 1 }, None))

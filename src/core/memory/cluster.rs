@@ -11,16 +11,21 @@ use crate::{
     kinds::defrag::{self, DefragQueue, DefragView},
     links::PeerMetrics,
     login::Login,
+    nodes::NodesView,
     observed::{ObservedCluster, ObservedMember},
     reason::Reason,
     situation::{
         ClusterSituation, DryRun, MemberFacts, MemberSituation, ObservedList, Owner, RemovalCheck,
-        RestartMethod,
+        RestartMethod, Shutdown,
     },
     time::Time,
     topics::{
         halt::halt_reason,
-        membership::{pause::scales_to_zero, removal_check::departure},
+        membership::{
+            pause::scales_to_zero,
+            removal_check::{departure, lingers},
+            shutdown,
+        },
         recovery::{quorum_loss::role, restore_in_place},
         resources::{
             dry_run,
@@ -30,8 +35,10 @@ use crate::{
         },
         rollout::{budget, log_padding::Padding, rollback},
         tls::repair,
+        window,
     },
     view::{MetadataDrift, Owned, Presence},
+    window::MaintenanceWindow,
 };
 
 /// The memory of one cluster. Each field has one writer: the guard writes the list, a member's actor writes that member's
@@ -62,6 +69,9 @@ pub struct ClusterMemory {
     login: Login,
     hashes: Vec<KvHash>,
     snapshot: Option<String>,
+    nodes: NodesView,
+    unschedulable_since: BTreeMap<Uid, Time>,
+    window: MaintenanceWindow,
     /// The oldest unfinished EtcdDefrag.
     defrag: Option<Box<DefragView>>,
     padding: Padding,
@@ -114,7 +124,8 @@ impl ClusterMemory {
         if let Some(target) = &cluster.recorded.target {
             members.iter_mut().for_each(|m| m.member.blueprint.size = size_for(m, &target.blueprint));
         }
-        let s = ClusterSituation {
+        let waiting = members.extract_if(.., |m| m.member.waiting).collect();
+        let mut s = ClusterSituation {
             now,
             cluster,
             objects: observed.objects.clone(),
@@ -125,6 +136,12 @@ impl ClusterMemory {
             to_defragment: Vec::new(),
             members,
             staged,
+            waiting,
+            removed: Vec::new(),
+            nodes: self.nodes.clone(),
+            unschedulable_since: self.unschedulable_since.clone(),
+            window: self.window.clone(),
+            compacted: self.members.values().filter_map(|m| Some(m.history?.compacted())).max().unwrap_or(0),
             former: observed.former.clone(),
             list: self.list.clone(),
             members_confirmed: self.members_confirmed,
@@ -144,6 +161,12 @@ impl ClusterMemory {
             lost_node_after: self.lost_node_after,
             padding: 0,
         };
+        while let Some(at) = s.members.iter().position(|m| lingers(&s, m)) {
+            s.removed.push(s.members.remove(at));
+        }
+        if s.is_outside_window() && window::is_lifted(&s) {
+            s.window = MaintenanceWindow::Open;
+        }
         self.pdb_awaited_since = pdb::awaited_by(&s).map(|_| self.pdb_awaited_since.unwrap_or(now));
         Some(ClusterSituation {
             padding: self.padding.left(&s),
@@ -191,8 +214,11 @@ impl ClusterMemory {
             list: self.list.clone(),
             departure: situation
                 .map_or(RemovalCheck::Hold(Reason::NotKnownYet), |situation| departure(situation, name)),
+            shutdown: situation.map_or(Shutdown::Skip, |s| shutdown::method(s, &facts)),
+            moves_leader: situation.is_some_and(|s| shutdown::moves_leader(s, &facts)),
+            records_node: situation.is_some_and(|s| s.cluster.evacuate_after.is_some()),
             scales_to_zero: situation.is_some_and(scales_to_zero),
-            recovery: situation.and_then(|situation| {
+            recovery: situation.filter(|_| !facts.member.waiting).and_then(|situation| {
                 restore_in_place::role(situation, name).or_else(|| role(situation, name))
             }),
             pdb_covers_label: situation.is_some_and(|situation| covers_label(situation, name)),
@@ -395,6 +421,27 @@ impl ClusterMemory {
     pub fn set_queue(&mut self, queue: &DefragQueue) {
         update(&mut self.snapshot, queue.snapshot.clone(), &mut self.last);
         update(&mut self.defrag, queue.defrags.first().cloned().map(Box::new), &mut self.last);
+    }
+
+    /// Records the state of the nodes.
+    pub fn set_nodes(&mut self, nodes: NodesView, now: Time) {
+        if nodes == self.nodes {
+            return;
+        }
+        let unschedulable = nodes.of_members.iter().filter(|(_, node)| node.unschedulable);
+        let since = |uid: &Uid| self.unschedulable_since.get(uid).copied().unwrap_or(now);
+        self.unschedulable_since = unschedulable.map(|(uid, _)| (uid.clone(), since(uid))).collect();
+        (self.nodes, self.last) = (nodes, None);
+    }
+
+    /// The members on unschedulable nodes.
+    pub fn unschedulable(&self) -> Vec<Uid> {
+        self.unschedulable_since.keys().cloned().collect()
+    }
+
+    /// Records the state of the maintenance window.
+    pub fn set_window(&mut self, window: MaintenanceWindow) {
+        update(&mut self.window, window, &mut self.last);
     }
 
     /// Records that a batch of padding was written to etcd's log.

@@ -10,7 +10,7 @@ use crate::{
     health,
     situation::{ClusterSituation, MemberFacts},
     status::report,
-    topics::rollout::{downgrade, drift},
+    topics::rollout::{downgrade, drift, rollback},
     view::ClusterView,
 };
 
@@ -50,10 +50,11 @@ pub fn is_idle(s: &ClusterSituation) -> bool {
 
 /// Whether a decision waits for this member's next probe or metrics. No event reports those.
 pub(super) fn is_awaited(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let rolls = || {
-        health::is_on_trial(s) || s.restarting().is_some() || s.staying().any(|m| drift::due(s, m).is_some())
+    let rolls = || match s.is_outside_window() {
+        true => rollback::unproved(s).is_some(),
+        false => health::is_on_trial(s) || s.staying().any(|m| drift::due(s, m).is_some()),
     };
-    let gates = || s.voters().all(|m| m.probe.serves()) && rolls();
+    let gates = || s.voters().all(|m| m.probe.serves()) && (s.restarting().is_some() || rolls());
     s.has_alarm("NOSPACE")
         || downgrade::awaits_status(&s.cluster, m)
         || health::is_in_doubt(s, m)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::{
     backoff::Backoff,
     etcd::{MemberStatus, Probe},
+    facts::crash_loop::CrashLoop,
     guard::{Change, GRANT_TTL},
     history::History,
     ids::{MemberId, Uid},
@@ -49,6 +50,7 @@ pub(super) struct MemberMemory {
     stranded: Option<Time>,
     last_up: Option<LastUp>,
     restarts: Option<u32>,
+    crash_loop: Option<CrashLoop>,
     /// The member's furthest progress in its Pod without serving, and when it got there.
     progress: Option<(Uid, Progress, Time)>,
     /// Whether the member was receiving a raft snapshot when its facts were last built.
@@ -96,13 +98,15 @@ impl MemberMemory {
             }
             self.last_up = Some(LastUp::after(self.last_up.as_ref(), pod));
         }
+        self.crash_loop = pod.map(|pod| CrashLoop::after(self.crash_loop.take(), pod, now));
         // A probe counts only for the Pod that was probed, and only until that Pod terminates.
         let current = |(uid, _): &&(Uid, Probe)| pod.is_some_and(|pod| pod.uid == *uid && !pod.ended);
         let probe = self.probed.as_ref().filter(current).map(|(_, probe)| probe.clone());
         let probe = probe.filter(|probe| !(defragmenting && probe.is_silent()));
         let probe = probe.map(|probe| self.unless_first_read_failed(probe, observed));
         let applied = probe.as_ref().and_then(Probe::status).map_or(0, |status| status.applied_index);
-        self.progress = pod.filter(|_| !probe.as_ref().is_some_and(Probe::serves)).map(|pod| {
+        let is_awaited = !observed.member.waiting && !probe.as_ref().is_some_and(Probe::serves);
+        self.progress = pod.filter(|_| is_awaited).map(|pod| {
             let progress = (pod.started || applied > 0, applied);
             let same =
                 self.progress.take().filter(|(uid, furthest, _)| *uid == pod.uid && progress <= *furthest);
@@ -127,6 +131,7 @@ impl MemberMemory {
             failed_pods: self.failed_pods,
             stranded: None,
             last_up: self.last_up.clone(),
+            backoff_until: self.crash_loop.as_ref().and_then(CrashLoop::until),
             no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
             defragmenting,
             metadata_drift: observed.metadata_drift.clone(),
@@ -151,7 +156,7 @@ impl MemberMemory {
 
     /// Adds the facts that only the member's own actor acts on.
     pub(super) fn complete(&mut self, s: &mut MemberSituation) {
-        s.removed = self.removed && s.facts.member.deleting.is_some();
+        s.removed = (self.removed || s.facts.member.waiting) && s.facts.member.deleting.is_some();
         s.granted = self.granted.as_ref().is_some_and(|(uid, at)| {
             s.now.since(*at) < GRANT_TTL && s.facts.pod.present().is_some_and(|pod| pod.uid == *uid)
         });
@@ -236,6 +241,7 @@ impl MemberMemory {
             Change::Add { .. }
             | Change::Promote { .. }
             | Change::Update { .. }
+            | Change::MoveLeader { .. }
             | Change::Defragment { .. } => {}
         }
     }

@@ -189,10 +189,14 @@ fn defragmenting(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn voters_down(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    // A member shuts down just before its removal.
+    let is_surplus = |m: &MemberFacts| {
+        !m.member.stays() && case.s.has_quorum() && case.s.serving() >= case.s.cluster.replicas
+    };
     let down: Vec<&str> = case
         .s
         .voters()
-        .filter(|m| known(case.s, m) && !m.probe.serves())
+        .filter(|m| known(case.s, m) && !m.probe.serves() && !is_surplus(m))
         .map(|m| m.member.name.as_str())
         .collect();
     match down.len() {

@@ -22,6 +22,7 @@ pub fn member_trouble(facts: &MemberFacts, reason: Option<Reason>) -> Option<Rea
             "the member's data was in the memory of a Pod that is gone. The member is replaced if the others hold a quorum"
         }
         Reason::Paused => "the cluster is scaled to zero. The member's data is kept",
+        Reason::WaitingToJoin => "etcd starts when the members before this one have joined",
         Reason::RemovedFromEtcd => "etcd no longer lists this member",
         Reason::PodEnded => {
             "etcd never starts in the member's Pods. Retrying with a growing delay. See the Pod's events"

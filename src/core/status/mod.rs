@@ -23,6 +23,7 @@ use crate::{
     cluster::next,
     condition::{Condition, ConditionStatus, ReasonMessage},
     etcd::{Probe, quorum},
+    evidence::placement,
     ids::MemberName,
     login::Login,
     reason::Reason,
@@ -38,7 +39,7 @@ use crate::{
         membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::pdb,
-        rollout::budget,
+        rollout::{budget, upgrade},
         target::{self, Resolution},
         tls::{mtls_removal, repair, rotation},
     },
@@ -129,7 +130,9 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
         return report_and_metrics(&rolled_back);
     }
     let is_spec = |r: &Resolution| r.held.is_empty() && record.target.as_ref() == Some(&r.target);
-    let accepted = resolved.as_ref().is_some_and(is_spec) && bootstrap::outdated_seed(s).is_none();
+    let accepted = resolved.as_ref().is_some_and(is_spec)
+        && bootstrap::outdated_seed(s).is_none()
+        && upgrade::awaits_window(s).is_none();
     let held = resolved.map(|resolved| resolved.held).unwrap_or_default();
     let case = StatusInput { s, record: &record, halt, next, held };
     let available = case.condition(available::FACTS);
@@ -168,6 +171,7 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     all.extend(compaction::warning(s));
     all.extend(s.cluster.warnings.iter().map(|w| (w.reason, w.message.clone())));
     all.extend(record.target.iter().flat_map(|target| budget::warnings(s, &target.blueprint)));
+    all.extend(placement::warning(s));
     let messages: Vec<&str> = all.iter().map(|(_, message)| message.as_str()).collect();
     Some(Condition { status: ConditionStatus::True, reason: all.first()?.0, message: messages.join(". ") })
 }

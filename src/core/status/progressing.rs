@@ -19,6 +19,7 @@ use crate::{
         rollout::{downgrade, drift, plan, rollback, upgrade, volume_expansion, volume_replacement},
         rollout_limit,
         tls::{rotation, transition},
+        window,
     },
 };
 
@@ -38,6 +39,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, recovering),
     (ConditionStatus::False, refused),
     (ConditionStatus::True, pre_upgrade_snapshot),
+    (ConditionStatus::False, outside_window),
     (ConditionStatus::True, tls_changes),
     (ConditionStatus::Unknown, held_until_probed),
     (ConditionStatus::False, held),
@@ -133,6 +135,11 @@ fn is_target_current(case: &StatusInput<'_>) -> bool {
     case.record.target == case.s.cluster.recorded.target
 }
 
+fn outside_window(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let rests = (is_target_current(case) && case.next == ClusterDecision::Settled) || is_only_unhealthy(case);
+    window::message(case.s).filter(|_| rests && case.held.is_empty())
+}
+
 fn tls_changes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let pass = case.record.tls_pass.as_ref().filter(|_| !case.is_overdue() && !case.s.members.is_empty())?;
     let message = transition::message(&pass.from, &case.record.target.as_ref()?.blueprint.tls);
@@ -177,6 +184,12 @@ fn no_password(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn settled_message(case: &StatusInput<'_>) -> String {
     if let Some(message) = volume_replacement::message(case.s).or_else(|| volume_expansion::message(case.s)) {
         return message;
+    }
+    if let Some(m) = case.s.removed.first() {
+        return format!(
+            "the cluster matches its spec. The Pod of the removed member {} is still terminating. If its node is gone for good, delete the Node",
+            m.member.name
+        );
     }
     let target = case.s.cluster.recorded.target.as_ref();
     let outdated = target.map(|target| drift::outdated(case.s, &target.blueprint)).unwrap_or_default();

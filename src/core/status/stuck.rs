@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use super::{ReasonMessage, leader};
 use crate::{
+    evidence::placement,
     reason::Reason,
     running::time_to_load,
     situation::{ClusterSituation, MemberFacts},
-    topics::resources::pdb,
+    topics::{resources::pdb, window},
     view::PodView,
 };
 
@@ -27,9 +28,13 @@ fn waiting(s: &ClusterSituation) -> impl Iterator<Item = (&MemberFacts, &PodView
     })
 }
 
-/// The time until a member or its restart counts as stuck, unless it makes progress. No watch event marks that moment.
+/// The time until a member or its restart counts as stuck, or until an evacuation or a rollout is due. No watch event marks that moment.
 pub fn stuck_in(s: &ClusterSituation) -> Option<Duration> {
-    waiting(s).filter_map(|(_, _, waited)| STUCK_AFTER.checked_sub(waited)).chain(pdb::reported_in(s)).min()
+    let others = [pdb::reported_in(s), placement::due_in(s), window::opens_in(s)];
+    waiting(s)
+        .filter_map(|(_, _, waited)| STUCK_AFTER.checked_sub(waited))
+        .chain(others.into_iter().flatten())
+        .min()
 }
 
 /// A member that has made no progress for [`STUCK_AFTER`]. The reason is a warning unless the cause usually passes.

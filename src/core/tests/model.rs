@@ -221,6 +221,7 @@ impl Reconcile {
             .map(|change| AmbiguousCall { change: change.clone(), until: first + timeouts::AMBIGUOUS_CALL });
         let evidence = Evidence {
             transfer_not_before: Time(0),
+            stability: Default::default(),
             yields: false,
             restarts_for_space: false,
             broken_links: vec![],

@@ -106,11 +106,27 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
         "no quorum",
         "while a member is away",
     ];
-    let reports =
-        ["RolledBack", "QuotaChangeRefused", "StorageChangeRefused", "UpgradeHeldBack", "PeerUnreachable"];
+    let reports = [
+        "RolledBack",
+        "QuotaChangeRefused",
+        "StorageChangeRefused",
+        "UpgradeHeldBack",
+        "PeerUnreachable",
+        "OutsideMaintenanceWindow",
+    ];
     let edits = ["taken back", "a drain", "a dead link"];
     let load = ["out of memory", "NOSPACE", "large values"];
-    passes(EDITS.start, count, &[("cure", &cures), ("report", &reports), ("edit", &edits), ("load", &load)]);
+    passes(
+        EDITS.start,
+        count,
+        &[
+            ("cure", &cures),
+            ("report", &reports),
+            ("edit", &edits),
+            ("load", &load),
+            ("evacuation", &["successor first", "after a drain"]),
+        ],
+    );
 }
 
 #[test]
@@ -120,6 +136,7 @@ fn planted_faults_that_harm_or_hold_back_the_cure_are_caught() {
         (Mutant::OneReadProves, "takes no writes"),
         (Mutant::CureWaitsForAll, "not back after NOSPACE"),
         (Mutant::NoDryRun, "next Pod would be refused"),
+        (Mutant::RetryAnyTime, "just before the kubelets"),
     ] {
         let mut found = EDITS.take(500).filter_map(|seed| schedule::run(seed, Some(mutant)).violation);
         assert!(found.any(|message| message.contains(words)), "{mutant:?} is not caught");

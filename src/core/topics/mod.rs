@@ -13,3 +13,4 @@ pub mod rollout;
 pub mod rollout_limit;
 pub mod target;
 pub mod tls;
+pub mod window;

@@ -36,7 +36,7 @@ pub enum Phase {
 
 /// None if the cluster neither waits nor counts: nothing is due, the rollout is stuck, or its first restart is urgent.
 pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
-    if s.restarting().is_none() && s.staying().all(|m| due(s, m).is_none()) {
+    if s.restarting().is_none() && (s.is_outside_window() || s.staying().all(|m| due(s, m).is_none())) {
         return None;
     }
     let fails = |m: &MemberFacts| m.refused.is_some() || m.pod.present().is_some_and(|p| p.trouble.is_some());

@@ -54,11 +54,15 @@ impl KubeWrites for Kubernetes {
                     this.put_pdb(&key, min_available, blocks).await
                 }
                 ClusterAction::DeletePdb => this.delete_pdb(&key).await,
-                ClusterAction::CreateMember { seed } => {
+                ClusterAction::AdmitMember { name, uid } => match this.with_target(&key, target.as_ref()) {
+                    Some(_) => this.admit_member(&member(key, name, uid)).await,
+                    None => Ok(Outcome::Outdated),
+                },
+                ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember => {
                     let Some(cluster) = this.with_target(&key, target.as_ref()) else {
                         return Ok(Outcome::Outdated);
                     };
-                    this.create_member(&key, &cluster, seed, &member_name).await
+                    this.create_member(&key, &cluster, &action, &member_name).await
                 }
                 ClusterAction::Adopt { name, like } => this.adopt(&key, &name, like.as_ref()).await,
                 ClusterAction::RemoveVoterLabel { name } => this.remove_voter_label(&key, &name).await,
@@ -181,6 +185,10 @@ impl KubeWrites for Kubernetes {
         Some(write.boxed())
     }
 
+    fn interrupt_snapshot(&self, key: &ClusterKey, snapshot: &str) -> ActionFuture {
+        self.clone().delete_snapshot_pod(key.clone(), snapshot.to_owned()).boxed()
+    }
+
     fn publish_event(&self, key: &ClusterKey, reason: Reason, about: Option<&MemberName>, message: String) {
         let Some(cluster) = self.stored_cluster(key) else { return };
         // The EtcdMember may not be in the cache yet. Users search by its name and kind.
@@ -210,7 +218,7 @@ impl Kubernetes {
         &self,
         key: &ClusterKey,
         cluster: &EtcdCluster,
-        seed: bool,
+        action: &ClusterAction,
         name: &MemberName,
     ) -> ActionResult {
         let Some(target) = cluster.status.as_ref().and_then(|s| s.observed.as_ref()) else {
@@ -225,8 +233,12 @@ impl Kubernetes {
         if has_tls && target.tls.is_none() {
             return Ok(Outcome::Outdated);
         }
+        let seed = *action == ClusterAction::CreateMember { seed: true };
         let new = NewMember { name: name.as_str(), seed };
-        let member = resources::member(cluster, target, new).map_err(build_failure)?;
+        let mut member = resources::member(cluster, target, new).map_err(build_failure)?;
+        if *action == ClusterAction::PrepareMember {
+            member.annotations_mut().insert(labels::WAITING.to_owned(), "true".to_owned());
+        }
         match self.0.writer.create(Failpoint::CreateMember, &member).await? {
             Created::New(_) => {
                 let (reason, message) = if seed {
@@ -240,6 +252,12 @@ impl Kubernetes {
             // An earlier attempt succeeded after all, or the name is taken. The next reconcile finds out which.
             Created::Exists => Ok(Outcome::Outdated),
         }
+    }
+
+    async fn admit_member(&self, key: &MemberKey) -> ActionResult {
+        let member = self.stored_member(key).filter(|member| member.metadata.deletion_timestamp.is_none());
+        let Some(member) = member else { return Ok(Outcome::Outdated) };
+        self.patch_member(&member, json!({ "metadata": { "annotations": { labels::WAITING: null } } })).await
     }
 
     async fn delete_member(&self, key: &MemberKey, why: Reason) -> ActionResult {

@@ -1,17 +1,32 @@
-//! Reads a cluster's EtcdDefrags from the cache and writes their status.
+//! Reads a cluster's EtcdDefrags from the cache and interrupts a snapshot that is in the way of the cure for NOSPACE.
 
 use etcd_operator_api::{EtcdDefrag, EtcdSnapshot, SnapshotPhase};
-use etcd_operator_core::kinds::defrag::DefragQueue;
+use etcd_operator_core::{kinds::defrag::DefragQueue, reason::Reason};
+use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::Kubernetes;
 use crate::{
+    access::writer::Target,
     convert::{defrag, helper_pod::agent},
-    ports::ClusterKey,
+    ports::{ActionResult, ClusterKey, Outcome},
 };
 
 impl Kubernetes {
+    pub(super) async fn delete_snapshot_pod(self, key: ClusterKey, name: String) -> ActionResult {
+        let Some(snapshot) = self.0.stores.get::<EtcdSnapshot>(&key.namespace, &name) else {
+            return Ok(Outcome::Outdated);
+        };
+        let pods = self.0.stores.owned_by::<Pod>(&snapshot.uid().unwrap_or_default().into());
+        let Some(pod) = pods.first() else { return Ok(Outcome::Outdated) };
+        self.0.writer.delete::<Pod>(Failpoint::DeletePod, &Target::of(&**pod)?).await?;
+        let message =
+            "the snapshot starts over, because it kept etcd from freeing space during the NOSPACE alarm";
+        self.0.events.publish(&*snapshot, Reason::SnapshotRetried, message.to_owned());
+        Ok(Outcome::Done)
+    }
+
     pub(super) fn pending_defrags(&self, key: &ClusterKey) -> DefragQueue {
         let (namespace, cluster) = (&key.namespace, &key.name);
         let mut all = self.0.stores.of_cluster::<EtcdDefrag>(namespace, cluster);

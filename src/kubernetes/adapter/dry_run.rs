@@ -16,6 +16,7 @@ use crate::{
     client::error::ApiFailure,
     convert::resource_quota::{self, Restart},
     ports::{ActionResult, MemberKey, Outcome},
+    resources::pre_stop,
     util::lock,
 };
 
@@ -61,7 +62,13 @@ impl Kubernetes {
         self.check_secret_keys(&key.cluster.namespace, next).await?;
         let own = Reservation { member: key.clone(), running, next: next.spec.clone(), at: Instant::now() };
         let others = self.0.reservations.add(own);
-        let verdict = match self.0.writer.dry_run_pod(next).await {
+        let result = match self.0.writer.dry_run_pod(next).await {
+            Err(failure) if pre_stop::is_refused(&failure) => {
+                self.0.writer.dry_run_pod(&pre_stop::without(next)).await
+            }
+            result => result,
+        };
+        let verdict = match result {
             Ok(()) if others.is_empty() => Ok(None),
             Ok(()) => match self.exceeded_quota(key, next, leaving, &others, "").await {
                 Err(ApiFailure::Forbidden(_)) => Ok(None),

@@ -25,7 +25,7 @@ use crate::{
         adoption, helper_pod::last_termination, observed, restore_in_place, tls::with_versions, volume_record,
     },
     ports::{ActionResult, KubeWrites as _, MemberKey, Outcome},
-    resources::{self, metadata::changed, owners},
+    resources::{self, metadata::changed, owners, pre_stop},
 };
 
 /// The labels and annotations to patch on a member's Pod or PVC: those of the spec, and null for those removed from the
@@ -250,7 +250,13 @@ impl Kubernetes {
     }
 
     async fn create_pod(&self, key: &MemberKey, wanted: &Pod) -> ActionResult {
-        match self.0.writer.create(Failpoint::CreatePod, wanted).await? {
+        let created = match self.0.writer.create(Failpoint::CreatePod, wanted).await {
+            Err(failure) if pre_stop::is_refused(&failure) => {
+                self.0.writer.create(Failpoint::CreatePod, &pre_stop::without(wanted)).await
+            }
+            result => result,
+        };
+        match created? {
             Created::New(_) => {
                 let message = format!("created Pod {}", key.name);
                 self.publish_event(&key.cluster, Reason::PodCreated, Some(&key.name), message);
@@ -284,7 +290,8 @@ impl Kubernetes {
             if other.metadata.deletion_timestamp.is_none() {
                 return Ok(false);
             }
-            names.insert(other.name_any());
+            // A waiting member that is being deleted can never start.
+            names.extend((!observed::member(other).waiting).then(|| other.name_any()));
         }
         for name in names {
             if reader.get::<Pod>(namespace, &name).await?.is_some() {

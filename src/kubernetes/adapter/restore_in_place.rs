@@ -46,7 +46,8 @@ impl Kubernetes {
         }
         let cached = self.0.stores.members_of(&key.cluster.uid);
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &cached).await?;
-        for other in &members {
+        let may_start = |member: etcd_operator_core::view::MemberView| member.stays() || !member.waiting;
+        for other in members.iter().filter(|other| may_start(crate::convert::observed::member(other))) {
             let name = other.name_any();
             if name != key.name.as_str() && reader.get::<Pod>(namespace, &name).await?.is_some() {
                 tracing::warn!(

@@ -7,6 +7,8 @@ use etcd_operator_core::{
 };
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
+use crate::resources::waiting::is_held;
+
 /// Whether the Pod's Ready condition is true.
 pub fn is_ready(object: &Pod) -> bool {
     let conditions = object.status.as_ref().and_then(|status| status.conditions.as_deref());
@@ -40,6 +42,7 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
             Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
                 return Some(PodFailure::ImagePull(format!("image {} cannot be pulled", image(pod, state))));
             }
+            Some("CreateContainerConfigError") if message.is_some_and(is_held) => return None,
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
                 let reported = summary(message);
                 let as_root = reported.contains("image will run as root");

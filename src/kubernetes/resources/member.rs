@@ -70,7 +70,7 @@ pub fn with_part(member: &EtcdMember, target: &ObservedClusterSpec, part: Part) 
 /// An EtcdMember of `cluster`, copied from the current target. It has our finalizer from its creation.
 ///
 /// Only a seed knows its initial cluster, which is itself. Any other member's stays empty until etcd has added the member,
-/// and until then it gets no Pod.
+/// and until then etcd does not start.
 ///
 /// # Errors
 /// If the cluster was not read from the API server, or the name is not valid.

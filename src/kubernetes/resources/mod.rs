@@ -19,6 +19,7 @@ pub(crate) mod owners;
 pub mod pdb;
 mod pod;
 mod pod_defaults;
+pub(crate) mod pre_stop;
 mod pvc;
 mod scheduling;
 pub(crate) mod secret;
@@ -26,6 +27,7 @@ pub mod service;
 mod snapshot_and_defrag;
 pub mod spec_diff;
 mod volumes;
+pub(crate) mod waiting;
 
 use std::collections::BTreeMap;
 

@@ -20,8 +20,9 @@ use super::{
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     joiner,
     pod_defaults::{PodSettings, resources},
+    pre_stop,
     scheduling::{scheduling, some},
-    security_context, volumes,
+    security_context, volumes, waiting,
 };
 
 // The Go operator's names. Injectors and admission policies look for them.
@@ -46,7 +47,10 @@ pub fn pod(
         (Some(restore), JoinInstruction::New { initial_cluster }) => {
             agent::restore_pod(pod, member, restore, initial_cluster, settings.operator_image.as_deref())
         }
-        _ => Ok(evictable(joiner::publish_ip_first(pod, member, instruction), member)),
+        _ => {
+            let pod = waiting::hold(joiner::publish_ip_first(pod, member, instruction), instruction);
+            Ok(evictable(pre_stop::with(pod), member))
+        }
     }
 }
 
@@ -143,6 +147,7 @@ pub fn read_instruction(annotations: Option<&BTreeMap<String, String>>) -> Optio
     let annotations = annotations?;
     let initial_cluster = annotations.get(labels::INITIAL_CLUSTER)?.clone();
     match annotations.get(labels::INITIAL_CLUSTER_STATE)?.as_str() {
+        "" => Some(JoinInstruction::Wait),
         "new" => Some(JoinInstruction::New { initial_cluster }),
         "existing" => Some(JoinInstruction::Existing { initial_cluster }),
         _ => None,

@@ -36,7 +36,7 @@ fn three() -> ClusterSituation {
 fn asked(view: &DefragQueue, s: &ClusterSituation, memory: &DefragMemory) -> Option<String> {
     match next(view, s, memory).action? {
         DefragAction::Defragment { member, .. } => Some(member.0),
-        DefragAction::Recount | DefragAction::EndAlarm => panic!("there is no alarm"),
+        _ => panic!("there is no alarm"),
     }
 }
 

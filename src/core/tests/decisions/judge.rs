@@ -74,6 +74,7 @@ impl Case {
             change,
             &Evidence {
                 transfer_not_before: Time(0),
+                stability: Default::default(),
                 yields: false,
                 restarts_for_space: self.restarts_for_space,
                 broken_links: self.broken_links.clone(),

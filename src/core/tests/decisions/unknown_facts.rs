@@ -83,6 +83,7 @@ fn with_nobody_looked_at_no_voter_is_removed_and_nobody_promoted() {
     let members = list(vec![listed(0), listed(1), listed(2), learner(3)]);
     let evidence = Evidence {
         transfer_not_before: Time(0),
+        stability: Default::default(),
         yields: false,
         restarts_for_space: false,
         broken_links: vec![],

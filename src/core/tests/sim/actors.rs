@@ -241,6 +241,7 @@ impl Operator {
             return gone;
         }
         let seen = self.seen();
+        w.show_maintenance(&mut self.memory, &seen);
         let Some(s) = self.memory.situation(&seen, w.now) else { return false };
         if self.guard.is_none() {
             self.guard = Some(Guard::start(w, s.cluster.recorded.cluster_id.is_none() && !seen.adopts()));
@@ -278,6 +279,7 @@ impl Operator {
     }
 
     fn begin(&mut self, w: &mut World, s: &ClusterSituation, action: ClusterAction) {
+        w.check_maintenance(s, &action);
         if let ClusterAction::DeleteMember { name, why, .. } = &action {
             w.coverage.hit("cluster deletes", why.as_str());
             let member = s.members.iter().find(|m| m.member.name == *name);
@@ -324,11 +326,16 @@ impl Operator {
             ClusterAction::Create(object) | ClusterAction::Repair(object) => {
                 Some(ApiCall::PutObject(*object))
             }
-            ClusterAction::CreateMember { seed } => {
+            ClusterAction::AdmitMember { name, .. } => {
+                let o = self.cache.member(member_of(name.as_str())?).filter(|o| o.view.stays())?;
+                Some(ApiCall::Admit { m: o.m, rv: o.rv })
+            }
+            ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember => {
                 let target =
                     self.cache.cluster.iter().flatten().find_map(|c| c.view.recorded.target.as_ref());
                 Some(ApiCall::CreateMember {
-                    seed: *seed,
+                    seed: *action == ClusterAction::CreateMember { seed: true },
+                    waiting: *action == ClusterAction::PrepareMember,
                     version: target.and_then(|target| target.blueprint.version),
                 })
             }

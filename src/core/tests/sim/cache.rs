@@ -113,6 +113,7 @@ impl Cache {
             | ApiCall::RecordRestore { m, .. }
             | ApiCall::Adopt { m, .. }
             | ApiCall::Update { m, .. }
+            | ApiCall::Admit { m, .. }
             | ApiCall::ClearPermit { m, .. }
             | ApiCall::Dormant { m, .. }
             | ApiCall::RecordJoin { m, .. }
@@ -230,10 +231,13 @@ impl Cache {
         let marked = pvc.present().filter(|v| bound(v) && v.view.left_behind != mark && !v.view.deleting);
         let marked =
             marked.map(|_| MetadataDrift { object: Owned::Pvc, entry: format!("left-behind={mark}") });
-        let lacks_recovery = |v: &PvcObj| {
+        let lacks_record = |v: &PvcObj| {
             !mark
                 && v.of == member.uid
-                && cluster.is_some_and(|c| c.view.recorded.last_recovered() != v.view.recovered)
+                && cluster.map(|c| &c.view.recorded).is_some_and(|r| {
+                    r.last_recovered() != v.view.recovered
+                        || (r.cluster_id.is_some() && v.view.cluster_id.is_none())
+                })
         };
         let metadata_drift = [
             (
@@ -245,7 +249,7 @@ impl Cache {
             (
                 Owned::Pvc,
                 pvc.present().is_some_and(|v| {
-                    (v.metadata_drift || lacks_recovery(v)) && pvc_view(v).ours && !v.view.deleting
+                    (v.metadata_drift || lacks_record(v)) && pvc_view(v).ours && !v.view.deleting
                 }),
             ),
         ];

@@ -37,6 +37,7 @@ pub(crate) enum ApiCall {
     },
     CreateMember {
         seed: bool,
+        waiting: bool,
         /// That of the target which the operator saw. Another may be recorded when the request arrives.
         version: Option<EtcdVersion>,
     },
@@ -79,6 +80,10 @@ pub(crate) enum ApiCall {
         permit: Option<Permit>,
         /// The request for a restart that the member has had with this.
         restart: Option<String>,
+    },
+    Admit {
+        m: M,
+        rv: u64,
     },
     ClearPermit {
         m: M,
@@ -172,6 +177,7 @@ impl ApiCall {
             ApiCall::DeleteMember { .. } => "DeleteMember",
             ApiCall::Update { permit: None, .. } => "UpdateMember",
             ApiCall::Update { permit: Some(_), .. } => "RollMember",
+            ApiCall::Admit { .. } => "AdmitMember",
             ApiCall::ClearPermit { .. } => "ClearPermit",
             ApiCall::Dormant { dormant: true, .. } => "ParkMember",
             ApiCall::Dormant { dormant: false, .. } => "WakeMember",
@@ -194,13 +200,14 @@ impl ApiCall {
     pub(crate) const OF_RESTORES: [&'static str; 2] = ["StageMember", "RecordRestore"];
 
     /// All names but those of an adoption or a restore.
-    pub(crate) const NAMES: [&'static str; 24] = [
+    pub(crate) const NAMES: [&'static str; 25] = [
         "ClusterStatus",
         "PutObject",
         "PutBudget",
         "DeleteBudget",
         "PutCertificates",
         "CreateMember",
+        "AdmitMember",
         "DeleteMember",
         "UpdateMember",
         "RollMember",

@@ -131,7 +131,7 @@ impl Operator {
                 return true;
             }
             // Sizes are always up to date here.
-            Some(DefragAction::Recount) | None => {}
+            Some(DefragAction::Recount | DefragAction::InterruptSnapshot(_)) | None => {}
         }
         written
     }

@@ -103,6 +103,10 @@ impl World {
                 self.log(|| format!("user: deletes EtcdMember m{m}"));
                 self.server.delete_member(m, self.now);
             }
+            17..21 if self.calendar.is_some() => {
+                let m = self.some_voter();
+                self.plan_maintenance(m, outages || self.is_at_rest());
+            }
             17..30 => {}
             _ => self.run_for(2),
         }
@@ -270,7 +274,8 @@ impl World {
         let Some(ended) = before.and_then(rollback) else { return };
         let is_calm = self.load.as_ref().is_some_and(|load| !load.outages);
         let is_away = self.server.pods.iter().any(|p| {
-            name_of(p.m) == ended.member && (p.node_lost || self.server.pvc(p.m).is_some_and(|v| v.node_gone))
+            name_of(p.m) == ended.member
+                && (p.node_lost || self.is_cordoned(p.m) || self.server.pvc(p.m).is_some_and(|v| v.node_gone))
         });
         let dropped = self.load.as_ref().and_then(|load| load.links.dropped);
         let is_cut = dropped.is_some_and(|(one, other, _)| [one, other].map(name_of).contains(&ended.member));
@@ -278,14 +283,18 @@ impl World {
         let is_brief = self.server.members.iter().all(|o| {
             let pod =
                 self.server.pod(o.m).filter(|p| !p.view.deleting && !p.node_lost && o.view.permit.is_none());
-            pod.is_some_and(|p| p.killed.is_some() && backoff(p.view.restarts).as_secs() < 40)
+            let restarts_at = pod.and_then(|p| Some(p.killed? + backoff(p.view.restarts)));
+            restarts_at.is_some_and(|at| at.since(self.now).as_secs() < 10)
         });
+        let what = if is_calm { "" } else { " just before the kubelets restart etcd" };
         if (is_calm || is_brief)
             && !is_away
             && !is_cut
             && self.server.cluster.as_deref().and_then(rollback).is_none()
         {
-            self.violated(|| format!("harm: the spec that {} failed with is tried again", ended.member));
+            self.violated(|| {
+                format!("harm: the spec that {} failed with is tried again{what}", ended.member)
+            });
         }
     }
 
@@ -316,6 +325,9 @@ impl World {
     pub(crate) fn end_edits(&mut self) {
         let Some(outages) = self.load.as_ref().map(|load| load.outages) else { return };
         self.fair = true;
+        if outages {
+            self.uncordon();
+        }
         self.mend();
         let file = self.etcd.processes.iter().map(|p| self.file(p)).max().unwrap_or(0);
         match self.load().original.clone().filter(|(_, was)| !outages && file < was.quota / 10 * 8) {
@@ -335,6 +347,7 @@ impl World {
             }
             None => self.cure(outages),
         }
+        self.calendar.iter_mut().for_each(|calendar| calendar.closed = false);
         self.mend();
     }
 

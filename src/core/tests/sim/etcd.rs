@@ -336,6 +336,7 @@ impl Etcd {
             return start(self, data, false, false);
         }
         let list = match instruction {
+            JoinInstruction::Wait => unreachable!("the kubelet creates no container"),
             JoinInstruction::New { initial_cluster } => {
                 let url = PeerUrl(initial_cluster.replace(&format!("{}=", name_of(m)), ""));
                 let data = self.found(m, url, None);

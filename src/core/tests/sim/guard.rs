@@ -176,6 +176,7 @@ impl Operator {
             probes,
             second_probe: reconcile.second.as_ref(),
         };
+        guard.memory.unschedulable = self.memory.unschedulable();
         let mut evidence = guard.memory.evidence(&change, &probed, &seen);
         if w.mutant == Some(Mutant::ClockOfTheCall) {
             evidence.now = w.now;

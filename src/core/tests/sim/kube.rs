@@ -251,6 +251,7 @@ impl Server {
             replicas,
             blueprint: blueprint_of("t"),
             has_quota: true,
+            evacuate_after: None,
             min_ready: Duration::from_secs(10),
             restores: false,
             rolls: true,

@@ -23,6 +23,7 @@ pub(crate) mod guard;
 pub(crate) mod kube;
 mod links;
 mod load;
+mod maintenance;
 pub(crate) mod mutants;
 pub(crate) mod properties;
 mod raft;

@@ -32,7 +32,7 @@ pub(crate) enum Mutant {
     DefragAnyTime,
     /// The leader is defragmented without a transfer.
     DefragLeader,
-    /// A lower quota is taken without a look at the data. This and the next three have the schedules with edits.
+    /// A lower quota is taken without a look at the data. This and the next four have the schedules with edits.
     QuotaBelowData,
     /// A member that has served one read has proved its spec.
     OneReadProves,
@@ -40,6 +40,8 @@ pub(crate) enum Mutant {
     CureWaitsForAll,
     /// The quorum is paused for a restart although the next Pod would be refused.
     NoDryRun,
+    /// A spec that was rolled back is tried again without a look at the kubelet's backoff.
+    RetryAnyTime,
     /// One serving voter less is taken for a quorum.
     QuorumOffByOne,
     /// The guard judges on the list of its last turn.
@@ -159,6 +161,7 @@ fn call_for(change: &Change, e: &Evidence<'_>) -> Option<Call> {
         Change::Update { peer_url } => id.map(|id| Call::Update(id, peer_url.clone())),
         Change::Remove { .. } => id.map(Call::Remove),
         Change::Restart { .. } => id.map(Call::Restart),
+        Change::MoveLeader { .. } => None,
         Change::Defragment { .. } => id.map(Call::Defragment),
     }
 }
@@ -391,6 +394,11 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
         }
         Some(Mutant::QuotaBelowData) => status::report(&without_data(s)),
         Some(Mutant::OneReadProves) => status::report(&proved_by_one_read(s)),
+        Some(Mutant::RetryAnyTime) => {
+            let mut s = s.clone();
+            s.members.iter_mut().for_each(|m| m.backoff_until = Some(Time(u64::MAX)));
+            status::report(&s)
+        }
         Some(Mutant::StageSkipped) => super::tls_transitions::skip_a_stage(status::report(s)),
         Some(Mutant::FlagBesideOthers) => status::report(&others_gone(s)),
         Some(Mutant::ForceBeatsReady)

@@ -412,7 +412,7 @@ impl World {
         let ended: Vec<Uid> = self.ledger.restarted.iter().filter(|u| **u != *uid).cloned().collect();
         let other = self.server.pods.iter().find(|p| {
             let down = !self.etcd.processes.iter().any(|q| q.pod == p.view.uid) || p.view.deleting;
-            ended.contains(&p.view.uid) && down
+            ended.contains(&p.view.uid) && down && self.still_listed(p.m)
         });
         if let Some(other) = other.map(|p| p.m) {
             self.violated(|| {
@@ -572,6 +572,7 @@ impl World {
         }
         for l in &i.members {
             let whole = self.server.member(l.m).is_some_and(|o| o.view.stays())
+                && !self.is_cordoned(l.m)
                 && self.server.pod(l.m).is_some_and(|p| p.view.voter_label)
                 && (self.server.memory || self.server.pvc(l.m).is_some_and(|v| !v.view.deleting))
                 && self.etcd.process_of(l.id, index).is_some_and(|p| !p.apart);

@@ -8,6 +8,7 @@ use super::{
     edits::EDITS,
     faults::Profile,
     kube::Server,
+    maintenance::{Calendar, EVACUATE_AFTER},
     mutants::Mutant,
     restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
@@ -89,6 +90,10 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
             [3, 3, 5, 3, if outages { 1 } else { 3 }, if outages { 2 } else { 4 }][(seed / 2 % 6) as usize];
         w.server = Server::new(replicas, !outages && seed % 7 == 5);
         w.server.with_real_sizes();
+        if (seed / 12).is_multiple_of(3) {
+            w.calendar = Some(Calendar::default());
+            w.server.edit_cluster(|c| c.view.evacuate_after = Some(EVACUATE_AFTER));
+        }
         (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
         fair(&mut w);
         w.begin_edits(outages);

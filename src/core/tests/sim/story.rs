@@ -103,6 +103,8 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
         ClusterAction::RemoveVoterLabel { name } => format!("takes Pod {name} out of the client Service"),
         ClusterAction::CloseService { .. } => "closes the client Service".into(),
         ClusterAction::OpenService => "opens the client Service".into(),
+        ClusterAction::PrepareMember => "creates an EtcdMember, which is to wait".into(),
+        ClusterAction::AdmitMember { name, .. } => format!("lets {name} join"),
         ClusterAction::StageMember => "creates the first member of a restore".into(),
         ClusterAction::CreateMember { seed: true } => {
             "creates an EtcdMember, which is to form the cluster".into()
@@ -141,6 +143,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
 
 fn start(instruction: &JoinInstruction) -> &'static str {
     match instruction {
+        JoinInstruction::Wait => "to wait",
         JoinInstruction::New { .. } => "to form a new cluster",
         JoinInstruction::Existing { .. } => "to join the cluster",
     }
@@ -208,6 +211,7 @@ fn question(change: &Change) -> String {
         Change::Update { peer_url } => format!("may {} be listed at {peer_url}?", at(peer_url)),
         Change::Remove { peer_url, .. } => format!("may {} be removed from etcd?", at(peer_url)),
         Change::Restart { peer_url, .. } => format!("may {} be restarted?", at(peer_url)),
+        Change::MoveLeader { peer_url } => format!("may {} hand over the leadership?", at(peer_url)),
         Change::Defragment { peer_url, .. } => format!("may {} be defragmented?", at(peer_url)),
     }
 }

@@ -14,7 +14,7 @@ use etcd_operator_core::{
     ids::Uid,
     time::{Time, timeouts},
     version::EtcdVersion,
-    view::PodFailure,
+    view::{JoinInstruction, PodFailure},
 };
 
 use super::{
@@ -27,6 +27,7 @@ use super::{
     faults::ENDED,
     kube::{CRASHES, M, PodObj, Server, former_member},
     load::Load,
+    maintenance::Calendar,
     mutants::Mutant,
     properties::Ledger,
     restores::Restores,
@@ -145,6 +146,8 @@ pub(crate) struct World {
     pub(crate) defrags: Option<Defrags>,
     /// In schedules with edits of every field.
     pub(crate) load: Option<Load>,
+    /// In those of them that have maintenance windows and evacuation.
+    pub(crate) calendar: Option<Calendar>,
     /// Faults have stopped: every call is prompt and every store is filled at once.
     pub(crate) fair: bool,
     /// What happens, for a person, if one asked.
@@ -197,6 +200,7 @@ impl World {
             restores: None,
             defrags: None,
             load: None,
+            calendar: None,
             fair: false,
             story: traced.then(Story::default),
             violation: None,
@@ -455,7 +459,7 @@ impl World {
             return false;
         }
         let Some(ip) = pod.view.ip else {
-            if self.server.pvc(m).is_some_and(|v| v.node_gone) {
+            if self.server.pvc(m).is_some_and(|v| v.node_gone || self.is_cordoned(m)) {
                 let trouble = PodFailure::Unschedulable(NOWHERE.into());
                 let news = pod.view.trouble.as_ref() != Some(&trouble);
                 if news {
@@ -520,6 +524,9 @@ impl World {
             return true;
         }
         let (Some(instruction), Some(mounted)) = (&pod.view.instruction, &pod.mounted) else { return false };
+        if *instruction == JoinInstruction::Wait {
+            return false;
+        }
         let of_pvc = || self.server.pvcs.iter().find(|v| v.view.uid == *mounted).map(|v| v.volume);
         let Some(volume) = pod.memory.or_else(of_pvc) else { return false };
         let had_data = self.etcd.volumes[volume].is_some();

@@ -85,13 +85,14 @@ impl Server {
                 }
                 right
             }
-            ApiCall::CreateMember { seed, version } => {
+            ApiCall::CreateMember { seed, waiting, version } => {
                 if self.cluster.is_none() {
                     return false;
                 }
                 let m = self.names;
                 self.names += 1;
                 let mut member = self.new_member(m, *seed, now);
+                member.view.waiting = *waiting;
                 member.view.blueprint.version = version.or(member.view.blueprint.version);
                 self.insert_member(member);
                 true
@@ -155,6 +156,9 @@ impl Server {
                     Arc::make_mut(pvc).tls = Some(blueprint.tls.clone());
                 }
             }),
+            ApiCall::Admit { m, rv } => {
+                self.guarded(*m, *rv, |s| s.edit_member(*m, |o| o.view.waiting = false))
+            }
             ApiCall::ClearPermit { m, rv } => {
                 self.guarded(*m, *rv, |s| s.edit_member(*m, |o| o.view.permit = None))
             }
@@ -333,11 +337,13 @@ impl Server {
             (self.member(m).map_or_else(|| "gone".into(), |o| o.view.uid.clone()), !self.retains);
         let stays = self.cluster.as_ref().filter(|c| !is_left_behind(&c.view, m) || is_staged(&c.view, m));
         let recovered = stays.map(|c| c.view.recorded.last_recovered());
+        let waits = self.member(m).is_some_and(|o| o.view.waiting);
         let tls = self.member(m).map(|o| o.view.blueprint.tls.clone());
         self.edit_pvc(m, |v| {
             (v.view.recovered, v.tls) = (recovered.unwrap_or(v.view.recovered), tls);
-            v.view.cluster_id = v.view.cluster_id.or(recorded).or(Some(founded_by(m)));
-            (v.of, v.by_member, v.by_cluster) = (of, owned, owned);
+            v.view.cluster_id = v.view.cluster_id.or(recorded).or((!waits).then(|| founded_by(m)));
+            let has_record = v.view.cluster_id.is_some();
+            (v.of, v.by_member, v.by_cluster) = (of, owned || !has_record, owned && has_record);
         });
     }
 
@@ -352,6 +358,7 @@ impl Server {
             seed,
             adopted: false,
             founds: founded_by(m),
+            waiting: false,
             dormant: false,
             memory: self.memory,
             blueprint: self.target().unwrap_or_else(|| blueprint_of("t")),
@@ -385,6 +392,7 @@ impl Server {
         let same = self.pvc(m).map(|v| v.of.clone()).or_else(|| self.pod(m)?.of.clone()) == uid;
         self.edit_member(m, |o| {
             (o.owned, o.view.adopted, o.view.seed, o.view.finalizer) = (true, true, false, true);
+            o.view.waiting = false;
             if !same {
                 (o.view.recorded.pvc_uid, o.view.recorded.pod_uid) = (None, None);
             }

@@ -123,15 +123,9 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
         s.members.iter().filter(full).find_map(|m| Some((&m.member.name, no_room_to_defragment(m)?)));
     let no_room =
         no_room.map(|(name, why)| format!(". Member {name} is not defragmented: {why}")).unwrap_or_default();
-    let waits = match (&s.snapshot, remedy(s)) {
-        (Some(name), Some(NospaceStep::Defragment(_) | NospaceStep::Recount)) => {
-            format!(". Defragmentation starts when EtcdSnapshot {name} has been taken or is deleted")
-        }
-        _ => String::new(),
-    };
     Some(format!(
         "etcd has raised the NOSPACE alarm and takes no writes: the database of member {} takes {} MiB of a quota of {} MiB, and {} MiB \
-         are in use. The operator defragments, and disarms the alarm when every database is below 90 % of the quota{waits}\
+         are in use. The operator defragments, and disarms the alarm when every database is below 90 % of the quota\
          {no_room}. To make room, raise {}, or delete keys and compact, which destroys the history of all keys",
         m.member.name,
         mib(status.db_size),

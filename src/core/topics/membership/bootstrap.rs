@@ -33,7 +33,7 @@ pub(crate) fn replace_seed(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// A seed that is being deleted must be gone before the next is created: two seeds could form two clusters.
 pub(crate) fn wait_for_seed(_: &ClusterSituation) -> Option<ClusterDecision> {
-    Some(ClusterDecision::Wait(Wait::Other(Reason::WaitingForSeed)))
+    Some(ClusterDecision::Wait(Wait::WaitingForSeed))
 }
 
 /// The settings of a new seed, and those of them that are derived.

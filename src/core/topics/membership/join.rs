@@ -24,6 +24,7 @@ pub fn instruction(member: &MemberView, cluster_formed: bool) -> Option<JoinInst
     match (member.seed, cluster_formed) {
         (true, false) => Some(JoinInstruction::New { initial_cluster: alone() }),
         (true, true) => Some(JoinInstruction::Existing { initial_cluster: alone() }),
+        (false, _) if member.waiting => Some(JoinInstruction::Wait),
         (false, _) if member.initial_cluster.is_empty() => None,
         (false, _) => Some(JoinInstruction::Existing { initial_cluster: member.initial_cluster.clone() }),
     }
@@ -36,7 +37,7 @@ pub(crate) fn join(s: &MemberSituation) -> Option<MemberDecision> {
     if member.adopted && s.list.list().is_some() && listed.is_none() {
         return Some(wait(Reason::RemovedFromEtcd));
     }
-    if member.seed || member.had_data() {
+    if member.seed || member.waiting || member.had_data() {
         return None;
     }
     match (&s.list, listed) {
@@ -74,6 +75,7 @@ pub(crate) fn record(s: &MemberSituation, pod: Option<&PodView>) -> Option<Membe
     if let Some(pod) = pod.filter(|p| p.ours && !keeps) {
         new.pod_uid = Some(pod.uid.clone());
     }
+    new.node = pod.and_then(|pod| pod.node.clone()).or(new.node).filter(|_| s.records_node);
     match &s.facts.probe {
         // An answer from another cluster or another member says nothing about this member.
         Probe::Answered { status, .. }

@@ -8,12 +8,17 @@ use crate::{
     etcd::{MemberList, MemberStatus, quorum},
     ids::MemberName,
     reason::Reason,
-    running::is_stuck,
+    record::{InPlace, Recovery},
+    running::{STUCK, is_stuck},
     situation::{ClusterSituation, MemberFacts, RemovalCheck},
+    view::Presence,
 };
 
 /// Whether the member `name` may leave now.
 pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
+    if s.waiting.iter().chain(&s.removed).any(|m| m.member.name == *name) {
+        return RemovalCheck::Go;
+    }
     let Some(facts) = s.member(name).filter(|m| !m.member.stays()) else {
         return RemovalCheck::Hold(Reason::NotKnownYet);
     };
@@ -71,4 +76,23 @@ fn dead_voter(s: &ClusterSituation, list: &MemberList, facts: &MemberFacts) -> R
     let others = list.voters().filter(|l| !l.is_at(&facts.member.peer_url)).count();
     let serving = s.voters().filter(|m| m.member.name != facts.member.name && m.probe.serves()).count();
     if serving >= quorum(others) { RemovalCheck::Go } else { RemovalCheck::Hold(Reason::AwaitingQuorum) }
+}
+
+/// Whether only the objects of a removed member are left, and have been for long. Nothing waits for them, except a recovery or a
+/// restore, which must fence every Pod.
+pub(crate) fn lingers(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let recorded = &s.cluster.recorded;
+    let fences = recorded.recovery.as_ref().is_some_and(Recovery::is_under_way)
+        || recorded.in_place.as_ref().is_some_and(|restore: &InPlace| restore.stage.stops_members());
+    let has_stopped = match &m.pod {
+        Presence::Present(pod) => pod.deleting && !pod.ready,
+        Presence::Absent => s.list.list().is_some(),
+        Presence::Unknown => false,
+    };
+    let is_removed = s.is_formed() && !m.member.recorded.is_voter && s.list.at(&m.member.peer_url).is_none();
+    m.member.deleting.is_some_and(|since| s.now.since(since) >= STUCK)
+        && has_stopped
+        && is_removed
+        && !fences
+        && !s.is_left_behind(&m.member.name)
 }

@@ -1,9 +1,9 @@
 //! When a member is added: one at a time, and only while every voter serves.
 
 use crate::{
-    action::{ClusterAction, ClusterDecision, Wait, act},
+    action::{ClusterDecision, Wait},
     situation::ClusterSituation,
-    topics::rollout::plan,
+    topics::{membership::waiting, rollout::plan},
 };
 
 /// An existing member must become a voter before another is added.
@@ -34,7 +34,7 @@ pub(crate) fn add_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     }
     // Roll existing members before adding one. Replacements do not wait for that.
     let rolls = if s.is_leaving() || s.grows_first() { None } else { plan::routine(s) };
-    Some(rolls.unwrap_or(act(ClusterAction::CreateMember { seed: false })))
+    Some(rolls.unwrap_or_else(|| waiting::admit_or_create(s)))
 }
 
 pub(crate) fn voter_not_serving(s: &ClusterSituation) -> Option<ClusterDecision> {

@@ -65,6 +65,14 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     (!right).then_some(ClusterDecision::Act(ClusterAction::PutPdb { min_available: minimum, blocks }))
 }
 
+/// Whether the operator's PDB allows an eviction once all voters are Ready.
+pub(crate) fn can_spare_one(s: &ClusterSituation) -> bool {
+    let (voters, PdbState::Present { min_available, right: true }) = (s.voters().count(), s.pdb) else {
+        return false;
+    };
+    (quorum(voters)..voters).contains(&min_available) && hidden_weakness(s).is_none()
+}
+
 /// Why no voter can be spared although all Pods may be Ready.
 fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
     if s.members.iter().any(|m| m.defragmenting) {
@@ -112,7 +120,7 @@ pub(crate) fn awaited_by(s: &ClusterSituation) -> Option<&MemberFacts> {
 }
 
 /// How long a restart waits for the PDB's status before that is reported. As long as for any write that is refused.
-const REPORT_AFTER: Duration = Duration::from_secs(15);
+pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(15);
 
 /// The time until [`lasting_refusal`] holds.
 pub(crate) fn reported_in(s: &ClusterSituation) -> Option<Duration> {

@@ -116,6 +116,9 @@ fn voter_label(s: &MemberSituation, pod: &PodView) -> bool {
 /// Waits until the member can be probed.
 pub(crate) fn wait_for_start(s: &MemberSituation) -> Option<MemberDecision> {
     let pod = s.facts.pod.present()?;
+    if s.facts.member.waiting {
+        return Some(wait(Reason::WaitingToJoin));
+    }
     if pod.ip.is_none() {
         // The Pod watch triggers the next reconcile.
         return Some(wait(pod.trouble.as_ref().map_or(Reason::MemberNotStarted, PodFailure::reason)));

@@ -2,6 +2,7 @@
 
 use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait},
+    evidence::lost_copy,
     guard::Change,
     reason::Reason,
     running::{fails, is_out, predates_spec, runs_elsewhere},
@@ -40,7 +41,8 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
         return RestartMethod::Unguarded;
     }
     let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());
-    if s.grows_first() && m.probe.serves() && !cures {
+    let could_not_start = voters > 1 && lost_copy::blocks_start(s, m);
+    if m.probe.serves() && (could_not_start || (s.grows_first() && !cures)) {
         RestartMethod::Later
     } else if pdb::blocks_every_eviction(voters) || !s.cluster.recorded.broken_links.is_empty() {
         RestartMethod::Delete

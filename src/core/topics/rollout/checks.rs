@@ -31,7 +31,7 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (members_differ, &[NoSpace, Routine]),
     (snapshot_in_transfer, &[Down]),
     (data_only_in_memory, &[Down]),
-    (certificates_missing, &[Routine]),
+    (certificates_missing, &[NoSpace, Routine]),
     (another_restart, &[Routine]),
     (another_cure, &[NoSpace]),
     (certificate_not_proved, &[Permitted, Down, NoSpace, Routine]),

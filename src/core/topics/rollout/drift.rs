@@ -69,7 +69,7 @@ fn renewal(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> Option<
 
 /// Whether the member has been neither restarted nor created since the annotation `restarted-at` last changed. An EtcdMember
 /// stores the value in the same write as its permit, so no member restarts twice for one request.
-pub(super) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> bool {
+pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.cluster.restart.is_some() && m.member.restart != s.cluster.restart
 }
 

@@ -10,11 +10,10 @@ const PROBE_SECONDS: u64 = 120;
 
 /// Whether the member is to be restarted before it is defragmented.
 pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    // With OnDelete, only the user brings a new spec to a Pod, or restarts one while etcd takes writes.
+    // With OnDelete, only the user brings a new spec to a Pod.
     let updates =
         m.pod.present().is_some_and(|pod| predates_spec(m, pod) || pod.made_from < m.member.pod_generation);
-    let may_restart =
-        (s.cluster.rolls || (s.has_alarm("NOSPACE") && !updates)) && !m.member.memory && !m.defragmenting;
+    let may_restart = (s.cluster.rolls || !updates) && !m.member.memory && !m.defragmenting;
     may_restart
         && s.to_defragment.contains(&m.member.name)
         && m.pod.present().is_some_and(|pod| pod.probe_reads_database)

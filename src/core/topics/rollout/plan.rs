@@ -13,7 +13,7 @@ use crate::{
     health::{has_left_good, is_on_trial},
     situation::{ClusterSituation, MemberFacts},
     spec::Permit,
-    view::{PodFailure, Presence},
+    view::Presence,
 };
 
 fn update(m: &MemberFacts, part: Part, permit: Option<Permit>) -> ClusterDecision {
@@ -26,11 +26,10 @@ fn steps(s: &ClusterSituation) -> Vec<Step<'_>> {
     let mut steps: Vec<Step<'_>> = s.members.iter().filter_map(|m| Step::of(s, m)).collect();
     steps.sort_by_key(|step| {
         let m = step.member;
-        let crashes = matches!(m.trouble(), Some(PodFailure::OutOfMemory | PodFailure::CrashLooping(_)));
         // After a rollback another member tries first, because the fault may have been that of a node.
         let went_back =
             m.pod.present().filter(|_| m.member.permit.is_some() && is_on_trial(s) && !has_left_good(s, m));
-        (step.urgency, !crashes, went_back.map(|pod| pod.created), s.is_leader(m), m.member.created)
+        (step.urgency, !m.crashes(), went_back.map(|pod| pod.created), s.is_leader(m), m.member.created)
     });
     steps
 }

@@ -11,21 +11,21 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::trial::{Trial, cannot_start, has_read_only_volume, is_excused},
+    evidence::trial::{SECOND_ATTEMPT, Trial, cannot_start, has_read_only_volume, is_excused},
     health::{self, Direction, directions, has_good, is_on_trial},
     ids::MemberName,
     lost::lost_volume,
     reason::Reason,
     record::{LastGood, Rollback},
-    running::{STUCK, is_stuck, is_up, is_up_to_date, stalled_for},
+    running::{STUCK, is_stuck, is_up, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     version::EtcdVersion,
     view::PodFailure,
 };
 
-/// The kubelet doubles its backoff with each crash. After this long, the backoff is longer than a failed attempt with the spec.
-const BACKED_OFF: Duration = STUCK.saturating_mul(2);
+/// How long a failed attempt with the spec takes, until the member runs with the last good settings again.
+const ATTEMPT: Duration = SECOND_ATTEMPT.saturating_add(Duration::from_secs(10));
 
 /// What the next status records beside the target `next` and the mode `drift`.
 pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<Box<LastGood>> {
@@ -52,9 +52,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since.
     let failed = || failure(s, &good).filter(|_| !target.differs_reversibly(next));
-    let rollback = stands
-        .or_else(failed)
-        .filter(|rollback| !is_cleared(s, &good, rollback) && !is_futile(s, &good, rollback));
+    let rollback = stands.or_else(failed).filter(|rollback| !is_tried_again(s, &good, rollback));
     let version = upgrade::way_back(s, &good.blueprint, rollback.as_ref().map(|rollback| &rollback.member));
     let has_moved = std::mem::replace(&mut good.blueprint.version, version) != version;
     // If only the minor has changed and must stay, there is nothing to take back.
@@ -139,6 +137,16 @@ fn keep_cure(s: &ClusterSituation, good: &mut LastGood, target: &Blueprint) {
     }
 }
 
+/// Whether the spec gets another attempt. That never happens while the kubelets could bring the quorum back sooner.
+fn is_tried_again(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
+    let runs_soon = |m: &MemberFacts| match m.crashes() {
+        true => m.backoff_until.is_none_or(|until| until < s.now + ATTEMPT),
+        false => !(m.is_down() && is_stuck(s, m)) && lost_volume(m).is_none(),
+    };
+    let could_delay = !s.has_quorum() && s.voters().any(MemberFacts::crashes) && s.is_quorum(runs_soon);
+    !could_delay && (is_cleared(s, good, rollback) || is_futile(s, good, rollback))
+}
+
 /// Whether the spec was blamed wrongly: the member has not served since, and fails with the last good settings in the same way.
 /// While no write is taken, any way counts, because the spec may be the cure of the others.
 fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
@@ -155,9 +163,8 @@ fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> boo
 /// the cure, and may have failed for a passing cause such as a registry outage.
 fn is_futile(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
     let keeps_crashing = |m: &MemberFacts| {
-        let crashes = matches!(m.trouble(), Some(PodFailure::OutOfMemory | PodFailure::CrashLooping(_)));
         let again = m.pod.present().is_some_and(|pod| pod.restarts > 1);
-        crashes && again && has_good(m, good) && Trial::of(s, m).is_failed() && !has_read_only_volume(m)
+        m.crashes() && again && has_good(m, good) && Trial::of(s, m).is_failed() && !has_read_only_volume(m)
     };
     let is_out = |m: &MemberFacts| keeps_crashing(m) || is_stuck(s, m) || lost_volume(m).is_some();
     // The member may also have started with the spec after all.
@@ -168,7 +175,6 @@ fn is_futile(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool
     rollback.may_cure
         && s.voters().any(keeps_crashing)
         && !s.has_quorum()
-        && !s.is_quorum(|m| stalled_for(s, m) < BACKED_OFF && lost_volume(m).is_none())
         && s.member(&rollback.member).is_none_or(is_back)
 }
 

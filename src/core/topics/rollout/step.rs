@@ -79,6 +79,10 @@ impl<'a> Step<'a> {
             _ if s.has_alarm("NOSPACE") && liveness::wants_restart(s, m) => {
                 Some(step(Reason::Defragmenting, Urgency::NoSpace))
             }
+            reason if s.is_outside_window() && drift::changes_spec(reason) => {
+                let defragments = liveness::wants_restart(s, m) && m.member.stays();
+                defragments.then(|| step(Reason::Defragmenting, Urgency::Routine))
+            }
             reason => m.member.stays().then(|| step(reason, Urgency::Routine)),
         }
     }

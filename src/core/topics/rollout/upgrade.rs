@@ -44,10 +44,22 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
     let (version, why) = match (refused(s), awaits_voters(s)) {
         (Some(refusal), _) => (recorded, refusal),
         (None, Some((has, wait))) => (Some(has), wait),
+        (None, None) if awaits_window(s).is_some() => {
+            next.version = recorded;
+            return None;
+        }
         (None, None) => (recorded, progress(s)?),
     };
     next.version = version;
     Some(why)
+}
+
+/// The spec's version, if it waits for the maintenance window. So do its snapshot and its padding. A correction does not wait,
+/// nor does a version that may cure a crash.
+pub(crate) fn awaits_window(s: &ClusterSituation) -> Option<EtcdVersion> {
+    let recorded = s.target().filter(|_| s.is_outside_window())?.version?;
+    let is_urgent = s.staying().any(|m| m.crashes() || m.member.blueprint.version != Some(recorded));
+    s.cluster.blueprint.version.filter(|wanted| *wanted != recorded && !is_urgent)
 }
 
 /// The version that members can go back to. That is the version of `good`, until all serve with another minor or have started a
@@ -219,6 +231,7 @@ fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, Etc
     let is_held = || {
         s.rollback().is_some()
             || refused(s).is_some()
+            || awaits_window(s).is_some()
             || (can_begin(s) == Some(false) && awaits_voters(s).is_some())
     };
     let waits = from != to && recorded.cluster_id.is_some() && !under_way && !is_held();

@@ -1,0 +1,91 @@
+//! Which members must leave their nodes, and whether the voters are spread as well as the nodes allow.
+
+use std::time::Duration;
+
+use crate::{
+    condition::ReasonMessage,
+    etcd::quorum,
+    nodes::NodeView,
+    reason::Reason,
+    situation::{ClusterSituation, MemberFacts},
+    time::Time,
+    view::PodFailure,
+};
+
+/// How much longer a member that is down waits for a free node. An autoscaler may add none until the successor's Pod is pending.
+const NEW_NODE: Duration = Duration::from_secs(600);
+
+type Domain = fn(&NodeView) -> Option<&String>;
+
+fn node<'a>(s: &'a ClusterSituation, m: &MemberFacts) -> Option<&'a NodeView> {
+    s.nodes.of_members.get(&m.member.uid)
+}
+
+/// How many voters the cluster can lose.
+fn spare(s: &ClusterSituation) -> usize {
+    s.cluster.replicas.saturating_sub(quorum(s.cluster.replicas))
+}
+
+/// A node or zone with several members, whose loss would cost the quorum.
+fn crowded(s: &ClusterSituation, domain: Domain) -> Option<&String> {
+    let all = || s.staying().filter_map(|m| domain(node(s, m)?));
+    all().find(|one| all().filter(|other| other == one).count() > spare(s).max(1))
+}
+
+/// Whether a successor can get a node without making the quorum depend on one.
+fn has_room(s: &ClusterSituation) -> bool {
+    let placed = s.staying().filter(|m| node(s, m).is_some_and(|node| !node.unschedulable)).count();
+    let usable = s.nodes.usable_nodes;
+    usable * spare(s).max(1) > placed || (usable > 0 && crowded(s, |node| Some(&node.name)).is_some())
+}
+
+/// When the member is to leave its node.
+fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Time> {
+    let after = s.cluster.evacuate_after.filter(|_| s.cluster.replicas > 0 && m.member.stays())?;
+    Some(*s.unschedulable_since.get(&m.member.uid)? + after)
+}
+
+/// The time until the next member is to leave its node. No watch event marks that moment.
+pub(crate) fn due_in(s: &ClusterSituation) -> Option<Duration> {
+    s.members.iter().filter_map(|m| due(s, m)).filter(|due| *due > s.now).min().map(|due| due.since(s.now))
+}
+
+/// Whether the member is to be replaced now. One that serves waits until the cluster is whole. One whose volume can follow it to
+/// another node gets a Pod there, and is not replaced.
+pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let Some(due) = due(s, m).filter(|due| *due <= s.now) else { return false };
+    if matches!(m.trouble(), Some(PodFailure::Unschedulable(_))) {
+        return has_room(s) || s.now >= due + NEW_NODE;
+    }
+    let works = |m: &MemberFacts| {
+        m.probe.serves() && !s.is_restarting(m) && m.pod.present().is_some_and(|pod| !pod.deleting)
+    };
+    s.wanted() == Some(s.members.len()) && s.members.iter().all(works) && s.takes_writes() && has_room(s)
+}
+
+/// The members that are to leave their nodes, or else a quorum that needlessly depends on one node or zone.
+pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
+    let leaves =
+        |m: &MemberFacts| due(s, m).and(node(s, m)).map(|node| format!("{} on {}", m.member.name, node.name));
+    let leaving: Vec<String> = s.members.iter().filter_map(leaves).collect();
+    if !leaving.is_empty() {
+        let message = format!(
+            "these members are on cordoned, tainted or deleted nodes, and move after evacuation.afterSeconds: {}{}",
+            leaving.join(", "),
+            if has_room(s) { "" } else { ". No other node is free for them. Add one" }
+        );
+        return Some((Reason::NodeUnschedulable, message));
+    }
+    let replicas = Some(s.cluster.replicas).filter(|n| [s.members.len(), s.voters().count()] == [*n; 2])?;
+    let domains: [(&str, Domain, usize); 2] = [
+        ("node", |node| Some(&node.name), s.nodes.usable_nodes),
+        ("zone", |node| node.zone.as_ref(), s.nodes.usable_zones),
+    ];
+    domains.into_iter().filter(|(_, _, usable)| usable * spare(s) >= replicas).find_map(|(kind, domain, _)| {
+        let message = format!(
+            "losing {kind} {} would cost the quorum, although there are enough other {kind}s. To move one of its voters, delete that EtcdMember. Its volume is deleted once its successor votes",
+            crowded(s, domain)?
+        );
+        Some((Reason::SingleFailureDomain, message))
+    })
+}

@@ -1,0 +1,47 @@
+//! When the kubelet starts a crashed container again.
+
+use std::time::Duration;
+
+use crate::{ids::Uid, time::Time, view::PodView};
+
+/// The kubelet's defaults: its first and longest delays, and the time without a crash after which it starts over.
+const FIRST_DELAY: Duration = Duration::from_secs(10);
+const MAX_DELAY: Duration = Duration::from_secs(300);
+const RESET_AFTER: Duration = Duration::from_secs(600);
+
+/// The recent restarts in one Pod. The Pod's own count never falls, so it does not give the backoff.
+#[derive(Debug, Clone)]
+pub(crate) struct CrashLoop {
+    pod: Uid,
+    /// The restart count, and whether the container ran, when last observed.
+    observed: (u32, bool),
+    /// When that last changed.
+    changed: Option<Time>,
+    recent: u32,
+}
+
+impl CrashLoop {
+    /// The state after observing `pod`.
+    pub(crate) fn after(before: Option<Self>, pod: &PodView, now: Time) -> Self {
+        let observed = (pod.restarts, pod.running);
+        match before.filter(|before| before.pod == pod.uid) {
+            Some(before) if before.observed == observed => before,
+            Some(before) => {
+                let is_reset = before.changed.is_some_and(|at| now.since(at) >= RESET_AFTER);
+                let new = pod.restarts.saturating_sub(before.observed.0);
+                let recent = if is_reset { new } else { before.recent.saturating_add(new) };
+                Self { observed, changed: Some(now), recent, ..before }
+            }
+            None => {
+                let recent = if pod.trouble.is_some() { pod.restarts } else { 0 };
+                Self { pod: pod.uid.clone(), observed, changed: None, recent }
+            }
+        }
+    }
+
+    /// The end of the backoff. None if there is none, or if the crash was not observed.
+    pub(crate) fn until(&self) -> Option<Time> {
+        let delay = FIRST_DELAY.saturating_mul(2_u32.saturating_pow(self.recent.checked_sub(1)?));
+        self.changed.filter(|_| !self.observed.1).map(|at| at + delay.min(MAX_DELAY))
+    }
+}

@@ -1,0 +1,27 @@
+//! The Nodes that matter to one cluster.
+
+use std::collections::BTreeMap;
+
+use crate::ids::Uid;
+
+/// The nodes of a cluster's members, and those that could take a new member.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodesView {
+    /// By the UID of the EtcdMember: the node of its Pod or, while that has none, the node on which it ran last.
+    pub of_members: BTreeMap<Uid, NodeView>,
+    /// The Ready, schedulable nodes that match the target's selector, affinity and tolerations. Counted up to `replicas + 1`.
+    pub usable_nodes: usize,
+    /// The zones of such nodes, counted likewise.
+    pub usable_zones: usize,
+}
+
+/// The node of a member.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct NodeView {
+    /// Its name.
+    pub name: String,
+    /// Its label `topology.kubernetes.io/zone`.
+    pub zone: Option<String>,
+    /// Whether it is cordoned, is deleted, or has a taint that members do not tolerate. Taints for node conditions do not count.
+    pub unschedulable: bool,
+}

@@ -1,0 +1,20 @@
+//! The state of a cluster's maintenance window.
+
+use crate::time::Time;
+
+/// Whether a rollout may begin.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum MaintenanceWindow {
+    /// It is open, or the spec has none.
+    #[default]
+    Open,
+    /// It is closed.
+    Closed {
+        /// When it opens.
+        opens: Time,
+        /// That time in RFC 3339, in the schedule's time zone.
+        text: String,
+    },
+    /// It never opens, for this reason.
+    Invalid(String),
+}

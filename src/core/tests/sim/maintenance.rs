@@ -1,0 +1,104 @@
+//! Maintenance windows, cordons and evacuation, in a third of the schedules with edits. Each member has a local volume on a node
+//! of its own.
+//!
+//! Beside the properties of those schedules: no member leaves a node before its time, none stays on a cordoned node for good, and
+//! a healthy cluster begins no rollout while the window is closed. The window stays closed during the cure.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use etcd_operator_core::{
+    action::ClusterAction,
+    memory::ClusterMemory,
+    nodes::{NodeView, NodesView},
+    observed::{ObservedCluster, ObservedMember},
+    reason::Reason,
+    situation::{ClusterSituation, MemberFacts},
+    time::Time,
+    window::MaintenanceWindow,
+};
+
+use super::{
+    kube::{M, member_of},
+    world::World,
+};
+
+pub(crate) const EVACUATE_AFTER: Duration = Duration::from_secs(45);
+
+#[derive(Default)]
+pub(crate) struct Calendar {
+    pub(crate) closed: bool,
+    /// The members whose nodes are cordoned, and since when.
+    cordoned: BTreeMap<M, Time>,
+}
+
+impl World {
+    /// Opens or closes the window, or cordons or uncordons the node of this member. A member that goes down there stays down, so
+    /// a cordon counts as the one fault that a cluster without outages may have.
+    pub(crate) fn plan_maintenance(&mut self, m: M, may_cordon: bool) {
+        let Some(calendar) = &mut self.calendar else { return };
+        if self.chance.percent(30) {
+            calendar.closed = !calendar.closed;
+        } else if calendar.cordoned.remove(&m).is_none() && may_cordon {
+            calendar.cordoned.insert(m, self.now);
+        }
+        let (closed, cordoned) = (calendar.closed, Vec::from_iter(calendar.cordoned.keys().copied()));
+        self.log(|| format!("user: the window is closed: {closed}, cordoned: {cordoned:?}"));
+        if let Some(mut op) = self.operator.take() {
+            let seen = op.seen();
+            self.show_maintenance(&mut op.memory, &seen);
+            self.operator = Some(op);
+        }
+    }
+
+    pub(crate) fn is_cordoned(&self, m: M) -> bool {
+        self.calendar.as_ref().is_some_and(|calendar| calendar.cordoned.contains_key(&m))
+    }
+
+    pub(crate) fn uncordon(&mut self) {
+        self.calendar.iter_mut().for_each(|calendar| calendar.cordoned.clear());
+    }
+
+    pub(crate) fn show_maintenance(&self, memory: &mut ClusterMemory, seen: &ObservedCluster) {
+        let Some(calendar) = &self.calendar else { return };
+        let node = |m: &ObservedMember| {
+            let unschedulable = self.is_cordoned(member_of(m.member.name.as_str()).unwrap());
+            (m.member.uid.clone(), NodeView { name: m.member.name.to_string(), zone: None, unschedulable })
+        };
+        let of_members = seen.members.iter().map(node).collect();
+        memory.set_nodes(NodesView { of_members, usable_nodes: 9, usable_zones: 0 }, self.now);
+        memory.set_window(match calendar.closed {
+            true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
+            false => MaintenanceWindow::Open,
+        });
+    }
+
+    pub(crate) fn check_maintenance(&mut self, s: &ClusterSituation, action: &ClusterAction) {
+        let Some(calendar) = &self.calendar else { return };
+        match action {
+            ClusterAction::DeleteMember { name, why: Reason::NodeUnschedulable, .. } => {
+                let since = calendar.cordoned.get(&member_of(name.as_str()).unwrap());
+                if since.is_none_or(|since| self.now.since(*since) < EVACUATE_AFTER) {
+                    self.violated(|| format!("{name} leaves its node before its time"));
+                }
+                let serves = s.member(name).is_some_and(|m| m.probe.serves());
+                self.coverage.hit("evacuation", if serves { "successor first" } else { "after a drain" });
+            }
+            ClusterAction::UpdateMember { name, permit: Some(_), .. } if calendar.closed => {
+                let target = s.target().unwrap();
+                let is_well = |m: &MemberFacts| {
+                    m.probe.serves()
+                        && m.quota() >= target.quota
+                        && m.member.blueprint.version == target.version
+                        && m.member.blueprint.size >= target.size
+                };
+                if s.members.iter().all(is_well)
+                    && s.rollback().is_none()
+                    && s.cluster.recorded.broken_links.is_empty()
+                {
+                    self.violated(|| format!("{name} is restarted outside the window"));
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Clients and the leadership leave a member before it stops.
+
+use crate::{
+    action::{MemberAction, MemberDecision, wait, wait_soon},
+    guard::Change,
+    lost::lost_volume,
+    reason::Reason,
+    situation::{ClusterSituation, MemberFacts, MemberSituation, Shutdown},
+    topics::resources::pdb,
+};
+
+/// A member that is removed while it runs fails its requests and drops its connections. On SIGTERM it finishes them and sends
+/// its clients elsewhere. So it is evicted first, if the PDB can spare it and its data would outlive the Pod.
+pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
+    let pod = m.pod.present().filter(|pod| !m.member.stays() && pod.ours && pod.ready && pod.voter_label);
+    let Some(pod) = pod.filter(|_| s.is_voter(m) && m.probe.serves()) else { return Shutdown::Skip };
+    let can_return = !m.member.memory && lost_volume(m).is_none();
+    if !can_return || m.refused.is_some() || !pdb::can_spare_one(s) {
+        return Shutdown::Skip;
+    }
+    let is_recent = |at| s.now.since(at) < pdb::REPORT_AFTER;
+    let may_lag = s.voters().filter_map(|m| m.serving_since).chain(m.member.deleting).any(is_recent);
+    match (pod.deleting, pdb::refuses_eviction(s, m)) {
+        (false, false) => Shutdown::Evict,
+        (false, true) if !may_lag => Shutdown::Skip,
+        _ => Shutdown::Wait,
+    }
+}
+
+/// The next step before the member's removal.
+pub(super) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
+    let (pod_uid, peer_url) = (s.facts.pod.present()?.uid.clone(), s.facts.member.peer_url.clone());
+    Some(match s.shutdown {
+        Shutdown::Skip => return None,
+        Shutdown::Wait => wait_soon(Reason::MemberLeaving),
+        Shutdown::Evict if s.granted => {
+            MemberDecision::Act(MemberAction::EvictPod { pod_uid, why: Reason::MemberLeaving })
+        }
+        Shutdown::Evict => MemberDecision::Ask(Change::Restart { peer_url, pod_uid }),
+    })
+}
+
+/// Whether the member leads, its Pod is terminating or its node is about to be drained, and another voter is better off.
+pub fn moves_leader(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let stability =
+        |m: &MemberFacts| m.member.stability(&m.pod, s.unschedulable_since.contains_key(&m.member.uid));
+    let is_better = |other: &MemberFacts| other.probe.serves() && stability(other) > stability(m);
+    m.member.stays() && m.probe.serves() && s.is_leader(m) && s.voters().any(is_better)
+}
+
+/// Asks for that transfer, if the member has nothing else to do.
+pub(crate) fn move_leader(s: &MemberSituation, next: &MemberDecision) -> Option<MemberDecision> {
+    let is_idle = *next == MemberDecision::Settled || *next == wait(Reason::PodTerminating);
+    (s.moves_leader && is_idle && s.recovery.is_none())
+        .then(|| MemberDecision::Ask(Change::MoveLeader { peer_url: s.facts.member.peer_url.clone() }))
+}

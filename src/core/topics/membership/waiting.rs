@@ -1,0 +1,67 @@
+//! Members whose volumes, sandboxes and images are prepared while another member joins.
+//!
+//! A waiting member has no data, etcd does not list it, and no other decision sees it. It is admitted exactly when a member would
+//! otherwise be created. It is never updated: one that no longer fits is deleted.
+
+use crate::{
+    action::{ClusterAction, ClusterDecision, Wait, act, delete, unless_held},
+    evidence::volume_drift::needs_another_volume,
+    lost::lost_volume,
+    reason::Reason,
+    record::Recovery,
+    running::is_stuck,
+    situation::{ClusterSituation, MemberFacts},
+    topics::rollout::drift,
+    view::PodFailure,
+};
+
+/// The waiting members in the order of their admission.
+fn queue(s: &ClusterSituation) -> Vec<&MemberFacts> {
+    let mut queue: Vec<&MemberFacts> = s.waiting.iter().filter(|m| m.member.stays()).collect();
+    queue.sort_by_key(|m| (m.pod.present().is_none_or(|pod| pod.ip.is_none()), m.member.created));
+    queue
+}
+
+/// How many members may wait. None may hold the node or the quota that a member ahead of it needs.
+fn allowed(s: &ClusterSituation) -> usize {
+    let lacks_room = |m: &MemberFacts| match m.trouble() {
+        // A new Pod is also unschedulable until its volume is bound, or an autoscaler has added a node.
+        Some(PodFailure::Unschedulable(_)) => s.is_voter(m) || is_stuck(s, m),
+        _ => m.refused.is_some(),
+    };
+    let recovers = s.cluster.recorded.recovery.as_ref().is_some_and(Recovery::is_under_way);
+    if recovers || s.staged.is_some() || s.members.is_empty() || s.members.iter().any(lacks_room) {
+        return 0;
+    }
+    s.wanted().unwrap_or(0).saturating_sub(s.staying().count())
+}
+
+/// Deletes a waiting member that is outdated or no longer wanted.
+pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
+    queue(s).into_iter().enumerate().find_map(|(place, m)| {
+        let differs = |target| drift::differs(s, target, m) || needs_another_volume(s, m, target);
+        let why = s.target().is_some_and(differs).then_some(Reason::SpecChanged).or_else(|| lost_volume(m));
+        Some(delete(m, why.or((place >= allowed(s)).then_some(Reason::ScalingDown))?))
+    })
+}
+
+/// Creates a waiting member behind one that has its Pod. A restored seed may still change the target.
+pub(crate) fn prepare(s: &ClusterSituation, next: &ClusterDecision) -> Option<ClusterDecision> {
+    let joins = match s.is_formed() {
+        true => *next == ClusterDecision::Wait(Wait::MemberJoining),
+        false => {
+            *next == ClusterDecision::Wait(Wait::WaitingForSeed)
+                && s.staying().any(|m| m.member.seed)
+                && !s.cluster.restores
+        }
+    };
+    let is_due = joins && s.staying().all(|m| m.pod.present().is_some());
+    (is_due && s.waiting.len() < allowed(s)).then(|| unless_held(s, ClusterAction::PrepareMember))?
+}
+
+/// Gives the cluster one more member.
+pub(crate) fn admit_or_create(s: &ClusterSituation) -> ClusterDecision {
+    act(queue(s).first().map_or(ClusterAction::CreateMember { seed: false }, |m| {
+        ClusterAction::AdmitMember { name: m.member.name.clone(), uid: m.member.uid.clone() }
+    }))
+}
