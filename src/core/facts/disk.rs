@@ -23,6 +23,11 @@ pub const SNAPSHOT_COUNT_3_5: u64 = 100_000;
 /// Bytes of one WAL file, rounded up.
 const WAL_FILE: u64 = 64 * MIB;
 
+/// Bytes a second at which a slow disk or network copies a database.
+pub const COPY_RATE: u64 = 5_000_000;
+/// For how many seconds the liveness probe in Pods of earlier releases may fail.
+const PROBE_SECONDS: u64 = 120;
+
 /// The largest quota that a volume holds beside `wal` bytes, in bytes of whole MiB. A tenth is left to the file system. The database
 /// counts twice: a defragmentation writes a copy beside it, and so does a member that receives a snapshot from the leader.
 pub fn held(volume: u64, wal: u64) -> u64 {
@@ -60,4 +65,28 @@ pub fn room_for_entries(volume: u64, quota: u64, wal: u64) -> u64 {
 pub fn snapshot_count_for(volume: u64, quota: u64, wal: u64, max_request: u64) -> u64 {
     let room = kept_entries(wal).saturating_add(spare(volume, quota, wal) / 2);
     (room / max_request.max(1)).clamp(1, SNAPSHOT_COUNT)
+}
+
+/// Why a defragmentation would fill a volume: etcd writes a `copy` of the bytes in use beside the database `file`. None if
+/// the copy fits. etcd does not report its disk usage, so this is an estimate.
+pub fn no_room_to_defragment(volume: u64, wal: u64, file: u64, copy: u64) -> Option<String> {
+    // Local provisioners enforce no capacity. That shows when a volume holds more than it could.
+    let enforced = file.saturating_add(FIRST_WAL) <= volume;
+    // A copy below one WAL file is within the error of the estimate, and may be the only way out of the alarm.
+    let needed = file.saturating_add(copy).saturating_add(wal);
+    (enforced && copy > UNPURGED && needed > volume).then(|| {
+        format!(
+            "its volume of {} MiB has no room for a copy of the {} MiB in use beside the database file ({} MiB) and etcd's WAL (up to {} MiB). Raise storage.size to {}Mi or more",
+            volume / MIB,
+            copy / MIB,
+            file / MIB,
+            wal / MIB,
+            (needed.div_ceil(MIB) * 10).div_ceil(9),
+        )
+    })
+}
+
+/// Whether a liveness probe that reads the database may kill a member that defragments this many bytes in use.
+pub fn defragmentation_outlasts_probe(in_use: u64) -> bool {
+    in_use / COPY_RATE >= PROBE_SECONDS
 }

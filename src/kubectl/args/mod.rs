@@ -41,7 +41,7 @@ impl Arguments {
             | Command::Top(view)
             | Command::Events(view)
             | Command::Doctor(view) => &view.arg,
-            Command::Defrag(arg)
+            Command::Defrag { arg, .. }
             | Command::Compact(arg)
             | Command::Shell(arg)
             | Command::Usage(UsageArgs { arg, .. })
@@ -95,7 +95,14 @@ pub enum Command {
         action: BackupAction,
     },
     /// Defragment the members to reclaim disk space, one at a time, the leader last
-    Defrag(ClusterArg),
+    Defrag {
+        /// The cluster.
+        #[command(flatten)]
+        arg: ClusterArg,
+        /// Defragment even if a volume may fill up, or a liveness probe may kill a member
+        #[arg(long)]
+        force: bool,
+    },
     /// Compact the history of all keys. Watches and reads of old revisions fail afterwards
     Compact(ClusterArg),
     /// List or disarm etcd alarms
@@ -319,6 +326,7 @@ mod tests {
         let check = |line: &str| Arguments::try_parse_from(line.split(' ')).unwrap().check();
         for good in [
             "etcd defrag db",
+            "etcd defrag db --force",
             "etcd defrag --pod db-0",
             "etcd snapshot f --pod db-0",
             "etcd leave --pod db-0",

@@ -5,13 +5,20 @@
 
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, Reason, conditions};
-use etcd_operator_core::etcd::EtcdFailure;
+use etcd_operator_access::by_name;
+use etcd_operator_api::{
+    EtcdCluster, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions, names,
+};
+use etcd_operator_core::{disk, etcd::EtcdFailure};
 use etcd_operator_etcd::EtcdReads as _;
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 use super::{ClusterArg, Failure, Kubernetes, Screen, Selection, qualified_name};
-use crate::{connect::Voter, output::units::size};
+use crate::{
+    connect::{Voter, request},
+    output::units::size,
+};
 
 /// For one member. etcd rewrites about 100 MB a second, and is designed for at most 8 GB.
 const DEFRAG_TIMEOUT: Duration = Duration::from_secs(600);
@@ -21,6 +28,7 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn run(
     kubernetes: &Kubernetes,
     arg: &ClusterArg,
+    force: bool,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let mut selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
@@ -46,6 +54,9 @@ pub(super) async fn run(
         check_not_progressing(&kubernetes.cluster(Some(&name)).await?).map_err(Failure::Refused)?;
         let voters = all_voters(&selection).await?;
         let Some(voter) = voters.iter().find(|v| v.name == member) else { continue };
+        if !force {
+            check_survives(kubernetes, &selection, voter).await?;
+        }
         if voter.leads
             && let Some(transferee) = voters.iter().filter(|v| !v.leads).max_by_key(|v| v.raft_index)
         {
@@ -61,6 +72,55 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Refuses if the defragmentation may end the member's process.
+async fn check_survives(
+    kubernetes: &Kubernetes,
+    selection: &Selection,
+    voter: &Voter,
+) -> Result<(), Failure> {
+    let name = &voter.name;
+    let Some(member) = selection.members.iter().find(|m| m.name_any() == *name) else { return Ok(()) };
+    let (namespace, claim) = (member.namespace().unwrap_or_default(), names::pvc(name));
+    let (pods, claims) =
+        (kubernetes.api::<Pod>(&namespace), kubernetes.api::<PersistentVolumeClaim>(&namespace));
+    // The command needs no right to read PVCs.
+    let pvc = request(format!("reading PVC {namespace}/{claim}"), by_name::get(&claims, &claim)).await.ok();
+    let pod = request(format!("reading Pod {namespace}/{name}"), by_name::get(&pods, name)).await?;
+    match danger(member, &pod, pvc.as_ref(), voter.db_size, voter.in_use) {
+        None => Ok(()),
+        Some(why) => Err(Failure::refused(format!(
+            "{name} and the remaining members were not defragmented: {why}. To take the risk, add --force"
+        ))),
+    }
+}
+
+/// What may end a member whose database `file` has these bytes `in_use`. Without a PVC, the size in its spec counts.
+fn danger(
+    member: &EtcdMember,
+    pod: &Pod,
+    pvc: Option<&PersistentVolumeClaim>,
+    file: u64,
+    in_use: u64,
+) -> Option<String> {
+    let storage = &member.spec.storage;
+    let pvc = pvc.filter(|_| storage.medium == StorageMedium::Volume);
+    let capacity = pvc.and_then(|pvc| pvc.status.as_ref()?.capacity.as_ref()?.get("storage"));
+    let volume = bytes(capacity.unwrap_or(&storage.size)).and_then(|volume| u64::try_from(volume).ok());
+    let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref());
+    let is_killed = disk::defragmentation_outlasts_probe(in_use)
+        && pod.spec.iter().flat_map(|spec| &spec.containers).any(probe_reads_database);
+    let probe = "the liveness probe of its Pod kills a defragmentation after two minutes. Run kubectl etcd restart first";
+    volume
+        .and_then(|volume| disk::no_room_to_defragment(volume, wal, file, in_use))
+        .or_else(|| is_killed.then(|| probe.to_owned()))
+}
+
+/// Only the Pods of earlier releases have such a probe.
+fn probe_reads_database(container: &Container) -> bool {
+    let path = container.liveness_probe.as_ref().and_then(|probe| probe.http_get.as_ref()?.path.as_deref());
+    container.name == names::CONTAINER && path == Some("/livez")
 }
 
 /// Refuses while the operator changes the members. The operator keeps trying after the progress deadline.
@@ -113,6 +173,8 @@ async fn wait_until_serving(selection: &Selection, voter: &Voter) -> Result<u64,
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
+
     use super::*;
     use crate::fixtures::healthy;
 
@@ -127,5 +189,22 @@ mod tests {
         };
         assert!(check("True", "Scaling").is_err());
         assert!(check("False", "DeadlineExceeded").is_err());
+    }
+
+    #[test]
+    fn a_small_volume_and_an_old_probe_are_dangers() {
+        let member = healthy().members.remove(0);
+        let large: PersistentVolumeClaim =
+            from_value(json!({"metadata": {}, "status": {"capacity": {"storage": "8Gi"}}})).unwrap();
+        let check = |path: &str, pvc: Option<&PersistentVolumeClaim>, mib: u64| {
+            let etcd = json!({"name": "etcd", "livenessProbe": {"httpGet": {"path": path, "port": 2381}}});
+            let pod: Pod = from_value(json!({"metadata": {}, "spec": {"containers": [etcd]}})).unwrap();
+            danger(&member, &pod, pvc, mib * disk::MIB, mib * disk::MIB)
+        };
+        assert_eq!(check("/livez", None, 200), None);
+        assert!(check("/livez", None, 400).unwrap().contains("1024 MiB has no room"));
+        assert_eq!(check("/livez", Some(&large), 400), None);
+        assert!(check("/livez", Some(&large), 600).unwrap().contains("liveness probe"));
+        assert_eq!(check("/livez?exclude=serializable_read", Some(&large), 600), None);
     }
 }

@@ -68,7 +68,9 @@ pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Fa
         Command::Snapshot(args) => return snapshot::run(&flags, args, screen).await.map(ok),
         Command::Backup { action } => return Box::pin(backup::run(&flags, action, screen)).await.map(ok),
         Command::Usage(args) => return Box::pin(usage::run(&flags, &args, screen)).await.map(ok),
-        Command::Defrag(arg) => return defrag::run(&open().await?, &arg, screen).await.map(ok),
+        Command::Defrag { arg, force } => {
+            return Box::pin(defrag::run(&open().await?, &arg, force, screen)).await.map(ok);
+        }
         Command::Compact(arg) => return compact::run(&open().await?, &arg, screen).await.map(ok),
         Command::Alarm { action } => return alarm::run(&open().await?, &action, screen).await.map(ok),
         Command::MoveLeader { arg, to } => {

@@ -27,6 +27,7 @@ pub(crate) struct Voter {
     pub(crate) leads: bool,
     pub(crate) raft_index: u64,
     pub(crate) db_size: u64,
+    pub(crate) in_use: u64,
 }
 
 impl Selection {
@@ -84,8 +85,15 @@ impl Selection {
             target.expected.cluster_id.get_or_insert(status.cluster_id);
             target.expected.member_id.get_or_insert(status.member_id);
             let leads = status.leader == Some(status.member_id);
-            let (raft_index, db_size) = (status.raft_index, status.db_size);
-            Ok::<_, EtcdFailure>(Some(Voter { name: name.clone(), target, leads, raft_index, db_size }))
+            let (raft_index, db_size, in_use) = (status.raft_index, status.db_size, status.db_size_in_use);
+            Ok::<_, EtcdFailure>(Some(Voter {
+                name: name.clone(),
+                target,
+                leads,
+                raft_index,
+                db_size,
+                in_use,
+            }))
         };
         let answers = futures::future::join_all(self.connection.targets.iter().map(ask)).await;
         let (mut voters, mut failures) = (Vec::new(), Vec::new());
