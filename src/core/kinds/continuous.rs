@@ -23,6 +23,8 @@ const GRACE: Duration = Duration::from_secs(60);
 const FOR_GAPS: usize = 12;
 /// The same for changes of users and roles, which some clients make for each session.
 const FOR_USERS: usize = 6;
+/// How long a replaced recorder may take to fill the gap before its successor's first segment.
+const DRAIN: Duration = Duration::from_secs(600);
 
 /// A Pod that records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,6 +35,31 @@ pub struct RecorderPod {
     pub current: bool,
     /// Its state.
     pub agent: AgentView,
+    /// Whether it was created before the last recovery or restore. It must not record what follows.
+    pub former: bool,
+    /// None if it does not answer.
+    pub report: Option<RecorderReport>,
+}
+
+impl RecorderPod {
+    /// The span that it adds to, if the store has all but its last seconds.
+    fn caught_up(&self) -> Option<&Span> {
+        self.report.as_ref().filter(|report| !report.behind && report.problem.is_none())?.recorded.last()
+    }
+
+    /// Whether its spool, which outlives a container, may hold writes that it can still store.
+    fn may_hold_writes(&self) -> bool {
+        let agent = &self.agent;
+        (agent.running || agent.attempts > 0) && !agent.ended && self.caught_up().is_none()
+    }
+
+    /// Whether this Pod has stored the writes of `old` too, or `old` has had its time with a store that works.
+    fn relieves(&self, old: &Self, now: Time) -> bool {
+        // A NetworkPolicy may keep all reports away.
+        let unheard = self.agent.running && self.report.is_none() && old.report.is_none();
+        let since = self.caught_up().map(|span| span.from.time).or(unheard.then_some(self.begun));
+        since.is_some_and(|since| now >= since + DRAIN)
+    }
 }
 
 /// What happens to the Pods.
@@ -47,14 +74,22 @@ pub enum RecorderStep {
 /// The index of the Pod that stays.
 pub fn recorder(pods: &[RecorderPod], now: Time) -> Option<usize> {
     pods.iter().position(|RecorderPod { current, agent, .. }| {
-        *current && !agent.ended && agent.deleting.is_none() && !agent.needs_recreation(now)
+        // One that has run may have a spool, and an equal Pod would fail like it.
+        let is_stuck = agent.attempts == 0 && agent.needs_recreation(now);
+        *current && !agent.ended && agent.deleting.is_none() && !is_stuck
     })
 }
 
 /// The next step, if any.
 pub fn step(wanted: bool, pods: &[RecorderPod], now: Time) -> Option<RecorderStep> {
     let stays = recorder(pods, now);
-    let goes = |pod: &RecorderPod| pod.agent.deleting.is_none() || pod.agent.needs_force(now);
+    // The successor starts beside such a Pod, because its spec may be the cure. The store takes each segment only once.
+    let drains = |pod: &RecorderPod| {
+        let is_relieved = stays.is_some_and(|at| pods[at].relieves(pod, now));
+        wanted && !pod.current && !pod.former && pod.may_hold_writes() && !is_relieved
+    };
+    let goes =
+        |pod: &RecorderPod| (pod.agent.deleting.is_none() && !drains(pod)) || pod.agent.needs_force(now);
     if let Some((at, _)) = pods.iter().enumerate().find(|(at, pod)| Some(*at) != stays && goes(pod)) {
         return Some(RecorderStep::Delete(at));
     }

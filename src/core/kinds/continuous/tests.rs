@@ -6,7 +6,17 @@ fn at(seconds: u64) -> Time {
 }
 
 fn running() -> RecorderPod {
-    RecorderPod { begun: at(0), current: true, agent: AgentView { running: true, ..Default::default() } }
+    RecorderPod {
+        begun: at(0),
+        current: true,
+        agent: AgentView { running: true, ..Default::default() },
+        ..Default::default()
+    }
+}
+
+fn reporting(recorded: Span, behind: bool) -> RecorderPod {
+    let report = RecorderReport { recorded: vec![recorded], behind, ..Default::default() };
+    RecorderPod { report: Some(report), ..running() }
 }
 
 fn view(recorded: &[Span], bases: &[i64], lag: u64) -> ContinuousView {
@@ -36,7 +46,7 @@ fn a_pod_is_replaced_after_its_last_segment_and_a_lost_one_is_not_awaited() {
     assert_eq!(step(false, &[], at(5)), None);
     assert_eq!(step(true, &[running()], at(5)), None);
     assert_eq!(step(true, &[running(), running()], at(5)), Some(RecorderStep::Delete(1)));
-    let mut old = RecorderPod { current: false, ..running() };
+    let mut old = RecorderPod { current: false, ..reporting(span(1, 4), false) };
     assert_eq!(step(true, &[old.clone()], at(5)), Some(RecorderStep::Delete(0)));
     old.agent.deleting = Some(at(15));
     assert_eq!(step(true, &[old.clone()], at(14)), None);
@@ -120,4 +130,26 @@ fn the_first_snapshot_waits_a_minute_at_most_for_the_recorder() {
     let silent = |bases| ContinuousView { report: Some(Err("no answer".into())), ..view(&[], bases, 0) };
     assert_eq!([59, 60].map(|now| silent(&[]).needs_snapshot(at(now))), [None, Some(FOR_GAPS)]);
     assert_eq!(silent(&[100]).needs_snapshot(at(60)), None);
+}
+
+#[test]
+fn a_recorder_with_unstored_writes_stays_beside_its_successor() {
+    let old = || RecorderPod { current: false, ..reporting(span(90, 1_000), true) };
+    let (now, delete) = (at(2_010), Some(RecorderStep::Delete(0)));
+    assert_eq!(step(true, &[old()], now), Some(RecorderStep::Create));
+    assert_eq!(step(true, &[old(), running()], now), None);
+    assert_eq!(step(true, &[old(), reporting(span(90, 2_005), false)], now), delete);
+    let gap = [old(), reporting(span(2_000, 2_005), false)];
+    assert_eq!([now, now + DRAIN].map(|now| step(true, &gap, now)), [None, delete]);
+    let unheard = [RecorderPod { report: None, ..old() }, running()];
+    assert_eq!([at(5), now].map(|now| step(true, &unheard, now)), [None, delete]);
+    assert_eq!(step(false, &[old()], now), delete);
+    assert_eq!(step(true, &[RecorderPod { former: true, ..old() }], now), delete);
+}
+
+#[test]
+fn an_edit_that_does_not_reach_a_restarting_recorder_leaves_it_its_spool() {
+    let last_failure = Some(TerminationMessage::Failed("the store is down".into()));
+    let agent = AgentView { attempts: 1, outdated: true, last_failure, ..Default::default() };
+    assert_eq!(step(true, &[RecorderPod { agent, ..running() }], at(700)), None);
 }

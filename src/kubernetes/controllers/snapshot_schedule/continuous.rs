@@ -48,7 +48,12 @@ impl ScheduleReconciler {
     /// Returns when the recorder signals a change. One that cannot is asked at the next requeue.
     pub(super) async fn recorder_changed(&self, schedule: &EtcdSnapshotSchedule) {
         let stays = |pod: &&Arc<Pod>| is_recorder(pod) && pod.metadata.deletion_timestamp.is_none();
-        let ip = self.pods(schedule).iter().filter(stays).find_map(|pod| address(pod));
+        let ip = self
+            .pods(schedule)
+            .iter()
+            .filter(stays)
+            .max_by_key(|pod| pod.creation_timestamp())
+            .and_then(|pod| address(pod));
         if let Some(ip) = ip {
             sleep(SIGNALS).await;
             if get(ip, "/changed").await.is_ok_and(|answer| answer.starts_with("HTTP/1.1 204")) {
@@ -76,12 +81,26 @@ impl ScheduleReconciler {
         });
         let mut pods = self.pods(schedule);
         pods.retain(|pod| is_recorder(pod));
-        let view = |pod: &Arc<Pod>| RecorderPod {
+        let recovered = cluster
+            .as_deref()
+            .and_then(|cluster| Some(cluster.status.as_ref()?.recovery.as_ref()?.begun.clone()));
+        // A restore that is only requested has replaced nothing yet.
+        let replaced = cluster.as_deref().and_then(|cluster| {
+            cluster.creation_timestamp().max(replaced_at(cluster).filter(|at| from_api(at) <= now))
+        });
+        let view = |pod: &Pod, report: Option<RecorderReport>| RecorderPod {
             begun: pod.metadata.creation_timestamp.as_ref().map(from_api).unwrap_or_default(),
             current: wanted.iter().flatten().any(|wanted| resources::is_as_good(pod, wanted)),
             agent: agent(pod, cluster.as_deref()),
+            former: pod.creation_timestamp() <= recovered || pod.creation_timestamp() < replaced,
+            report,
         };
-        let views: Vec<RecorderPod> = pods.iter().map(view).collect();
+        let (mut views, mut answers) = (Vec::new(), Vec::new());
+        for pod in &pods {
+            let answer = if pod.metadata.deletion_timestamp.is_none() { report(pod).await } else { None };
+            views.push(view(pod, answer.clone().and_then(Result::ok)));
+            answers.push(answer);
+        }
         let acted = match (step(wanted.is_some(), &views, now), wanted.zip(cluster.as_deref())) {
             (Some(RecorderStep::Delete(at)), _) => self.0.delete_helper(&pods[at]).await.map(drop),
             (Some(RecorderStep::Create), Some((Ok(pod), cluster))) => {
@@ -90,15 +109,10 @@ impl ScheduleReconciler {
             (Some(RecorderStep::Create), Some((Err(error), _))) => Err(ApiFailure::Other(error.to_string())),
             _ => Ok(()),
         };
-        let cluster = cluster?;
-        let recovered =
-            cluster.status.as_ref().and_then(|status| Some(status.recovery.as_ref()?.begun.clone()));
-        // A restore that is only requested has replaced nothing yet.
-        let replaced =
-            cluster.creation_timestamp().max(replaced_at(&cluster).filter(|at| from_api(at) <= now));
+        cluster.as_ref()?;
         let stays = recorder(&views, now);
         let report = match stays {
-            Some(at) => report(&pods[at]).await,
+            Some(at) => answers.swap_remove(at),
             None => {
                 acted.err().map(|failure| Err(format!("its Pod cannot be replaced or created: {failure}")))
             }
