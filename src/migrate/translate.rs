@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_api::{
-    AuthSpec, ClientTls, EtcdClusterSpec, EtcdClusterTls, EtcdOptions, PeerTls, bytes, labels,
+    AuthSpec, ClientTls, EtcdClusterSpec, EtcdClusterTls, EtcdOptions, PeerTls, WhenDeleted, bytes, labels,
 };
 use etcd_operator_core::version::EtcdVersion;
 use etcd_operator_kubernetes::resources::flags::KNOWN;
@@ -84,6 +84,8 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
         ));
     }
     spec.storage.size = size(observed);
+    // The volumes would have outlived the StatefulSet: any other is refused.
+    spec.storage.when_deleted = Some(WhenDeleted::Retain);
     let claim = set.and_then(|set| set.volume_claim_templates.as_ref()?.first()?.spec.clone());
     spec.storage.storage_class_name = claim.and_then(|claim| claim.storage_class_name);
     spec.resources = container.resources.clone().filter(|r| *r != ResourceRequirements::default());
