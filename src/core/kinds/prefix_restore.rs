@@ -50,12 +50,9 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             Reason::Paused,
             "the cluster is scaled to zero. The keys are restored after you raise replicas",
         ),
-        Cause::Trouble(_) | Cause::ImageUnknown => snapshot::explain(cause),
+        Cause::Trouble(_) | Cause::ImageUnknown | Cause::FromBackup => snapshot::explain(cause),
     }
 }
-
-/// The refusal of an EtcdPrefixRestore that has come back with its namespace. It would replace newer keys.
-pub const FROM_BACKUP: &str = "Velero has restored this EtcdPrefixRestore, so it does not run again. If the backup was taken while it ran, the prefix may be incomplete. To run it, create it without the label velero.io/restore-name";
 
 /// The message for a failed restore that may have written keys.
 pub fn unfinished(why: &str) -> String {

@@ -39,8 +39,10 @@ pub struct SnapshotView {
     pub image_known: bool,
     /// Whether it is to be stored on the volume of a member.
     pub into_member: bool,
-    /// Why it must not begin.
-    pub refusal: Option<&'static str>,
+    /// Whether the agent writes to etcd.
+    pub writes_keys: bool,
+    /// Whether a backup tool has created the object again.
+    pub from_backup: bool,
 }
 
 /// Whether a cluster has data that can be read.
@@ -168,6 +170,8 @@ pub enum Cause {
     Paused,
     /// The volume for the file is that of a member.
     VolumeOfMember,
+    /// A restore has come back with its namespace. It would replace newer keys.
+    FromBackup,
     /// The operator does not know the image of the agent.
     ImageUnknown,
     /// The Pod is starting.
@@ -202,6 +206,7 @@ impl Cause {
             Cause::Succeeded => Phase::Complete,
             Cause::NoCluster
             | Cause::VolumeOfMember
+            | Cause::FromBackup
             | Cause::Refused(_)
             | Cause::OutOfAttempts { .. }
             | Cause::NodeLost => Phase::Failed,
@@ -254,10 +259,8 @@ pub fn next(snapshot: &SnapshotView, now: Time) -> SnapshotDecision {
 }
 
 fn begin(snapshot: &SnapshotView) -> SnapshotDecision {
-    if let Some(why) = snapshot.refusal {
-        return SnapshotDecision::SetStatus(Cause::Refused(why.to_owned()));
-    }
     SnapshotDecision::SetStatus(match snapshot.cluster {
+        _ if snapshot.writes_keys && snapshot.from_backup => Cause::FromBackup,
         ClusterState::Absent => Cause::NoCluster,
         ClusterState::Forming => Cause::Forming,
         ClusterState::Paused => Cause::Paused,
@@ -305,6 +308,10 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             Reason::Paused,
             "the cluster is scaled to zero. The snapshot is taken after you raise replicas",
         ),
+        Cause::FromBackup => report(
+            Reason::PrefixRestoreFailed,
+            "Velero has restored this EtcdPrefixRestore, so it does not run again. If the backup was taken while it ran, the prefix may be incomplete. To run it, create it without the label velero.io/restore-name",
+        ),
         Cause::VolumeOfMember => report(
             Reason::SnapshotRefused,
             "the PersistentVolumeClaim in destination.pvc holds the data of a member. Create the EtcdSnapshot again with another PVC",
@@ -329,7 +336,8 @@ mod tests {
             pod,
             image_known: true,
             into_member: false,
-            refusal: None,
+            writes_keys: false,
+            from_backup: false,
         }
     }
 
@@ -456,9 +464,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_final_whatever_the_cluster_does() {
+    fn only_a_restore_from_a_backup_is_refused_whatever_the_cluster_does() {
+        for writes_keys in [false, true] {
+            let seen = SnapshotView { writes_keys, from_backup: !writes_keys, ..view(None) };
+            assert_eq!(begin(&seen), SnapshotDecision::CreatePod);
+        }
         for cluster in [ClusterState::Forming, ClusterState::Formed] {
-            let seen = SnapshotView { refusal: Some("no"), cluster, ..view(None) };
+            let seen = SnapshotView { writes_keys: true, from_backup: true, cluster, ..view(None) };
             assert_eq!(reported(&seen).0, Phase::Failed);
         }
     }

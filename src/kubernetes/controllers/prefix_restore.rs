@@ -1,6 +1,6 @@
 //! The EtcdPrefixRestore controller. It reconciles like the EtcdSnapshot controller, with another Pod and other messages.
 
-use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation, labels};
+use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation};
 use etcd_operator_core::{
     kinds::{prefix_restore, snapshot::Cause},
     reason::Reason,
@@ -33,6 +33,7 @@ impl Reconciler for PrefixRestoreReconciler {
 impl AgentTask for EtcdPrefixRestore {
     const EXPLAIN: fn(&Cause) -> (Reason, String) = prefix_restore::explain;
     const BUILD_POD: BuildPod<Self> = resources::prefix_restore_pod;
+    const WRITES_KEYS: bool = true;
 
     fn current_status(&self) -> Option<&EtcdSnapshotStatus> {
         self.status.as_ref()
@@ -40,14 +41,6 @@ impl AgentTask for EtcdPrefixRestore {
 
     fn location(&self) -> &SnapshotLocation {
         &self.spec.source
-    }
-
-    fn refusal(&self) -> Option<&'static str> {
-        self.metadata
-            .labels
-            .as_ref()?
-            .contains_key(labels::VELERO_RESTORE)
-            .then_some(prefix_restore::FROM_BACKUP)
     }
 }
 
@@ -110,14 +103,11 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_that_velero_has_brought_back_is_refused() {
-        let mut restore: EtcdPrefixRestore = object(
+    fn velero_does_not_bring_back_the_pod_of_a_restore() {
+        let restore: EtcdPrefixRestore = object(
             json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"}),
         );
-        assert_eq!(restore.refusal(), None);
         let pod = resources::prefix_restore_pod(&restore, &object(json!({"version": "3.6.16"})), &[], "i");
         assert_eq!(pod.unwrap().metadata.labels.unwrap()["velero.io/exclude-from-backup"], "true");
-        restore.metadata.labels = Some([("velero.io/restore-name".into(), "monday".into())].into());
-        assert_eq!(restore.refusal(), Some(prefix_restore::FROM_BACKUP));
     }
 }

@@ -52,6 +52,8 @@ pub(crate) trait AgentTask: Stored {
     /// The reason and message of the Ready condition.
     const EXPLAIN: fn(&Cause) -> (Reason, String);
     const BUILD_POD: BuildPod<Self>;
+    /// Whether the agent writes to etcd.
+    const WRITES_KEYS: bool = false;
 
     fn cluster(&self) -> &str {
         self.cluster_name().unwrap_or_default()
@@ -61,11 +63,6 @@ pub(crate) trait AgentTask: Stored {
 
     /// Where the file is or will be.
     fn location(&self) -> &SnapshotLocation;
-
-    /// Why it must not begin.
-    fn refusal(&self) -> Option<&'static str> {
-        None
-    }
 }
 
 /// Builds the agent's Pod from the task, its cluster, the cluster's members and the operator's image.
@@ -121,7 +118,7 @@ impl ControllerContext {
         }
     }
 
-    fn view(&self, snapshot: &impl AgentTask, pod: Option<&Pod>) -> SnapshotView {
+    fn view<K: AgentTask>(&self, snapshot: &K, pod: Option<&Pod>) -> SnapshotView {
         let namespace = snapshot.namespace().unwrap_or_default();
         let cluster = self.stores.get::<EtcdCluster>(&namespace, snapshot.cluster());
         let phase = snapshot.current_status().and_then(|status| status.phase);
@@ -131,7 +128,8 @@ impl ControllerContext {
             cluster: cluster.as_deref().map_or(ClusterState::Absent, cluster_state),
             pod: pod.map(|pod| agent(pod, cluster.as_deref())),
             image_known: self.image.is_some(),
-            refusal: snapshot.refusal(),
+            writes_keys: K::WRITES_KEYS,
+            from_backup: snapshot.labels().contains_key(labels::VELERO_RESTORE),
             // The cache holds only the PVCs of members.
             into_member: snapshot.location().pvc.as_ref().is_some_and(|pvc| {
                 self.stores.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).is_some()
