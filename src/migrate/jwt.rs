@@ -7,9 +7,11 @@ use k8s_openapi::api::core::v1::{Container, LocalObjectReference, PodSpec};
 
 /// None for simple tokens. The error is a refusal.
 pub(crate) fn translate(flag: &str, pod: &PodSpec, container: &Container) -> Result<Option<Jwt>, String> {
+    // Members accept each other's tokens whatever their lifetime, so an unknown one becomes the default.
+    let is_known = |pair: &str| pair.starts_with("ttl=") || !pair.contains("$(");
     match flag.split(',').next() {
         Some("" | "simple") => return Ok(None),
-        Some("jwt") if !flag.contains("$(") => {}
+        Some("jwt") if flag.split(',').all(is_known) => {}
         _ => {
             return Err("the value of --auth-token is not in the Pod template. Write it out first".to_owned());
         }
@@ -68,5 +70,17 @@ mod tests {
             let wanted = json!({"secretRef": {"name": "s"}, "signMethod": "RS256", "ttlSeconds": 600});
             assert_eq!(found.ok().map(|jwt| json!(jwt)), is_found.then_some(wanted), "{file} in {mount}");
         }
+    }
+
+    #[test]
+    fn only_the_lifetime_may_be_a_variable() {
+        let pod = json!({"volumes": [{"name": "v", "secret": {"secretName": "s"}}],
+            "containers": [{"name": "etcd", "volumeMounts": [{"name": "v", "mountPath": "/t"}]}]});
+        let pod: PodSpec = from_value(pod).unwrap();
+        let with = |rest: &str| {
+            translate(&format!("jwt,priv-key=/t/jwt-token.pem,{rest}"), &pod, &pod.containers[0])
+        };
+        assert_eq!(with("sign-method=RS256,ttl=$(TTL)").unwrap().unwrap().ttl_seconds, None);
+        assert!(with("sign-method=$(METHOD)").is_err() && with("sign-method=RS256,$(MORE)").is_err());
     }
 }
