@@ -60,4 +60,11 @@ mod tests {
         // 2 would say that a quorum serves.
         assert_eq!(plugin(&["health", "--wait"]).status.code(), Some(1));
     }
+
+    #[test]
+    fn a_dry_run_refuses_a_continuous_backup_to_a_pvc() {
+        let output =
+            plugin(&["backup", "schedule", "--to=pvc://c/p", "--keep-days=1", "--continuous", "--dry-run"]);
+        assert!(String::from_utf8_lossy(&output.stderr).contains("needs an object store"), "{output:?}");
+    }
 }

@@ -23,6 +23,10 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let mut destination = folder::location(&arguments.to, &arguments.store, arguments.secret.as_deref())?;
+    // The CRD has this rule too, but a dry run does not reach it.
+    if arguments.continuous && destination.pvc.is_some() {
+        return Err(Failure::refused("--continuous needs an object store in --to, not a PVC"));
+    }
     destination.compression = Some(Compression::Zstd);
     let recipients: Vec<String> = arguments.recipient.iter().map(|key| key.trim().to_owned()).collect();
     if !recipients.is_empty() {
