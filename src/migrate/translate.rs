@@ -84,8 +84,9 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
         ));
     }
     spec.storage.size = size(observed);
-    // The volumes would have outlived the StatefulSet: any other is refused.
-    spec.storage.when_deleted = Some(WhenDeleted::Retain);
+    // The volumes would have outlived the StatefulSet: any other is refused. Not for the old API, because Cozystack
+    // restores such a cluster by deleting it and creating it again.
+    spec.storage.when_deleted = observed.legacy.standalone.then_some(WhenDeleted::Retain);
     let claim = set.and_then(|set| set.volume_claim_templates.as_ref()?.first()?.spec.clone());
     spec.storage.storage_class_name = claim.and_then(|claim| claim.storage_class_name);
     spec.resources = container.resources.clone().filter(|r| *r != ResourceRequirements::default());

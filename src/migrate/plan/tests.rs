@@ -71,7 +71,7 @@ fn what_members_run_with_becomes_the_spec_also_what_nobody_has_written() {
         plan.manifest["spec"],
         json!({
             "replicas": 3, "version": "3.5.12", "progressDeadlineSeconds": 600,
-            "storage": {"size": "4Gi", "medium": "", "storageClassName": "ssd", "whenDeleted": "Retain"},
+            "storage": {"size": "4Gi", "medium": "", "storageClassName": "ssd"},
             "resources": {"requests": {"cpu": "500m"}},
             "nodeSelector": {"disk": "fast"},
             "additionalMetadata": {"labels": {"team": "storage"}},
