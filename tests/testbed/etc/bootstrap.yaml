@@ -47,3 +47,13 @@ provisioner: testbed.etcd-operator/local
 reclaimPolicy: Delete
 volumeBindingMode: Immediate
 allowVolumeExpansion: true
+---
+# As testbed-local, but each volume takes as long as in a cloud.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: testbed-slow
+provisioner: testbed.etcd-operator/local
+parameters: {delaySeconds: "10"}
+reclaimPolicy: Delete
+volumeBindingMode: WaitForFirstConsumer

@@ -1,4 +1,4 @@
-//! The StorageClasses `testbed-local` and `testbed-net`: a directory and a `local` PersistentVolume
+//! The StorageClasses `testbed-local`, `testbed-net` and `testbed-slow*`: a directory and a `local` PersistentVolume
 //! for every claim. A `local` volume honours fsGroup, so a process that is not root can write to it.
 //!
 //! Acts on watch events only. Deletes a directory only below its own folder and only for a volume
@@ -6,9 +6,11 @@
 
 use std::path::PathBuf;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
@@ -57,14 +59,18 @@ impl Provisioner {
     async fn claim(&self, claim: &PersistentVolumeClaim) -> Result<(), String> {
         let Some(spec) = &claim.spec else { return Ok(()) };
         let class = spec.storage_class_name.as_deref().unwrap_or_default();
-        if claim.metadata.deletion_timestamp.is_some() || !["testbed-local", "testbed-net"].contains(&class) {
+        let slow = class.starts_with("testbed-slow");
+        let ours = slow || ["testbed-local", "testbed-net"].contains(&class);
+        if claim.metadata.deletion_timestamp.is_some() || !ours {
             return Ok(());
         }
         match claim.status.as_ref().and_then(|s| s.phase.as_deref()) {
             Some("Bound") => self.grow(claim).await,
             Some("Pending") | None => {
                 let node = claim.annotations().get(SELECTED_NODE);
-                if class == "testbed-net" || node.is_some() {
+                if slow && node.is_some() {
+                    self.provision_later(claim.clone(), class).await
+                } else if class == "testbed-net" || node.is_some() {
                     self.provision(claim, node).await
                 } else {
                     Ok(())
@@ -72,6 +78,21 @@ impl Provisioner {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Each event has a timer of its own, so no claim waits for another, and a claim's first timer makes its volume. If the
+    /// claim is gone by then, the volume is released and deleted.
+    async fn provision_later(&self, claim: PersistentVolumeClaim, class: &str) -> Result<(), String> {
+        let classes = Api::<StorageClass>::all(self.client.clone());
+        let found = classes.get(class).await.map_err(|e| format!("reading StorageClass {class}: {e}"))?;
+        let seconds = found.parameters.and_then(|p| p.get("delaySeconds")?.parse::<u64>().ok());
+        let seconds = seconds.ok_or_else(|| format!("StorageClass {class} needs a whole delaySeconds"))?;
+        let provisioner = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            log(provisioner.provision(&claim, claim.annotations().get(SELECTED_NODE)).await);
+        });
+        Ok(())
     }
 
     async fn provision(&self, claim: &PersistentVolumeClaim, node: Option<&String>) -> Result<(), String> {
@@ -86,7 +107,7 @@ impl Provisioner {
         tokio::fs::set_permissions(&directory, mode).await.map_err(text)?;
         let class = spec.storage_class_name.as_deref().unwrap_or_default();
         let place = match node {
-            Some(node) if class == "testbed-local" => {
+            Some(node) if class != "testbed-net" => {
                 json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]})
             }
             _ => json!({"key": "kubernetes.io/hostname", "operator": "Exists"}),
