@@ -4,7 +4,7 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-life bench-data bench-fleet
+.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-disruption bench-life bench-data bench-fleet
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
@@ -77,6 +77,9 @@ bench: ## Benchmark the decision code (criterion; results in target/criterion)
 
 bench-bringup: ## Benchmark cluster creation: time, requests, CPU, memory (root, 20 min)
 	@hack/bench bringup
+
+bench-disruption: ## Benchmark what clients suffer during maintenance. Settings in benches/disruption.rs (root)
+	@hack/bench disruption
 
 bench-life: ## Benchmark scaling, rollouts, member replacement, outage detection and ten idle minutes (root, 40 min)
 	@hack/bench life

@@ -2,23 +2,29 @@
 //! CPU and memory of the operator.
 //!
 //! Run as `make bench-bringup`. `BENCH_RUNS` sets how many clusters come up one after the other (5). `BENCH_ONLY=tls` only
-//! compares clusters with and without TLS (3 of each).
+//! compares clusters with and without TLS (3 of each). `BENCH_ONLY=statefulset` only compares with a StatefulSet (3 of
+//! each), with volumes at once and with volumes that take 10 s.
 
 mod support;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use etcd_operator_testbed::{Context as _, Result};
+use etcd_operator_api::EtcdClusterSpec;
+use etcd_operator_testbed::{Context as _, Result, object};
+use k8s_openapi::api::apps::v1::StatefulSet;
 use support::process::load;
 use support::report::{Table, Unit, list, median, worst};
-use support::{Clusters, Stage, number, say};
+use support::{Clusters, LIMIT, Stage, VERSION, number, say};
 
 /// Clusters that come up at the same time.
 const FLEET: u32 = 12;
 
 /// What follows from a bring-up by itself has happened by then, and counts as a part of it.
 const AFTER: Duration = Duration::from_secs(2);
+
+/// etcd takes no change before every voter has been connected for 5 s.
+const SETTLE: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     // `cargo test --benches` only wants to see that it builds.
@@ -32,11 +38,18 @@ async fn bench() -> Result<Table> {
     let mut table = Table::default();
     let stage = Stage::open().await?;
     let before = load();
-    if std::env::var("BENCH_ONLY").as_deref() != Ok("tls") {
+    let only = std::env::var("BENCH_ONLY").unwrap_or_default();
+    if only != "tls" && only != "statefulset" {
         one_after_the_other(&stage, &mut table).await?;
         all_at_once(&stage, &mut table).await?;
     }
-    with_and_without_tls(&stage, &mut table).await?;
+    if only != "tls" {
+        beside_a_statefulset(&stage, &mut table, false).await?;
+        beside_a_statefulset(&stage, &mut table, true).await?;
+    }
+    if only != "statefulset" {
+        with_and_without_tls(&stage, &mut table).await?;
+    }
     let size = std::fs::metadata(&stage.binary).context("looking at the binary")?.len();
     #[expect(clippy::cast_precision_loss, reason = "a file of some megabytes")]
     table.add("the operator's binary", 20.0, size as f64 / 1e6, Unit::Megabytes);
@@ -81,6 +94,64 @@ async fn one_after_the_other(stage: &Stage, table: &mut Table) -> Result<()> {
         table.note(format!("  {n:>3} {what}"));
     }
     Ok(())
+}
+
+/// A fixed member list cannot grow, so growth is compared with the StatefulSet's bring-up too.
+async fn beside_a_statefulset(stage: &Stage, table: &mut Table, slow: bool) -> Result<()> {
+    let runs = number("BENCH_RUNS", 3).max(1);
+    let (class, kind) =
+        if slow { ("testbed-slow", "10 s volumes") } else { ("testbed-local", "volumes at once") };
+    let (mut theirs, mut ours, mut grown, mut requests) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for run in 1..=runs {
+        theirs.push(statefulset(stage, class).await?);
+        let clusters = Clusters::none(stage, "beside").await?;
+        let mut spec = EtcdClusterSpec::new(VERSION);
+        spec.replicas = 3;
+        spec.storage.storage_class_name = Some(class.to_owned());
+        ours.push(clusters.ready("db", 3, clusters.apply_spec("db", spec).await?).await?);
+        tokio::time::sleep(AFTER).await;
+        let sent = clusters.requests()?;
+        say(&format!("{kind}, run {run} of {runs}: {:?}", sent.counts()));
+        requests.push(sent.total());
+        if slow {
+            tokio::time::sleep(SETTLE).await;
+            grown.push(clusters.ready("db", 5, clusters.scale("db", 5).await?).await?);
+        }
+        clusters.clear().await?;
+    }
+    let longer = |times: &[Duration]| median(times).as_secs_f64() - median(&theirs).as_secs_f64();
+    table.add(format!("{kind}: 0 to 3, over a StatefulSet"), 7.0, longer(&ours), Unit::Seconds);
+    table.note(format!(
+        "{kind}: StatefulSet {} s; ours {} s, requests {requests:?}",
+        list(&theirs),
+        list(&ours)
+    ));
+    if slow {
+        table.add(format!("{kind}: 3 to 5, over a StatefulSet"), 5.0, longer(&grown), Unit::Seconds);
+        table.note(format!("{kind}: 3 to 5 in {} s", list(&grown)));
+    }
+    requests.sort_unstable();
+    let middle = requests.get(requests.len() / 2).copied().unwrap_or_default();
+    table.add(format!("{kind}: requests, median of {runs}"), 45.0, count(middle), Unit::Count);
+    Ok(())
+}
+
+/// The time until a StatefulSet has three Ready members.
+async fn statefulset(stage: &Stage, class: &str) -> Result<Duration> {
+    let clusters = Clusters::none(stage, "statefulset").await?;
+    let yaml = include_str!("support/statefulset.yaml")
+        .replace("@NAMESPACE@", clusters.namespace())
+        .replace("@VERSION@", VERSION)
+        .replace("@CLASS@", class);
+    let since = Instant::now();
+    stage.testbed.apply(&yaml).await?;
+    let three = |set: Option<&StatefulSet>| {
+        let ready = set.and_then(|set| set.status.as_ref()?.ready_replicas).unwrap_or_default();
+        if ready == 3 { Ok(since.elapsed()) } else { Err(format!("{ready} ready")) }
+    };
+    let took = object(clusters.api::<StatefulSet>(), "db", "a StatefulSet of three", LIMIT, three).await?;
+    clusters.clear().await?;
+    Ok(took)
 }
 
 /// In turns, so that a change of the machine's load affects both.

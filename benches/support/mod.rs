@@ -38,7 +38,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, conditions, crds};
+use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, conditions, crds, names};
 use etcd_operator_testbed::{
     Context as _, Error, Namespace, OperatorProcess, Requests, Result, Testbed, eventually, object,
 };
@@ -117,6 +117,11 @@ impl Clusters {
         Ok(Self { namespace, testbed: stage.testbed.clone(), mark })
     }
 
+    /// The name of the namespace.
+    pub fn namespace(&self) -> &str {
+        self.namespace.name()
+    }
+
     /// Objects of a kind in the namespace, as an administrator.
     pub fn api<K>(&self) -> Api<K>
     where
@@ -159,10 +164,24 @@ impl Clusters {
     /// # Errors
     /// When something is refused.
     pub async fn apply_with_tls(&self, name: &str, by_name: bool) -> Result<Instant> {
+        let mut spec = self.spec_with_tls(name).await?;
+        spec.options.get_or_insert_default().verify_peers_by_name = by_name.then_some(true);
+        self.apply_spec(name, spec).await
+    }
+
+    /// Applies the Secrets `server`, `operator` and `peer`, and returns a spec of three members that uses them.
+    ///
+    /// # Errors
+    /// When a Secret is refused.
+    pub async fn spec_with_tls(&self, name: &str) -> Result<EtcdClusterSpec> {
         let (ca, namespace) = (certificates::Ca::new("bench"), self.namespace.name());
         let members = format!("*.{name}.{namespace}.svc");
+        let qualified = format!("{members}.cluster.local");
+        let service = format!("{}.{namespace}.svc", names::client_service(name));
         for secret in ["server", "operator", "peer"] {
-            let pair = ca.sign(&[&members, &format!("{members}.cluster.local")]);
+            let mut hosts = vec![members.as_str(), qualified.as_str()];
+            hosts.extend((secret == "server").then_some(service.as_str()));
+            let pair = ca.sign(&hosts);
             let secret = json!({"apiVersion": "v1", "kind": "Secret",
                 "metadata": {"name": secret, "namespace": namespace},
                 "stringData": {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": ca.pem()}});
@@ -173,8 +192,7 @@ impl Clusters {
         let mut spec = EtcdClusterSpec::new(VERSION);
         spec.replicas = 3;
         spec.tls = serde_json::from_value(tls).context("reading spec.tls")?;
-        spec.options.get_or_insert_default().verify_peers_by_name = by_name.then_some(true);
-        self.apply_spec(name, spec).await
+        Ok(spec)
     }
 
     /// Applies an EtcdCluster of this spec; returns when that was.
