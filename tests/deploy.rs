@@ -128,6 +128,7 @@ const EVERYWHERE: Rights = &[
         ],
     ),
     ("", "pods/eviction", &[("create", "a restart stands in one queue with drains")]),
+    ("", "nodes", &[LIST, ("watch", "which members to evacuate, and which nodes could take them")]),
     ("", "resourcequotas", &[("list", "whether a Pod that the quorum needs makes room for its successor")]),
     ("", "limitranges", &[("list", "what that successor will request")]),
     (

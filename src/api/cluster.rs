@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AdditionalMetadata, AuthSpec, BootstrapSpec, ClientService, ClientSpec, EtcdClusterStatus,
-    EtcdClusterTls, EtcdOptions, HelperPods, ObservedClusterSpec, RestoreInPlace, SnapshotBefore,
+    EtcdClusterTls, EtcdOptions, Evacuation, HelperPods, ObservedClusterSpec, RestoreInPlace, SnapshotBefore,
     StorageSpec, UpdateStrategy, UpdateStrategyType,
 };
 
@@ -223,6 +223,11 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update_strategy: Option<UpdateStrategy>,
 
+    /// Replaces a member whose node stays cordoned, tainted or deleted with one on another node. Absent means off, and `{}`
+    /// turns it on. The operator needs the permission to watch Nodes. A change restarts no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evacuation: Option<Evacuation>,
+
     /// If true, the API server refuses to delete this EtcdCluster and its namespace. It needs the admission policies that come
     /// with the operator, and Kubernetes 1.30. It does not stop the deletion of the CRD. A change restarts no member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -266,6 +271,7 @@ impl EtcdClusterSpec {
             pod_security_context: None,
             helper_pods: None,
             update_strategy: None,
+            evacuation: None,
             deletion_protection: None,
         }
     }

@@ -125,6 +125,8 @@ pub const POD_GENERATION: &str = "etcd-operator.cozystack.io/pod-generation";
 /// On an EtcdMember: the permit to restart or defragment it, as `<reason>/<generation>/<Pod UID>`. It is written before the
 /// guard is asked, and cleared when the member is a healthy voter again. Other members wait while a permit is open.
 pub const PERMIT: &str = "etcd-operator.cozystack.io/permit";
+/// On an EtcdMember: "true" if it is prepared but may not join yet. Only the operator sets it.
+pub const WAITING: &str = "etcd-operator.cozystack.io/waiting";
 
 /// On an EtcdSnapshot: name of the EtcdSnapshotSchedule that made it and may delete it. Without this label it stays.
 pub const SCHEDULE: &str = "etcd-operator.cozystack.io/schedule";

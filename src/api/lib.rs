@@ -21,6 +21,7 @@ mod crd;
 mod defrag;
 #[allow(unreachable_pub, reason = "see above")]
 mod defrag_policy;
+mod evacuation;
 pub mod examples;
 mod exposure;
 mod helper_pods;
@@ -78,6 +79,7 @@ pub use defrag_policy::{
     EtcdDefragPolicyStatus,
 };
 pub use etcd_operator_core::reason::{Reason, UnknownReason};
+pub use evacuation::Evacuation;
 pub use helper_pods::{HelperPods, HelperProxy};
 pub use jwt::Jwt;
 pub use location::{
@@ -104,7 +106,7 @@ pub use tls::{
     AuthSpec, ClientCertManagerTls, ClientTls, EtcdClusterTls, EtcdMemberTls, IssuerReference,
     PeerCertManagerTls, PeerStage, PeerTls, SelfSigned,
 };
-pub use update_strategy::{SnapshotBefore, UpdateStrategy, UpdateStrategyType};
+pub use update_strategy::{MaintenanceWindowSpec, SnapshotBefore, UpdateStrategy, UpdateStrategyType};
 pub use users::{AuthAccess, AuthPermission, AuthRole, AuthUser};
 pub use validation::Invalid;
 pub use values::go_duration;

@@ -170,6 +170,10 @@ pub struct EtcdMemberStatus {
     #[serde(rename = "podUID", skip_serializing_if = "Option::is_none")]
     pub pod_uid: Option<String>,
 
+    /// The node of the member's Pod, or the one on which it ran last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
+
     /// Whether etcd lists this member as a voter. False for a learner.
     pub is_voter: bool,
 

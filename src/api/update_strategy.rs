@@ -35,6 +35,10 @@ pub struct UpdateStrategy {
     /// means no snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_before: Option<SnapshotBefore>,
+
+    /// Rollouts begin only inside this window. Repairs do not wait for it. Absent means at any time. A change restarts no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_window: Option<MaintenanceWindowSpec>,
 }
 
 impl UpdateStrategy {
@@ -43,6 +47,25 @@ impl UpdateStrategy {
     pub fn min_ready(strategy: Option<&Self>) -> Duration {
         Duration::from_secs(strategy.and_then(|s| u64::try_from(s.min_ready_seconds?).ok()).unwrap_or(10))
     }
+}
+
+/// The times at which a rollout may begin.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct MaintenanceWindowSpec {
+    /// When the window opens: a schedule as in a CronJob, such as "0 3 * * 6", "@daily" or "@every 12h". It may begin with
+    /// CRON_TZ=. "@every" counts from the creation of the cluster.
+    #[schemars(schema_with = "crate::schema::schedule")]
+    pub schedule: String,
+
+    /// Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time_zone")]
+    pub time_zone: Option<String>,
+
+    /// How long the window stays open, in minutes.
+    #[schemars(range(min = 1))]
+    pub duration_minutes: i32,
 }
 
 /// The snapshot that is taken before a change of version or a restore in place.

@@ -8,6 +8,7 @@ use etcd_operator_core::{
     ids::{MemberName, Uid},
     kinds::defrag::{DefragQueue, Progress},
     login::{Password, StoredPasswords},
+    nodes::NodesView,
     observed::ObservedCluster,
     reason::Reason,
     situation::MemberFacts,
@@ -15,6 +16,7 @@ use etcd_operator_core::{
     status::Report,
     time::Time,
     view::ClusterView,
+    window::MaintenanceWindow,
 };
 use futures::future::BoxFuture;
 
@@ -46,6 +48,17 @@ pub trait KubeReads: Send + Sync {
 
     /// The cluster's unfinished EtcdDefrags and its running snapshot, from the cache.
     fn defrag_queue(&self, key: &ClusterKey) -> DefragQueue;
+
+    /// The nodes of the cluster's members, from the cache. `None` while Nodes are not synced or may not be read. After a call,
+    /// a Node that changes the result wakes the cluster's supervisor.
+    fn nodes(&self, _key: &ClusterKey) -> Option<NodesView> {
+        None
+    }
+
+    /// The state of the cluster's maintenance window. Nothing wakes the supervisor when it opens.
+    fn maintenance_window(&self, _key: &ClusterKey, _now: Time) -> MaintenanceWindow {
+        MaintenanceWindow::Open
+    }
 
     /// Like [`KubeReads::cluster`], but reads what `basis` names from the API server. Subscribes to what the result needs.
     fn live(

@@ -164,6 +164,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         supervisor,
         shards.clone(),
     ));
+    tokio::spawn(caches.watch_nodes());
     let calls = CallLimiter::new(max_api_calls.into(), counter(Metrics::api_call_delayed));
     let channels =
         Arc::new(Channels::with_idle_limit(max_idle_connections, counter(Metrics::idle_connection_closed)));

@@ -161,7 +161,9 @@ async fn after_an_upgrade_with_watch_namespaces_only_the_documented_rights_hold_
         };
         bench.helm(release, chart, before);
         until("secrets: get", async || format!("{:?}", rights("other").await)).await;
-        let had = rights("other").await;
+        let mut had = rights("other").await;
+        assert!(chart != CHART || had.contains("nodes: watch"));
+        had.retain(|right| !right.starts_with("nodes: "));
         assert!(!bench.helm(release, CHART, &watches).contains("WARNING"));
         let everywhere = documented("all namespaces");
         becomes("other", &everywhere).await;

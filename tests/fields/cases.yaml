@@ -70,6 +70,7 @@ values:
   .clusterRef.name: [db, missing]
   EtcdSnapshotSchedule.schedule: [0 12 29 2 *, 0 0 32 1 *]
   EtcdDefragPolicy.schedule: [{cron: 0 12 29 2 *}, 0 12 29 2 *, 0 0 32 1 *]
+  .maintenanceWindow.schedule: ["* * * * *", 0 12 29 2 *, 0 0 32 1 *]
   .cron: [0 12 29 2 *, 0 0 32 1 *]
   .timeZone: &zones [Europe/Berlin, missing]
   .timezone: *zones
@@ -166,6 +167,7 @@ ignored:
   # What Kubernetes assigns.
   - "PersistentVolumeClaim * .spec.volumeName=*"
   - "PersistentVolumeClaim *volume.kubernetes.io/selected-node=*"
+  - "EtcdMember * .status.nodeName=*"
   - "Pod * .spec.nodeName=*"
   - "Pod * .metadata.labels.topology.kubernetes.io/*"
   - "Service * .spec.clusterIP*=10.*"

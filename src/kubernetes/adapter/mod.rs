@@ -1,6 +1,6 @@
 //! Implements the ports for a real Kubernetes. It converts objects and carries out actions; core decides.
 //!
-//! - Reads: [`reads`], [`cached_objects`], [`client_tls`], [`credentials`].
+//! - Reads: [`reads`], [`cached_objects`], [`client_tls`], [`credentials`], [`nodes`], [`maintenance_window`].
 //! - Background requests that feed the reads: [`subscribe`], [`uncached`], [`deletion_protection`].
 //! - Writes, by the object that they change: [`cluster`], [`member`], [`owned`], [`secrets`], [`adoption`],
 //!   [`metadata_drift`], [`defrag`], [`restore_in_place`].
@@ -16,8 +16,10 @@ mod deletion_protection;
 mod dry_run;
 mod eviction;
 mod looks_settled;
+mod maintenance_window;
 mod member;
 mod metadata_drift;
+mod nodes;
 mod owned;
 mod reads;
 mod restore_in_place;

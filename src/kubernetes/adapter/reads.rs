@@ -8,10 +8,13 @@ use etcd_operator_core::{
     certificates::{CertificateKind, Issuer, Port},
     ids::MemberName,
     kinds::defrag::DefragQueue,
+    nodes::NodesView,
     observed::{ObservedCluster, ObservedMember},
     reason::Reason,
     spec::SpecWarning,
+    time::Time,
     view::{ClusterView, Owned, PdbState, Presence, ServiceKind},
+    window::MaintenanceWindow,
 };
 use futures::{FutureExt as _, future::BoxFuture};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
@@ -21,6 +24,7 @@ use super::{
     Kubernetes,
     adoption::LabelledObjects,
     cached_objects::{CachedMember, CachedObjects},
+    maintenance_window,
     metadata_drift::{self, Repair},
     owned::{self, OwnedObject},
     subscribe::{had_data, is_unformed},
@@ -83,6 +87,14 @@ impl KubeReads for Kubernetes {
 
     fn defrag_queue(&self, key: &ClusterKey) -> DefragQueue {
         self.pending_defrags(key)
+    }
+
+    fn nodes(&self, key: &ClusterKey) -> Option<NodesView> {
+        self.nodes_of(key, &KubeReads::cluster(self, key))
+    }
+
+    fn maintenance_window(&self, key: &ClusterKey, now: Time) -> MaintenanceWindow {
+        self.stored_cluster(key).map(|cluster| maintenance_window::state(&cluster, now)).unwrap_or_default()
     }
 
     fn live(
@@ -237,6 +249,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
                 cached.client_certificates.iter().filter_map(CacheEntry::open).collect();
             view.clients = clients::view(cluster, &certificates, get);
             view.refused.extend(restore_in_place::refused_source(cluster, cached.from_member));
+            view.warnings.extend(maintenance_window::warning(cluster));
             let reason = Reason::DeletionNotProtected;
             view.warnings
                 .extend(cached.unprotected.map(|message| SpecWarning { reason, message: message.into() }));

@@ -84,6 +84,13 @@ impl Caches {
         Self { process, client, scopes, shards, of_shards: Mutex::default() }
     }
 
+    /// The watch of Nodes for all caches. It never ends.
+    pub fn watch_nodes(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (stores, client) = (self.process.clone(), self.client.clone());
+        let start = move || stores.clone().watch_nodes(client.clone());
+        self.process.supervisor().run(TaskSupervisor::CACHE, "watch of nodes".to_owned(), start)
+    }
+
     /// The process's cache. Its queue has the events of all caches.
     pub fn process(&self) -> &Stores {
         &self.process
@@ -119,6 +126,7 @@ impl Caches {
             process: Some(process.clone()),
             division: Some(division.clone()),
             memory: process.memory.clone(),
+            nodes: process.nodes.clone(),
             queue: process.queue.clone(),
             events: process.events.clone(),
             supervisor: process.supervisor.clone(),

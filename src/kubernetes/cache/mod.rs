@@ -10,6 +10,7 @@ mod division;
 mod head;
 mod kinds;
 mod memory_limit;
+mod nodes;
 mod queue;
 mod refusals;
 mod store;
@@ -113,6 +114,7 @@ pub(crate) struct Shared {
     process: Option<Arc<Shared>>,
     division: Option<Arc<division::Division>>,
     memory: Arc<MemoryLimit>,
+    nodes: Arc<Mutex<nodes::Nodes>>,
     queue: Arc<WatchQueue>,
     events: Option<Events>,
     supervisor: TaskSupervisor,

@@ -8,7 +8,9 @@ mod robfig;
 use std::time::Duration;
 
 use cronexpr::{Crontab, FallbackTimezoneOption, ParseOptions, parse_crontab_with};
-use etcd_operator_api::{DefragSchedule, EtcdDefragPolicy, EtcdSnapshotSchedule, go_duration};
+use etcd_operator_api::{
+    DefragSchedule, EtcdDefragPolicy, EtcdSnapshotSchedule, MaintenanceWindowSpec, go_duration,
+};
 use etcd_operator_core::time::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use kube::ResourceExt;
@@ -51,11 +53,11 @@ pub struct CronSchedule(Times);
 enum Times {
     /// The crontab is in UTC, where every wall-clock time occurs exactly once.
     Cron(Box<Crontab>, TimeZone, Dialect),
-    /// `@every`: the period in milliseconds, and the time that it counts from.
-    Every(u64, Time),
+    /// `@every`: the period in milliseconds, the time that it counts from, and the zone for messages.
+    Every(u64, Time, TimeZone),
 }
 
-fn created(object: &impl ResourceExt) -> Time {
+pub(crate) fn created(object: &impl ResourceExt) -> Time {
     object.creation_timestamp().map(|time| from_timestamp(time.0)).unwrap_or_default()
 }
 
@@ -96,6 +98,18 @@ impl CronSchedule {
         }
     }
 
+    /// The schedule of a maintenance window. `@every` counts from `since`.
+    pub(crate) fn of_window(window: &MaintenanceWindowSpec, since: Time) -> Result<Self, String> {
+        Self::new(&window.schedule, window.time_zone.as_deref(), since, Dialect::Vixie)
+            .map_err(|why| why.replace(" spec.", " spec.updateStrategy.maintenanceWindow."))
+    }
+
+    /// A time in RFC 3339, in the schedule's time zone.
+    pub(crate) fn local(&self, time: Time) -> Option<String> {
+        let (Times::Cron(_, zone, _) | Times::Every(_, _, zone)) = &self.0;
+        to_timestamp(time).map(|time| time.display_with_offset(zone.to_offset(time)).to_string())
+    }
+
     /// Parses a schedule, in the preferred dialect if that accepts it. The default zone is UTC. `@every` counts from
     /// `since`.
     fn new(schedule: &str, zone: Option<&str>, since: Time, preferred: Dialect) -> Result<Self, String> {
@@ -113,7 +127,7 @@ impl CronSchedule {
         if let ["@every", period] = parts[..] {
             let period =
                 go_duration(period).ok_or_else(|| bad("@every needs a duration such as 90m or 1h30m"))?;
-            return Ok(Self(Times::Every(period.as_secs().max(1) * 1_000, since)));
+            return Ok(Self(Times::Every(period.as_secs().max(1) * 1_000, since, zone)));
         }
         if let Some((_, fields)) = NAMED.iter().find(|(name, _)| parts == [*name]) {
             parts = fields.split(' ').collect();
@@ -137,7 +151,7 @@ impl CronSchedule {
         match &self.0 {
             Times::Cron(times, zone, Dialect::Vixie) => next_vixie(times, zone, stamp).map(from_timestamp),
             Times::Cron(times, zone, Dialect::Robfig) => next_robfig(times, zone, stamp).map(from_timestamp),
-            Times::Every(period, since) => {
+            Times::Every(period, since, _) => {
                 Some(Time(since.0 + (time.0.saturating_sub(since.0) / period + 1) * period))
             }
         }

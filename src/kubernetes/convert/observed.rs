@@ -1,7 +1,7 @@
 //! Converts EtcdClusters, EtcdMembers, Pods and PVCs into core's views.
 
 use etcd_operator_api::{
-    DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, MtlsRemovalStatus, ObservedClusterSpec,
+    DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, Evacuation, MtlsRemovalStatus, ObservedClusterSpec,
     StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, labels, names,
 };
 use etcd_operator_core::{
@@ -75,6 +75,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
             .is_some_and(|options| options.auto_compaction_retention.is_some()),
         min_ready: UpdateStrategy::min_ready(object.spec.update_strategy.as_ref()),
         rolls: object.spec.rolls(),
+        evacuate_after: object.spec.evacuation.as_ref().map(Evacuation::after),
         // A request that is too long is refused, and the status records only its beginning.
         recover_from: object
             .annotations()
@@ -212,6 +213,11 @@ pub fn member(object: &EtcdMember) -> MemberView {
         peer_url: resources::peer_url(object).into(),
         seed: object.spec.bootstrap && !adopted,
         adopted,
+        waiting: object.annotations().contains_key(labels::WAITING)
+            && object.spec.initial_cluster.is_empty()
+            && !object.spec.bootstrap
+            && !adopted
+            && status.member_id.is_none(),
         founds: ClusterId(resources::seed_cluster_id(object)),
         dormant: object.spec.dormant,
         memory,
@@ -232,6 +238,7 @@ pub fn member(object: &EtcdMember) -> MemberView {
             ready: conditions::is_true(&status.conditions, conditions::READY),
             pvc_uid,
             data_dir: status.data_dir.clone(),
+            node: status.node_name.clone(),
             pod_uid,
         },
     }

@@ -175,6 +175,7 @@ pub fn member(
     status.pvc_uid = record.pvc_uid.as_ref().map(ToString::to_string);
     status.pvc_name = record.pvc_uid.as_ref().map(|_| names::pvc(&name));
     status.data_dir.clone_from(&record.data_dir);
+    status.node_name.clone_from(&record.node);
     status.pod_uid = record.pod_uid.as_ref().map(ToString::to_string);
     status.pod_name = record.pod_uid.as_ref().map(|_| name.clone());
     status.replicas = i32::from(record.pod_uid.is_some());

@@ -16,7 +16,7 @@ use crate::support::{LIMIT, Scene, membership_log, spec};
 const LONGEST_GAP: Duration = Duration::from_secs(15);
 
 /// A node that takes no Pods. It does again when this is dropped, so that a test that fails leaves the others a testbed.
-struct Drained(String);
+pub(crate) struct Drained(String);
 
 impl Drop for Drained {
     fn drop(&mut self) {
@@ -27,7 +27,7 @@ impl Drop for Drained {
 }
 
 /// Drains a node as a person does, and fails if that does not end.
-async fn drain(node: &Node) -> Drained {
+pub(crate) async fn drain(node: &Node) -> Drained {
     let drained = Drained(node.name());
     let limit = format!("--timeout={}s", LIMIT.as_secs());
     let out = tokio::process::Command::new("kubectl")

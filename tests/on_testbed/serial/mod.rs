@@ -3,7 +3,7 @@
 
 mod chart;
 mod demo;
-mod drain;
+pub(crate) mod drain;
 mod manifests;
 mod node_failure;
 mod retain;

@@ -13,7 +13,14 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 {{- end }}
-{{- $everywhere := (include "etcd-operator.plain" (list . "ClusterRole") | fromYaml).rules }}
+{{- /* After helm upgrade --reuse-values the value is absent, which means true. */}}
+{{- $nodes := and (ne (toString .Values.manager.readNodes) "false") (not (include "etcd-operator.namespaces" .)) }}
+{{- $everywhere := list }}
+{{- range (include "etcd-operator.plain" (list . "ClusterRole") | fromYaml).rules }}
+{{- if or $nodes (not (has "nodes" .resources)) }}
+{{- $everywhere = append $everywhere . }}
+{{- end }}
+{{- end }}
 {{- $atHome := (include "etcd-operator.plain" (list . "Role") | fromYaml).rules }}
 {{- /* Each role is its namespace, its name and its rules. A ClusterRole has no namespace. */}}
 {{- $roles := list }}

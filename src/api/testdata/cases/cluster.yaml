@@ -547,12 +547,26 @@
 - case: a snapshot before an upgrade has one place
   spec: {version: 3.6.16, updateStrategy: {snapshotBefore: {destination: {}}}}
   refused: exactly one of s3, azure, gcs and pvc
+- case: a maintenance window has a schedule and a duration
+  spec: {version: 3.6.16, updateStrategy: {maintenanceWindow: {schedule: "@daily", durationMinutes: 60}}}
+- case: a maintenance window is not empty
+  spec: {version: 3.6.16, updateStrategy: {maintenanceWindow: {schedule: "@daily", durationMinutes: 0}}}
+  refused: maintenanceWindow.durationMinutes
 - case: an update strategy is one of two
   spec: {version: 3.6.16, updateStrategy: {type: Recreate}}
   refused: updateStrategy.type
 - case: an update strategy is an object
   spec: {version: 3.6.16, updateStrategy: OnDelete}
   refused: updateStrategy
+- case: evacuation is off by default
+  spec: {version: 3.6.16}
+  stored: {evacuation: null}
+- case: evacuation waits for fifteen minutes by default
+  spec: {version: 3.6.16, evacuation: {}}
+  stored: {evacuation: {afterSeconds: 900}}
+- case: the wait for an evacuation is not negative
+  spec: {version: 3.6.16, evacuation: {afterSeconds: -1}}
+  refused: evacuation.afterSeconds
 
 # Kubernetes' own types
 - case: a reference without a name is stored with an empty one

@@ -101,9 +101,11 @@ spec:
     resources: {limits: {memory: 256Mi}}
     nodeSelector: {pool: backup}
     proxy: {httpsProxy: "http://proxy:3128", httpProxy: "http://proxy:3128", noProxy: .svc}
+  evacuation: {afterSeconds: 600}
   updateStrategy:
     type: OnDelete
     minReadySeconds: 30
+    maintenanceWindow: {schedule: "0 3 * * 6", timeZone: Europe/Berlin, durationMinutes: 120}
     snapshotBefore:
       destination:
         s3:

@@ -52,6 +52,7 @@ status:
   memberID: fffffffffffffffe
   podName: golden-x7k2p
   podUID: 6a8f0f3e-0000-4000-8000-000000000001
+  nodeName: node1
   isVoter: true
   replicas: 1
   selector: etcd-operator.cozystack.io/cluster=golden,app.kubernetes.io/component=golden-x7k2p

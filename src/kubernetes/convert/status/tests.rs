@@ -288,6 +288,7 @@ fn full_record() -> MemberRecord {
         pvc_uid: Some("p".into()),
         data_dir: Some(".".to_owned()),
         pod_uid: Some("q".into()),
+        node: Some("n1".to_owned()),
     }
 }
 
