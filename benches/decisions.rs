@@ -268,7 +268,7 @@ fn member_of(voters: u64) -> MemberSituation {
         owner: Owner::Present { cluster_id: Some(CLUSTER), halt_reason: None },
         facts: facts(2),
         list: ObservedList::Known { at: NOW, list: list(voters, false) },
-        shutdown: Shutdown::Skip,
+        shutdown: etcd_operator_core::situation::Shutdown::Skip,
         moves_leader: false,
         records_node: false,
         granted: false,

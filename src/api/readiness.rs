@@ -29,8 +29,13 @@ const STALL_A_CLUSTER: [Reason; 10] = [
 ];
 
 /// Reasons of Progressing=False with nothing left to do. Clients that are to move to TLS may themselves wait for Ready.
-const SETTLED: [Reason; 4] =
-    [Reason::Reconciled, Reason::Paused, Reason::ReconcilePaused, Reason::AwaitingClients];
+const SETTLED: [Reason; 5] = [
+    Reason::Reconciled,
+    Reason::Paused,
+    Reason::ReconcilePaused,
+    Reason::AwaitingClients,
+    Reason::OutsideMaintenanceWindow,
+];
 
 /// Reasons of Ready=False that are failures, on all other kinds.
 const FAILURES: [Reason; 11] = [

@@ -136,6 +136,9 @@ pub trait KubeWrites: Send + Sync {
         now: Time,
     ) -> Option<ActionFuture>;
 
+    /// Deletes the Pod of this EtcdSnapshot. Its controller creates another.
+    fn interrupt_snapshot(&self, key: &ClusterKey, snapshot: &str) -> ActionFuture;
+
     /// Publishes an Event on the EtcdCluster, with the member that it is about. Never blocks. The Event may be dropped.
     fn publish_event(&self, key: &ClusterKey, reason: Reason, about: Option<&MemberName>, message: String);
 }

@@ -15,6 +15,9 @@ use crate::{
 /// How much longer a member that is down waits for a free node. An autoscaler may add none until the successor's Pod is pending.
 const NEW_NODE: Duration = Duration::from_secs(600);
 
+/// A new Node looks deleted until its watch has caught up with that of the Pods.
+const WATCH_LAG: Duration = Duration::from_secs(5);
+
 type Domain = fn(&NodeView) -> Option<&String>;
 
 fn node<'a>(s: &'a ClusterSituation, m: &MemberFacts) -> Option<&'a NodeView> {
@@ -42,7 +45,7 @@ fn has_room(s: &ClusterSituation) -> bool {
 /// When the member is to leave its node.
 fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Time> {
     let after = s.cluster.evacuate_after.filter(|_| s.cluster.replicas > 0 && m.member.stays())?;
-    Some(*s.unschedulable_since.get(&m.member.uid)? + after)
+    Some(*s.unschedulable_since.get(&m.member.uid)? + after.max(WATCH_LAG))
 }
 
 /// The time until the next member is to leave its node. No watch event marks that moment.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::{
     certificates::MemberTls,
+    disk::COPY_RATE,
     etcd::Probe,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
@@ -149,9 +150,6 @@ pub(crate) fn is_stuck(s: &ClusterSituation, m: &MemberFacts) -> bool {
 pub(crate) fn stalled_for(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     m.no_progress_since.map_or(Duration::ZERO, |since| s.now.since(since))
 }
-
-/// The lowest rate at which a member copies or loads a database, in bytes per second. The startup probe assumes the same.
-pub(crate) const COPY_RATE: u64 = 5_000_000;
 
 /// How long a member may take to load the database. etcd reports no progress meanwhile.
 pub(crate) fn time_to_load(s: &ClusterSituation) -> Duration {

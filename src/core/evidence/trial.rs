@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use crate::{
+    disk::COPY_RATE,
     health::has_left_good,
     lost::lost_volume,
     record::LastGood,
     running::{
-        COPY_RATE, STUCK, is_stuck, is_up_to_date, largest_database, quorum_is_up_with, runs_elsewhere,
-        stalled_for, time_to_load,
+        STUCK, is_stuck, is_up_to_date, largest_database, quorum_is_up_with, runs_elsewhere, stalled_for,
+        time_to_load,
     },
     situation::{ClusterSituation, MemberFacts},
     termination_message::{Cause, READ_ONLY, cause},

@@ -7,7 +7,7 @@
 
 use crate::{
     condition::ReasonMessage,
-    disk::{self, MIB},
+    disk,
     etcd::MemberStatus,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
@@ -38,22 +38,8 @@ pub fn room(m: &MemberFacts) -> u64 {
 ///
 /// etcd does not report its disk usage, so this is an estimate from the PVC's capacity.
 pub(crate) fn no_room_to_defragment(m: &MemberFacts) -> Option<String> {
-    let (status, volume, wal) = (m.probe.status()?, volume(m)?, m.member.blueprint.wal);
-    let (file, copy) = (status.db_size, status.db_size_in_use);
-    // Local provisioners enforce no capacity. That shows when a volume holds more than it could.
-    let enforced = file.saturating_add(disk::FIRST_WAL) <= volume;
-    // A copy below one WAL file is within the error of the estimate, and may be the only way out of the alarm.
-    let needed = file.saturating_add(copy).saturating_add(wal);
-    (enforced && copy > disk::UNPURGED && needed > volume).then(|| {
-        format!(
-            "its volume of {} MiB has no room for a copy of the {} MiB in use beside the database file ({} MiB) and etcd's WAL (up to {} MiB). Raise storage.size to {}Mi or more",
-            volume / MIB,
-            copy / MIB,
-            file / MIB,
-            wal / MIB,
-            (needed.div_ceil(MIB) * 10).div_ceil(9),
-        )
-    })
+    let status = m.probe.status()?;
+    disk::no_room_to_defragment(volume(m)?, m.member.blueprint.wal, status.db_size, status.db_size_in_use)
 }
 
 /// What must be raised for this member's database to grow.

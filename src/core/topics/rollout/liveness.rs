@@ -1,12 +1,10 @@
 //! Replaces a Pod whose liveness probe would kill a long defragmentation. Only the Pods of earlier releases have such a probe.
 
 use crate::{
-    running::{COPY_RATE, predates_spec},
+    disk,
+    running::predates_spec,
     situation::{ClusterSituation, MemberFacts},
 };
-
-/// For how many seconds that probe may fail.
-const PROBE_SECONDS: u64 = 120;
 
 /// Whether the member is to be restarted before it is defragmented.
 pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
@@ -17,5 +15,5 @@ pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
     may_restart
         && s.to_defragment.contains(&m.member.name)
         && m.pod.present().is_some_and(|pod| pod.probe_reads_database)
-        && m.probe.status().is_some_and(|status| status.db_size_in_use / COPY_RATE >= PROBE_SECONDS)
+        && m.probe.status().is_some_and(|status| disk::defragmentation_outlasts_probe(status.db_size_in_use))
 }
