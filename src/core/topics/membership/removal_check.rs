@@ -8,7 +8,7 @@ use crate::{
     etcd::{MemberList, MemberStatus, quorum},
     ids::MemberName,
     reason::Reason,
-    record::{InPlace, Recovery},
+    record::Recovery,
     running::{STUCK, is_stuck},
     situation::{ClusterSituation, MemberFacts, RemovalCheck},
     view::Presence,
@@ -83,7 +83,7 @@ fn dead_voter(s: &ClusterSituation, list: &MemberList, facts: &MemberFacts) -> R
 pub(crate) fn lingers(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let recorded = &s.cluster.recorded;
     let fences = recorded.recovery.as_ref().is_some_and(Recovery::is_under_way)
-        || recorded.in_place.as_ref().is_some_and(|restore: &InPlace| restore.stage.stops_members());
+        || recorded.in_place.as_ref().is_some_and(|restore| restore.stage.stops_members());
     let has_stopped = match &m.pod {
         Presence::Present(pod) => pod.deleting && !pod.ready,
         Presence::Absent => s.list.list().is_some(),
