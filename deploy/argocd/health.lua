@@ -24,7 +24,8 @@ if is("Ready", "True") then
   return health("Healthy", conditions.Ready)
 end
 -- A cluster that had reached its spec and has lost a member since.
-if is("Degraded", "True") and is("Progressing", "False") and conditions.Progressing.reason == "Reconciled" then
+local settled = { Reconciled = true, OutsideMaintenanceWindow = true }
+if is("Degraded", "True") and is("Progressing", "False") and settled[conditions.Progressing.reason] then
   return health("Degraded", conditions.Degraded)
 end
 if is("Reconciling", "False") then

@@ -1,7 +1,7 @@
 //! [`ClusterReport`]: the health of a cluster and its members, derived from an observation. It is what `-o json` prints, so
 //! field names and enum values are a released interface.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};
+use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, conditions, labels};
 use etcd_operator_core::{
     etcd::{MemberStatus, quorum},
     ids::MemberId,
@@ -238,6 +238,10 @@ fn pod_state(pod: &Pod) -> String {
     let mut containers =
         status.init_container_statuses.into_iter().chain(status.container_statuses).flatten();
     let waiting = containers.find_map(|c| c.state?.waiting?.reason);
+    let is_held = pod.annotations().get(labels::INITIAL_CLUSTER_STATE).is_some_and(String::is_empty);
+    if is_held && waiting.as_deref() == Some("CreateContainerConfigError") {
+        return Reason::WaitingToJoin.to_string();
+    }
     waiting.or(status.phase).unwrap_or_else(|| "Pending".to_owned())
 }
 

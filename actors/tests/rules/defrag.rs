@@ -203,18 +203,14 @@ async fn free_space_is_given_back_and_the_alarm_ended_whenever_the_databases_hav
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_database_waits_while_a_snapshot_is_read_and_the_alarm_names_it() {
+async fn a_snapshot_gives_way_to_the_cure_of_a_full_database() {
     let world = World::with_formed(3).await;
     limit(&world);
     fill(&world, 10_000, 4_000);
     world.at(|s| (s.snapshot, s.etcd.no_space) = (Some("nightly".into()), true));
-    world.run_for(secs(120)).await;
-    let told = world.status("c").unwrap().degraded.message;
-    assert!(told.contains("EtcdSnapshot nightly"), "{told}");
-    assert_eq!(defragmented(&world).len(), 0);
-    // Its try has failed, and the next one is not due yet.
-    world.at(|s| s.snapshot = None);
-    world.until("the alarm is over", secs(120), |w| !w.at(|s| s.etcd.no_space)).await;
+    world.until("the alarm is over", secs(60), |w| !w.at(|s| s.etcd.no_space)).await;
+    let first = |verb: &str| world.done().iter().position(|done| done.verb == verb).unwrap();
+    assert!(first("InterruptSnapshot") < first("Defragment"));
 }
 
 // Where the liveness probe ends etcd before it is done, each try costs the reads of a cluster with one voter.

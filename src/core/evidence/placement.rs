@@ -7,13 +7,11 @@ use crate::{
     etcd::quorum,
     nodes::NodeView,
     reason::Reason,
+    running::STUCK,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     view::PodFailure,
 };
-
-/// How much longer a member that is down waits for a free node. An autoscaler may add none until the successor's Pod is pending.
-const NEW_NODE: Duration = Duration::from_secs(600);
 
 /// A new Node looks deleted until its watch has caught up with that of the Pods.
 const WATCH_LAG: Duration = Duration::from_secs(5);
@@ -35,11 +33,12 @@ fn crowded(s: &ClusterSituation, domain: Domain) -> Option<&String> {
     all().find(|one| all().filter(|other| other == one).count() > spare(s).max(1))
 }
 
-/// Whether a successor can get a node without making the quorum depend on one.
+/// Whether a successor can get a node. It shares one only if members do so already, and never makes the quorum depend on it.
 fn has_room(s: &ClusterSituation) -> bool {
-    let placed = s.staying().filter(|m| node(s, m).is_some_and(|node| !node.unschedulable)).count();
-    let usable = s.nodes.usable_nodes;
-    usable * spare(s).max(1) > placed || (usable > 0 && crowded(s, |node| Some(&node.name)).is_some())
+    let nodes = || s.staying().filter_map(|m| node(s, m));
+    let most = nodes().map(|one| nodes().filter(|other| other.name == one.name).count()).max().unwrap_or(1);
+    let per_node = if most > spare(s).max(1) { s.cluster.replicas } else { most };
+    s.nodes.usable_nodes * per_node > nodes().filter(|node| !node.unschedulable).count()
 }
 
 /// When the member is to leave its node.
@@ -56,18 +55,26 @@ pub(crate) fn due_in(s: &ClusterSituation) -> Option<Duration> {
 /// Whether the member is to be replaced now. One that serves waits until the cluster is whole. One whose volume can follow it to
 /// another node gets a Pod there, and is not replaced.
 pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let Some(due) = due(s, m).filter(|due| *due <= s.now) else { return false };
-    if matches!(m.trouble(), Some(PodFailure::Unschedulable(_))) {
-        return has_room(s) || s.now >= due + NEW_NODE;
+    if due(s, m).is_none_or(|due| s.now < due) || !has_room(s) {
+        return false;
+    }
+    let is_stranded = m.stranded.is_some_and(|since| s.now.since(since) >= STUCK);
+    if is_stranded || matches!(m.trouble(), Some(PodFailure::Unschedulable(_))) {
+        return true;
     }
     let works = |m: &MemberFacts| {
         m.probe.serves() && !s.is_restarting(m) && m.pod.present().is_some_and(|pod| !pod.deleting)
     };
-    s.wanted() == Some(s.members.len()) && s.members.iter().all(works) && s.takes_writes() && has_room(s)
+    s.wanted() == Some(s.members.len()) && s.members.iter().all(works) && s.takes_writes()
 }
 
 /// The members that are to leave their nodes, or else a quorum that needlessly depends on one node or zone.
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
+    if s.cluster.evacuate_after.is_some() && s.nodes.of_members.is_empty() && s.serving() > 0 {
+        let message =
+            "evacuation has no effect while the operator cannot list and watch Nodes. Check its RBAC";
+        return Some((Reason::NodesUnknown, message.into()));
+    }
     let leaves =
         |m: &MemberFacts| due(s, m).and(node(s, m)).map(|node| format!("{} on {}", m.member.name, node.name));
     let leaving: Vec<String> = s.members.iter().filter_map(leaves).collect();

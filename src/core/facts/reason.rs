@@ -494,6 +494,8 @@ reasons! {
     /// The member's node is cordoned, tainted or deleted, so the member [moves to another node](maintenance.md#replacing-nodes)
     /// after evacuation.afterSeconds.
     Normal NodeUnschedulable,
+    /// The spec asks for evacuation, but the operator cannot read Nodes. Allow it to list and watch them.
+    Warning NodesUnknown,
     /// Losing one node or zone would cost the quorum, although there are enough of them to avoid that. Delete the EtcdMember of
     /// one voter there. It stays until its successor votes.
     Warning SingleFailureDomain,

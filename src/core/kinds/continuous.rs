@@ -9,6 +9,7 @@ use crate::{
     },
     reason::Reason,
     time::Time,
+    view::PodFailure,
 };
 
 /// How often the operator asks for a report if the recorder signals no change. It has no credentials for the API server.
@@ -58,7 +59,10 @@ impl RecorderPod {
         // A NetworkPolicy may keep all reports away.
         let unheard = self.agent.running && self.report.is_none() && old.report.is_none();
         let since = self.caught_up().map(|span| span.from.time).or(unheard.then_some(self.begun));
-        since.is_some_and(|since| now >= since + DRAIN)
+        // The old Pod may have the room that this one needs.
+        let lacks_node =
+            matches!(self.agent.trouble, Some(PodFailure::Unschedulable(_))) && now >= self.begun + GRACE;
+        lacks_node || since.is_some_and(|since| now >= since + DRAIN)
     }
 }
 
@@ -96,6 +100,12 @@ pub fn step(wanted: bool, pods: &[RecorderPod], now: Time) -> Option<RecorderSte
     // The old Pod stores its last segment. One on a lost node is not awaited beyond its grace period.
     let flushes = pods.iter().any(|pod| pod.agent.running && pod.agent.deleting.is_some_and(|due| now < due));
     (wanted && stays.is_none() && !flushes).then_some(RecorderStep::Create)
+}
+
+/// The old Pod that gives way after the API server has refused its successor like this.
+pub fn gives_way(pods: &[RecorderPod], refusal: &str) -> Option<usize> {
+    pods.iter()
+        .position(|pod| refusal.contains("exceeded quota") && !pod.current && pod.agent.deleting.is_none())
 }
 
 /// What a recorder says.

@@ -39,7 +39,7 @@ use crate::{
         membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::pdb,
-        rollout::{budget, upgrade},
+        rollout::budget,
         target::{self, Resolution},
         tls::{mtls_removal, repair, rotation},
     },
@@ -63,7 +63,7 @@ pub struct Report {
     pub leader: Option<MemberName>,
     /// Size of the leader's database file in bytes.
     pub db_size: Option<u64>,
-    /// Whether the recorded target is the whole spec.
+    /// Whether the recorded target is the whole spec, apart from what waits for the maintenance window.
     pub accepted: bool,
     /// When the members' certificates expire.
     pub certificates: BTreeMap<Port, Time>,
@@ -130,9 +130,7 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
         return report_and_metrics(&rolled_back);
     }
     let is_spec = |r: &Resolution| r.held.is_empty() && record.target.as_ref() == Some(&r.target);
-    let accepted = resolved.as_ref().is_some_and(is_spec)
-        && bootstrap::outdated_seed(s).is_none()
-        && upgrade::awaits_window(s).is_none();
+    let accepted = resolved.as_ref().is_some_and(is_spec) && bootstrap::outdated_seed(s).is_none();
     let held = resolved.map(|resolved| resolved.held).unwrap_or_default();
     let case = StatusInput { s, record: &record, halt, next, held };
     let available = case.condition(available::FACTS);

@@ -155,11 +155,12 @@ fn rare_schedules_converge() {
     for seed in [DEFRAGS.start + 2_186, DISASTERS.start + 20_469, RESTORES.start + 981] {
         assert_eq!(schedule::run(seed, None).violation, None, "seed {seed}");
     }
+    // The operator restarts during a kubelet's longest backoff.
     // More memory ends the failures of a defragmentation. A minor is reverted after etcd has migrated the data.
     // A member runs out of memory after its permit was withdrawn. A member that is to leave is cut off from the leader.
     // The member that a cure was rolled back for has damaged data. An upgrade is recorded while a member is created.
     // An image arrives just as its spec is rolled back. The learner that a cure was rolled back for is replaced.
-    for seed in [2_535, 3_535, 4_437, 2_876, 503, 1_473, 3_223, 4_517].map(|n| EDITS.start + n) {
+    for seed in [89, 2_535, 3_535, 4_437, 2_876, 503, 1_473, 3_223, 4_517].map(|n| EDITS.start + n) {
         passes(seed, 1, &[]);
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::{
     condition::ReasonMessage,
-    evidence::volume_drift::is_to_be_replaced,
+    evidence::{trial::SCHEDULING_TIMEOUT, volume_drift::is_to_be_replaced},
     reason::Reason,
-    running::is_stuck,
+    running::stalled_for,
     situation::{ClusterSituation, MemberFacts},
     topics::{
         maintenance::nospace,
@@ -20,14 +20,15 @@ use crate::{
 pub fn is_lifted(s: &ClusterSituation) -> bool {
     let (Some(target), recorded) = (s.target(), &s.cluster.recorded) else { return true };
     let needs_space = s.has_alarm("NOSPACE") || nospace::pressure(s).is_some();
+    let minor = |m: &MemberFacts| m.member.blueprint.version.map(|version| version.minor);
     let cannot_wait = |m: &MemberFacts| {
         let has = &m.member.blueprint;
         // etcd is not meant to run two minors for long.
-        has.version.map(|version| version.minor) != target.version.map(|version| version.minor)
+        s.staying().any(|other| minor(other) != minor(m))
             || (needs_space && (m.quota() < target.quota || has.size < target.size))
             // Clients may have moved to a new CA already.
             || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
-            || (!s.is_voter(m) && is_stuck(s, m))
+            || (!s.is_voter(m) && stalled_for(s, m) >= SCHEDULING_TIMEOUT)
             || drift::is_restart_requested(s, m)
     };
     !s.cluster.rolls

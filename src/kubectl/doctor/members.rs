@@ -40,6 +40,7 @@ pub(super) fn down(
     let voter_down = report.members.iter().any(|m| m.etcd.is_none() && m.role == Role::Voter);
     let down = report.members.iter().filter(|m| match m.serves {
         Serves::Yes => false,
+        _ if m.pod == Reason::WaitingToJoin.as_str() => false,
         // This member runs, and only waits for those that are down.
         Serves::No if m.etcd.is_some() && voter_down && report.health == Health::NoQuorum => false,
         Serves::No => m.role != Role::Paused && !(m.role == Role::Learner && m.etcd.is_some()),

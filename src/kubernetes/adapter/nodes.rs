@@ -8,7 +8,7 @@ use etcd_operator_core::{
     observed::{ObservedCluster, ObservedMember},
     view::Presence,
 };
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 use super::Kubernetes;
@@ -23,8 +23,17 @@ impl Kubernetes {
         let cluster =
             self.stored_cluster(key).filter(|_| matches!(observed.cluster, Presence::Present(_)))?;
         let recorded = cluster.status.as_ref().and_then(|status| status.observed.as_ref());
-        let target =
+        let mut target =
             recorded.map_or_else(|| Cow::Owned(ObservedClusterSpec::from(&cluster.spec)), Cow::Borrowed);
+        // Admission may add tolerations. Without them, each successor would be evacuated again.
+        for of in observed.members.iter().filter(|_| cluster.spec.evacuation.is_some()) {
+            let pod = self.0.stores.get::<Pod>(&key.namespace, of.member.name.as_str());
+            for added in pod.iter().filter_map(|pod| pod.spec.as_ref()?.tolerations.as_ref()).flatten() {
+                if !target.tolerations.contains(added) {
+                    target.to_mut().tolerations.push(added.clone());
+                }
+            }
+        }
         let members =
             observed.members.iter().filter_map(|of| Some((of.member.uid.clone(), self.node_of(key, of)?)));
         self.0.stores.nodes(key, &target, members.collect())

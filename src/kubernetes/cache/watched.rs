@@ -190,6 +190,11 @@ impl Watched for Pod {
         };
         self.spec = self.spec.take().map(|spec| PodSpec {
             node_name: spec.node_name,
+            // Without those that every Pod has.
+            tolerations: spec.tolerations.and_then(|mut all| {
+                all.retain(|toleration| toleration.toleration_seconds.is_none());
+                (!all.is_empty()).then_some(all)
+            }),
             // Identifies the Pod of a recovery.
             restart_policy: spec.restart_policy,
             containers: named(spec.containers),

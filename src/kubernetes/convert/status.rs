@@ -99,7 +99,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     let users_unknown =
         object.spec.auth.as_ref().is_some_and(|auth| auth.users.is_some() || auth.roles.is_some())
             && report.users.is_some()
-            && report.progressing.reason == Reason::Reconciled
+            && matches!(report.progressing.reason, Reason::Reconciled | Reason::OutsideMaintenanceWindow)
             && compared.is_none_or(|users| users.observed_generation != generation);
     let accepted = report.accepted && !users_unknown;
     readiness::of_cluster(&mut status, accepted, generation, &to_api(now));

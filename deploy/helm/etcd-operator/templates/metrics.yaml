@@ -69,6 +69,10 @@ spec:
         # The same label name as in the operator's metrics.
         - sourceLabels: [__meta_kubernetes_pod_label_etcd_operator_cozystack_io_cluster]
           targetLabel: etcd_cluster
+        # A member that waits to join has an IP, but no etcd yet.
+        - sourceLabels: [__meta_kubernetes_pod_phase]
+          regex: Pending
+          action: drop
 {{- end }}
 {{- if (.Values.metrics.rules).enabled }}
 ---

@@ -125,7 +125,11 @@ fn a_seed_that_lost_its_volume_before_the_cluster_formed_is_replaced() {
     let forms =
         MemberFacts { pvc: Presence::Present(serves), pod: Presence::Present(pod(0)), ..seed.clone() };
     let forms = unformed(vec![MemberFacts { probe: answers(0), ..forms }]);
-    assert_eq!(waits(&forms), Reason::WaitingForSeed, "it may form the cluster in this moment");
+    assert_eq!(
+        decide(&forms),
+        ClusterDecision::Act(ClusterAction::PrepareMember),
+        "it may form the cluster in this moment"
+    );
 }
 
 // Somebody else may rewrite it for ever.

@@ -164,6 +164,7 @@ fn a_limit_that_is_refused_costs_no_second_pod_and_is_tried_again_while_the_outa
 
         (s.members[0].pod, s.members[0].refused, s.members[0].probe) = (pod, None, silent());
         restart(&mut s);
+        back_off(&mut s, 160);
         pass(&mut s, 59);
         assert!(s.rollback().is_some());
         pass(&mut s, 1);

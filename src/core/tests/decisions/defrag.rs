@@ -293,14 +293,22 @@ fn a_full_database_is_told_with_its_numbers_and_both_ways_out() {
 }
 
 #[test]
-fn a_full_database_is_told_with_the_snapshot_that_it_waits_for() {
-    let told = |in_use| {
+fn a_snapshot_is_interrupted_only_if_that_can_free_space() {
+    let with = |in_use, compacted| {
         let s = cluster(3, vec![full(0, 1_000, 900), full(1, 2_047, in_use), full(2, 1_000, 900)]);
-        let s = ClusterSituation { snapshot: Some("nightly".into()), ..s };
-        etcd_operator_core::status::report(&s).degraded.message
+        ClusterSituation { snapshot: Some("nightly".into()), compacted, ..s }
     };
-    assert!(told(900).contains("EtcdSnapshot nightly"), "{}", told(900));
-    assert!(told(1_950).contains("EtcdSnapshot nightly"), "the recount waits for it too: {}", told(1_950));
+    let (mut memory, interrupt) =
+        (DefragMemory::default(), Some(DefragAction::InterruptSnapshot("nightly".into())));
+    assert_eq!(relief(&with(1_950, 7), &memory), interrupt);
+    memory.snapshot_interrupted(7);
+    assert_eq!(
+        relief(&with(1_950, 7), &memory),
+        Some(DefragAction::Recount),
+        "a full cluster gets its backup"
+    );
+    assert_eq!(relief(&with(1_950, 8), &memory), interrupt);
+    assert_eq!(relief(&with(900, 7), &memory), interrupt);
 }
 
 /// The member, on a volume of so many MiB.
@@ -386,6 +394,7 @@ fn a_pod_whose_probe_would_kill_a_long_defragmentation_is_replaced_for_it_and_fo
     steps::pod_of(&mut full.members[1]).outdated = true;
     assert_eq!(restarted(&mut full, None), None, "the next Pod would have another spec");
 
+    s.cluster.rolls = false;
     assert_eq!(restarted(&mut s, view.defrags.first()), Some(1));
     assert_eq!(said(&view, &s), (Phase::Pending, Reason::RollingUpdate));
     steps::fill(&mut s, 500);

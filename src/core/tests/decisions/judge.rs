@@ -10,6 +10,7 @@ use etcd_operator_core::{
     ids::{ClusterId, MemberId},
     reason::Reason,
     time::Time,
+    view::Stability,
 };
 
 use crate::fixtures::*;
@@ -23,6 +24,7 @@ struct Case {
     restarts_for_space: bool,
     broken_links: Vec<(MemberId, MemberId)>,
     restarting: Option<MemberId>,
+    stability: BTreeMap<MemberId, Stability>,
     ambiguous_call: Option<AmbiguousCall>,
 }
 
@@ -44,6 +46,7 @@ fn all_well(members: Vec<ListedMember>) -> Case {
         restarts_for_space: false,
         broken_links: vec![],
         restarting: None,
+        stability: BTreeMap::new(),
         ambiguous_call: None,
     }
 }
@@ -74,7 +77,7 @@ impl Case {
             change,
             &Evidence {
                 transfer_not_before: Time(0),
-                stability: Default::default(),
+                stability: self.stability.clone(),
                 yields: false,
                 restarts_for_space: self.restarts_for_space,
                 broken_links: self.broken_links.clone(),
@@ -563,4 +566,19 @@ fn two_changes_do_not_pass_leadership_back_and_forth() {
         verdict(&memory, &remove(0), Time(NOW.0 + 5_000)),
         Verdict::Allow(Call::MoveLeader { .. })
     ));
+}
+
+#[test]
+fn leadership_goes_to_a_member_that_stays_and_never_back_and_forth() {
+    use Stability::{Leaving, Staying, Terminating};
+    let case =
+        |all: [Stability; 3]| Case { stability: (0..).map(id).zip(all).collect(), ..all_well(three()) };
+    let (change, to_m1) = (
+        Change::MoveLeader { peer_url: url(0) },
+        Verdict::Allow(Call::MoveLeader { from: id(0), to: id(1) }),
+    );
+    assert_eq!(case([Leaving, Staying, Leaving]).judge(&remove(0)), to_m1);
+    assert_eq!(case([Terminating, Staying, Leaving]).probe(0, unknown()).judge(&change), to_m1);
+    assert_eq!(case([Leaving; 3]).reason(&change), Reason::VoterNotServing);
+    assert_eq!(case([Staying; 3]).judge(&Change::MoveLeader { peer_url: url(1) }), Verdict::AlreadyDone);
 }

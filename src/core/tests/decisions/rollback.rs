@@ -510,6 +510,7 @@ fn a_spec_is_tried_again_if_members_keep_crashing_without_it_and_not_in_another_
             stop(&mut s, *n, trouble.clone());
             pod_of(&mut s.members[*n]).restarts = restarts;
         }
+        back_off(&mut s, 900);
         pass(&mut s, 600);
         s
     };
@@ -526,7 +527,7 @@ fn a_spec_is_tried_again_if_members_keep_crashing_without_it_and_not_in_another_
     record(&mut again);
     let n = restart(&mut again);
     stop(&mut again, n, no_image());
-    assert_eq!((next(&again), takes(again)), (None, Some(60)), "one member tries, and goes back again");
+    assert_eq!((next(&again), takes(again)), (None, Some(20)), "one member tries, and goes back again");
     assert!(!stands(&[0, 2], killed(), 2) && !stands(&[0, 1, 2], killed(), 2));
     assert!(stands(&[0], killed(), 9), "there is a quorum");
     assert!(stands(&[0, 2], killed(), 0), "one crash may be an accident");
@@ -537,7 +538,7 @@ fn a_spec_is_tried_again_if_members_keep_crashing_without_it_and_not_in_another_
 }
 
 #[test]
-fn a_short_burst_of_crashes_does_not_bring_a_failed_spec_back() {
+fn a_failed_spec_is_tried_again_only_within_the_kubelets_backoff() {
     for voters in 1..=3 {
         let mut s = healthy(voters);
         edit(&mut s, bad);
@@ -552,9 +553,11 @@ fn a_short_burst_of_crashes_does_not_bring_a_failed_spec_back() {
                 pass(&mut s, 600);
             }
         }
-        pass(&mut s, 119);
+        back_off(&mut s, 620);
+        pass(&mut s, 600);
         assert!(s.rollback().is_some() && next(&s).is_none(), "{voters}");
-        pass(&mut s, 1);
+        back_off(&mut s, 40);
+        record(&mut s);
         assert!(s.rollback().is_none(), "{voters}");
     }
 }

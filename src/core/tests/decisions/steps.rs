@@ -82,6 +82,11 @@ pub(crate) fn stop(s: &mut ClusterSituation, n: usize, trouble: Option<PodFailur
     (pod.ready, pod.started, pod.trouble) = (false, trouble.is_none(), trouble);
 }
 
+/// The kubelets start crashed containers again after so many seconds.
+pub(crate) fn back_off(s: &mut ClusterSituation, seconds: u64) {
+    s.members.iter_mut().for_each(|m| m.backoff_until = Some(s.now + Duration::from_secs(seconds)));
+}
+
 /// Member `n` has served for long, and its restart is over.
 pub(crate) fn serve(s: &mut ClusterSituation, n: usize) {
     let (well, m) = (voter(n as u64), &mut s.members[n]);

@@ -261,6 +261,12 @@ fn after_all_secrets_are_lost_a_new_ca_waits_only_while_there_is_a_quorum() {
     let mut edited = s.clone();
     steps::edit(&mut edited, |b| b.pod = "new".into());
     assert_eq!(steps::settle(&mut edited), 0, "a restarted member could not start");
+    steps::raise(&mut edited, "NOSPACE");
+    edited.cluster.has_quota = true;
+    steps::edit(&mut edited, |b| b.quota *= 2);
+    assert_eq!(steps::settle(&mut edited), 0, "not with a larger quota either");
+    edited.members[1].member.permit = etcd_operator_core::spec::Permit::from_text("Defragmenting/0/pod1");
+    assert_eq!(member_in(&edited, 1).restart, etcd_operator_core::situation::RestartMethod::Later);
 
     let lose_sandbox = |s: &mut ClusterSituation, n: usize| {
         steps::stop(s, n, Some(PodFailure::CrashLooping("the node has rebooted".into())));

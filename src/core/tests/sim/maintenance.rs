@@ -59,14 +59,17 @@ impl World {
     }
 
     pub(crate) fn show_maintenance(&self, memory: &mut ClusterMemory, seen: &ObservedCluster) {
-        let Some(calendar) = &self.calendar else { return };
+        // Other schedules need nodes only for the eviction before a removal.
+        if self.calendar.is_none() && seen.members.iter().all(|m| m.member.stays()) {
+            return;
+        }
         let node = |m: &ObservedMember| {
             let unschedulable = self.is_cordoned(member_of(m.member.name.as_str()).unwrap());
             (m.member.uid.clone(), NodeView { name: m.member.name.to_string(), zone: None, unschedulable })
         };
         let of_members = seen.members.iter().map(node).collect();
         memory.set_nodes(NodesView { of_members, usable_nodes: 9, usable_zones: 0 }, self.now);
-        memory.set_window(match calendar.closed {
+        memory.set_window(match self.calendar.as_ref().is_some_and(|calendar| calendar.closed) {
             true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
             false => MaintenanceWindow::Open,
         });

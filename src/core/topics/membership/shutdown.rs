@@ -10,20 +10,21 @@ use crate::{
 };
 
 /// A member that is removed while it runs fails its requests and drops its connections. On SIGTERM it finishes them and sends
-/// its clients elsewhere. So it is evicted first, if the PDB can spare it and its data would outlive the Pod.
+/// its clients elsewhere. So it is evicted first, if the PDB can spare it and it could start again.
 pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
     let pod = m.pod.present().filter(|pod| !m.member.stays() && pod.ours && pod.ready && pod.voter_label);
     let Some(pod) = pod.filter(|_| s.is_voter(m) && m.probe.serves()) else { return Shutdown::Skip };
-    let can_return = !m.member.memory && lost_volume(m).is_none();
-    if !can_return || m.refused.is_some() || !pdb::can_spare_one(s) {
-        return Shutdown::Skip;
-    }
+    let has_node = s.nodes.of_members.get(&m.member.uid).is_some_and(|node| !node.unschedulable);
+    let can_return = has_node && !m.member.memory && lost_volume(m).is_none();
+    // An eviction that keeps being refused must not hold up the removal.
     let is_recent = |at| s.now.since(at) < pdb::REPORT_AFTER;
-    let may_lag = s.voters().filter_map(|m| m.serving_since).chain(m.member.deleting).any(is_recent);
-    match (pod.deleting, pdb::refuses_eviction(s, m)) {
-        (false, false) => Shutdown::Evict,
-        (false, true) if !may_lag => Shutdown::Skip,
-        _ => Shutdown::Wait,
+    let is_early = s.voters().filter_map(|m| m.serving_since).chain(m.member.deleting).any(is_recent);
+    if !(can_return && is_early && pdb::can_spare_one(s)) {
+        Shutdown::Skip
+    } else if pod.deleting || pdb::refuses_eviction(s, m) {
+        Shutdown::Wait
+    } else {
+        Shutdown::Evict
     }
 }
 

@@ -41,6 +41,10 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
     queue(s).into_iter().enumerate().find_map(|(place, m)| {
         let differs = |target| drift::differs(s, target, m) || needs_another_volume(s, m, target);
         let why = s.target().is_some_and(differs).then_some(Reason::SpecChanged).or_else(|| lost_volume(m));
+        // After a drain, its volume may be bound to a node that takes no Pod.
+        let is_evicted = m.pod.present().is_some_and(|pod| pod.deleting && !pod.ended)
+            || (m.failed_pods.pods > 1 && matches!(m.trouble(), Some(PodFailure::Unschedulable(_))));
+        let why = why.or(is_evicted.then_some(Reason::PodTerminating));
         Some(delete(m, why.or((place >= allowed(s)).then_some(Reason::ScalingDown))?))
     })
 }
@@ -48,7 +52,7 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Creates a waiting member behind one that has its Pod. A restored seed may still change the target.
 pub(crate) fn prepare(s: &ClusterSituation, next: &ClusterDecision) -> Option<ClusterDecision> {
     let joins = match s.is_formed() {
-        true => *next == ClusterDecision::Wait(Wait::MemberJoining),
+        true => *next == ClusterDecision::Wait(Wait::MemberJoining) && s.has_quorum(),
         false => {
             *next == ClusterDecision::Wait(Wait::WaitingForSeed)
                 && s.staying().any(|m| m.member.seed)

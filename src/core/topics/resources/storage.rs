@@ -38,6 +38,7 @@ pub(crate) fn memory(s: &MemberSituation) -> Option<MemberDecision> {
 
 /// The volume that the member may start on. It is recorded before use, and no other is accepted later. None for a member
 /// that keeps its data in memory.
+#[allow(clippy::result_large_err, reason = "every check returns a decision by value")]
 pub(crate) fn volume(s: &MemberSituation) -> Result<Option<&PvcView>, MemberDecision> {
     let recorded = &s.facts.member.recorded;
     if s.facts.member.memory {

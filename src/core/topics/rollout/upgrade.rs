@@ -58,7 +58,8 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
 /// nor does a version that may cure a crash.
 pub(crate) fn awaits_window(s: &ClusterSituation) -> Option<EtcdVersion> {
     let recorded = s.target().filter(|_| s.is_outside_window())?.version?;
-    let is_urgent = s.staying().any(|m| m.crashes() || m.member.blueprint.version != Some(recorded));
+    let is_urgent =
+        s.staying().any(|m| (m.crashes() && is_stuck(s, m)) || m.member.blueprint.version != Some(recorded));
     s.cluster.blueprint.version.filter(|wanted| *wanted != recorded && !is_urgent)
 }
 

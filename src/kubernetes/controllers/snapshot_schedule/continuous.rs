@@ -5,7 +5,7 @@ use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
 use etcd_operator_api::{EtcdMember, EtcdSnapshot, EtcdSnapshotSchedule, conditions, labels, names};
 use etcd_operator_core::{
     kinds::{
-        continuous::{ContinuousView, RecorderPod, RecorderReport, RecorderStep, recorder, step},
+        continuous::{ContinuousView, RecorderPod, RecorderReport, RecorderStep, gives_way, recorder, step},
         snapshot::ClusterState,
     },
     time::Time,
@@ -104,7 +104,11 @@ impl ScheduleReconciler {
         let acted = match (step(wanted.is_some(), &views, now), wanted.zip(cluster.as_deref())) {
             (Some(RecorderStep::Delete(at)), _) => self.0.delete_helper(&pods[at]).await.map(drop),
             (Some(RecorderStep::Create), Some((Ok(pod), cluster))) => {
-                self.0.create_helper(pod, cluster).await.map(drop)
+                let created = self.0.create_helper(pod, cluster).await.map(drop);
+                match created.as_ref().err().and_then(|failure| gives_way(&views, &failure.to_string())) {
+                    Some(at) => self.0.delete_helper(&pods[at]).await.map(drop),
+                    None => created,
+                }
             }
             (Some(RecorderStep::Create), Some((Err(error), _))) => Err(ApiFailure::Other(error.to_string())),
             _ => Ok(()),
