@@ -873,6 +873,20 @@ spec:
                   If true, the API server refuses to delete this EtcdCluster and its namespace. It needs the admission policies that come
                   with the operator, and Kubernetes 1.30. It does not stop the deletion of the CRD. A change restarts no member.
                 type: boolean
+              evacuation:
+                description: |-
+                  Replaces a member whose node stays cordoned, tainted or deleted with one on another node. Absent means off, and `{}`
+                  turns it on. The operator needs the permission to watch Nodes. A change restarts no member.
+                properties:
+                  afterSeconds:
+                    default: 900
+                    description: |-
+                      How long a member's node may be cordoned, tainted or deleted before the member is replaced on another node. Allow more
+                      time than a reboot takes.
+                    format: int32
+                    minimum: 0.0
+                    type: integer
+                type: object
               helperPods:
                 description: Resources and proxy of the Pods that take, restore, verify and delete snapshots. A change restarts no member.
                 properties:
@@ -1807,6 +1821,30 @@ spec:
               updateStrategy:
                 description: How spec changes are rolled out to running members. Absent means RollingUpdate.
                 properties:
+                  maintenanceWindow:
+                    description: Rollouts begin only inside this window. Repairs do not wait for it. Absent means at any time. A change restarts no member.
+                    properties:
+                      durationMinutes:
+                        description: How long the window stays open, in minutes.
+                        format: int32
+                        minimum: 1.0
+                        type: integer
+                      schedule:
+                        description: |-
+                          When the window opens: a schedule as in a CronJob, such as "0 3 * * 6", "@daily" or "@every 12h". It may begin with
+                          CRON_TZ=. "@every" counts from the creation of the cluster.
+                        maxLength: 1024
+                        pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
+                        type: string
+                      timeZone:
+                        description: Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                    required:
+                    - durationMinutes
+                    - schedule
+                    type: object
                   minReadySeconds:
                     description: |-
                       How long a restarted member must serve and be connected to every other voter before the next member restarts. Absent

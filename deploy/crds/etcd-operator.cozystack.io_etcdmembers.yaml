@@ -1147,6 +1147,9 @@ spec:
               memberID:
                 description: etcd's member ID, 16 hex digits. Set once etcd has accepted the member, and never changed.
                 type: string
+              nodeName:
+                description: The node of the member's Pod, or the one on which it ran last.
+                type: string
               observedGeneration:
                 description: The generation of the spec that this status describes. -1 until the operator has seen the object.
                 format: int64
