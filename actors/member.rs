@@ -467,7 +467,8 @@ impl MemberState {
     ) -> Duration {
         let mut facts = s.facts.clone();
         facts.member.recorded = record;
-        match self.args.context.writes.write_member_status(&self.args.key, &facts, None, s.now) {
+        let trouble = member_trouble(&facts, Some(Reason::WaitingToJoin)).filter(|_| facts.member.waiting);
+        match self.args.context.writes.write_member_status(&self.args.key, &facts, trouble, s.now) {
             Some(effect) => self.start(myself, effect, None),
             None => return self.requeue.stretched(Duration::from_secs(1)),
         }

@@ -9,9 +9,9 @@ use crate::{
     record::MemberRecord,
     situation::{MemberSituation, Owner},
     topics::{
-        membership::{join, shutdown, teardown},
+        membership::{join, teardown},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
-        resources::{pod, restart, storage},
+        resources::{pod, restart, shutdown, storage},
         tls::{repair, transition},
     },
     view::Presence,
@@ -26,6 +26,7 @@ const OWNED: &[Check] = &[
     restore_in_place::member,
     quorum_loss::member,
     teardown::released,
+    shutdown::decide,
     teardown::leave,
 ];
 

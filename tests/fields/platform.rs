@@ -192,6 +192,9 @@ impl Platform {
                 None => {}
             }
             let volume = text(&pvc.flatten().unwrap_or(pod)["metadata"]["uid"]);
+            if pod["metadata"]["annotations"][labels::INITIAL_CLUSTER_STATE] == "" {
+                return with_ip(status(false, json!({"waiting": {"reason": "ContainerCreating"}})));
+            }
             if let Err(message) = self.boot(pod, member, volume, ip) {
                 return crashes(&message, 1);
             }

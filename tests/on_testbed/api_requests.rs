@@ -26,23 +26,25 @@ async fn three_members_come_up_with_one_write_for_each_transition() {
         ("create etcdmembers", 3),
         ("create persistentvolumeclaims", 3),
         ("create pods", 3),
-        // What etcd said when it took each of the two that join.
-        ("patch etcdmembers", 2),
-        // Each is told once that it has data; the two that join get the voter's label after that.
-        ("patch pods", 5),
+        // Each of the two that join is admitted, and records what etcd said when it took it.
+        ("patch etcdmembers", 4),
+        // Their volumes are older than the cluster ID.
+        ("patch persistentvolumeclaims", 2),
+        // Each is told once that it has data; the two that join are released before and get the voter's label after that.
+        ("patch pods", 7),
     ];
     let expected: BTreeMap<String, usize> = expected.map(|(what, n)| (what.to_owned(), n)).into();
     let mut counts = written.counts();
     let mut status = |what: &str| counts.remove(what).unwrap_or_default();
     // The target, the cluster ID, two voters, three voters.
     let of_cluster = status("patch etcdclusters/status");
-    // The volume of each; that each of the two learns; that each votes.
+    // The volume of each; that each of the two has waited and learns; that each votes.
     let of_members = status("patch etcdmembers/status");
     assert_eq!(counts, expected, "all requests: {:?}", ours.counts());
     // A busy machine may need more, and actors/tests/rules/api_calls.rs counts without one: a label that takes longer
     // than the half second that the status waits for it, and a scheduler that has no node while a volume is
     // being bound, which is told and taken back.
     assert!((4..=7).contains(&of_cluster), "{of_cluster} writes of the EtcdCluster's status");
-    assert!((8..=14).contains(&of_members), "{of_members} writes of the EtcdMembers' status");
+    assert!((8..=16).contains(&of_members), "{of_members} writes of the EtcdMembers' status");
     scene.finish().await;
 }

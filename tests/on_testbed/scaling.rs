@@ -54,9 +54,9 @@ async fn a_cluster_grows_to_five_and_shrinks_to_one_and_nothing_that_was_written
     scene.scale("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
 
-    // A change of mind as soon as the fourth EtcdMember is there.
+    // A change of mind while the fourth member joins and the fifth waits.
     scene.scale("db", 5).await;
-    members(&scene, 4).await;
+    members(&scene, 5).await;
     scene.scale("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
     only_what_is_needed(&scene, 3).await;

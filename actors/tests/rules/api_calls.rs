@@ -28,13 +28,14 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
         ("CreateMember", 3),
         ("CreatePvc", 3),
         ("CreatePod", 3),
+        ("AdmitMember", 2),
         ("RecordJoin", 2),
         // The target, the cluster ID, two voters, three voters.
         ("WriteStatus", 4),
-        // The volume of each; a learner, twice; a voter, three times.
-        ("WriteMemberStatus", 8),
-        // The seed is told that it is formed and shown; the others are told first and shown later.
-        ("PatchPod", 5),
+        // The volume of each; the end of a wait, twice; a learner, twice; a voter, three times.
+        ("WriteMemberStatus", 10),
+        // The seed is told that it is formed and shown; the others are released, told and shown.
+        ("PatchPod", 7),
         // What a decision rests on besides the object that it writes: for the seed that no volume is there, for the
         // others that no EtcdMember is there yet, for the first Pod its volume.
         ("ReadCluster", 1),
@@ -42,7 +43,7 @@ async fn a_bring_up_of_three_costs_one_write_for_each_transition() {
         ("ReadVolume", 1),
     ]);
     // ReadCluster is two requests: the EtcdCluster and the PVCs of its name.
-    assert!(expected.values().sum::<usize>() + expected["ReadCluster"] <= 36);
+    assert!(expected.values().sum::<usize>() + expected["ReadCluster"] <= 45);
     assert_eq!(
         begun(&world),
         expected,

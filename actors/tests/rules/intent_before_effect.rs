@@ -15,13 +15,13 @@ fn assert_order(world: &World, member: &str, verbs: &[&str]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_exists_before_it_is_added_and_is_added_before_it_has_a_pod() {
+async fn a_member_exists_before_it_is_added_and_is_added_before_its_pod_is_released() {
     let world = World::with_formed(3).await;
     for member in &world.members("c")[1..] {
         assert_order(
             &world,
             member,
-            &["CreateMember", "MemberAdd", "RecordJoin", "CreatePod", "MemberPromote"],
+            &["CreateMember", "AdmitMember", "MemberAdd", "RecordJoin", "PatchPod", "MemberPromote"],
         );
     }
     let seed = world.members("c")[0].clone();

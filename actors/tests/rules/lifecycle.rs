@@ -79,7 +79,8 @@ async fn a_steady_cluster_costs_no_write_in_an_hour_and_one_probe_of_each_member
     world.run_for(secs(120)).await;
     let count = |w: &World| w.at(|s| (s.journal.begun.len(), s.journal.looks.len(), s.journal.lists.len()));
     let before = count(&world);
-    world.run_for(secs(3_600)).await;
+    // With the jitter of the resync.
+    world.run_for(secs(4_320)).await;
     let after = count(&world);
     assert_eq!(after.0, before.0, "API calls: {:?}", world.at(|s| s.journal.begun.split_off(before.0)));
     assert_eq!((after.1 - before.1, after.2 - before.2), (3, 0), "probes and lists");

@@ -63,7 +63,7 @@ async fn without_a_pdb_clients_have_the_first_member_and_the_status_says_why_the
     world.start_operator().await;
     world.until("it is told", secs(300), |w| w.degraded("c") == "ObjectRefused").await;
     let first = world.members("c");
-    assert_eq!(first.len(), 1);
+    assert_eq!(world.at(|s| s.truth.members.values().filter(|m| !m.view.waiting).count()), 1);
     assert!(world.at(|s| s.truth.pods[&first[0]].view.voter_label));
     world.clear_faults();
     world.until_settled("c", 3, secs(300)).await;

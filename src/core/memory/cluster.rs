@@ -24,14 +24,13 @@ use crate::{
         membership::{
             pause::scales_to_zero,
             removal_check::{departure, lingers},
-            shutdown,
         },
         recovery::{quorum_loss::role, restore_in_place},
         resources::{
             dry_run,
             metadata_drift::DriftRepairs,
             pdb::{self, covers_label},
-            restart,
+            restart, shutdown,
         },
         rollout::{budget, log_padding::Padding, rollback},
         tls::repair,

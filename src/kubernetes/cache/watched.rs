@@ -246,7 +246,7 @@ mod tests {
         let mut pod: Pod = serde_json::from_value(json!({
             "metadata": {"name": "db-x7k2p", "labels": {labels::ZONE: "x", labels::CLUSTER: "db"}},
             "spec": {"nodeName": "n1", "containers": [], "nodeSelector": {"a": "b"},
-                "tolerations": [{"operator": "Exists"}]},
+                "tolerations": [{"operator": "Exists", "tolerationSeconds": 300}]},
         }))
         .unwrap();
         pod.prune();

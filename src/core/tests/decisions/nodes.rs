@@ -11,7 +11,7 @@ use etcd_operator_core::{
     situation::*,
     status::report,
     time::Time,
-    topics::membership::shutdown,
+    topics::resources::shutdown,
     view::*,
 };
 

@@ -9,6 +9,5 @@ pub(crate) mod replacement;
 pub mod replacement_limit;
 pub(crate) mod scale_down;
 pub(crate) mod scale_up;
-pub mod shutdown;
 pub(crate) mod teardown;
 pub(crate) mod waiting;

@@ -1,5 +1,5 @@
 //! The steps that remove a member: from etcd first, then its Pod, then its PVC, then the finalizer of its EtcdMember.
-//! `removal_check.rs` decides when they may begin, and `shutdown.rs` whether the Pod goes first.
+//! `removal_check.rs` decides when they may begin, and `resources/shutdown.rs` whether the Pod goes first.
 
 use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait},
@@ -7,7 +7,7 @@ use crate::{
     reason::Reason,
     record::MemberRecord,
     situation::{MemberSituation, RemovalCheck},
-    topics::membership::{join::instruction, shutdown},
+    topics::membership::join::instruction,
     view::Presence,
     volume::{is_foreign, is_volume_doomed},
 };
@@ -37,7 +37,7 @@ pub(crate) fn leave(s: &MemberSituation) -> Option<MemberDecision> {
     }
     if s.is_formed() && !s.removed {
         let remove = Change::Remove { peer_url: member.peer_url.clone(), id: member.recorded.member_id };
-        return Some(shutdown::decide(s).or_else(|| unlabel(s)).unwrap_or(MemberDecision::Ask(remove)));
+        return Some(unlabel(s).unwrap_or(MemberDecision::Ask(remove)));
     }
     // Recorded before the Pod is deleted. After a quorum loss, the operator could not otherwise tell that this member is
     // unfit for a recovery.

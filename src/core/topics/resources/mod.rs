@@ -6,4 +6,5 @@ pub mod owned_objects;
 pub mod pdb;
 pub(crate) mod pod;
 pub mod restart;
+pub mod shutdown;
 pub(crate) mod storage;

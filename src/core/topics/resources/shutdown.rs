@@ -5,7 +5,7 @@ use crate::{
     guard::Change,
     lost::lost_volume,
     reason::Reason,
-    situation::{ClusterSituation, MemberFacts, MemberSituation, Shutdown},
+    situation::{ClusterSituation, MemberFacts, MemberSituation, RemovalCheck, Shutdown},
     topics::resources::pdb,
 };
 
@@ -29,8 +29,9 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
 }
 
 /// The next step before the member's removal.
-pub(super) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
-    let (pod_uid, peer_url) = (s.facts.pod.present()?.uid.clone(), s.facts.member.peer_url.clone());
+pub(crate) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
+    let pod = s.facts.pod.present().filter(|_| s.departure == RemovalCheck::Go)?;
+    let (pod_uid, peer_url) = (pod.uid.clone(), s.facts.member.peer_url.clone());
     Some(match s.shutdown {
         Shutdown::Skip => return None,
         Shutdown::Wait => wait_soon(Reason::MemberLeaving),
