@@ -155,7 +155,7 @@ fn rare_schedules_converge() {
     for seed in [DEFRAGS.start + 2_186, DISASTERS.start + 20_469, RESTORES.start + 981] {
         assert_eq!(schedule::run(seed, None).violation, None, "seed {seed}");
     }
-    // The operator restarts during a kubelet's longest backoff.
+    // The operator restarts during a crash loop.
     // More memory ends the failures of a defragmentation. A minor is reverted after etcd has migrated the data.
     // A member runs out of memory after its permit was withdrawn. A member that is to leave is cut off from the leader.
     // The member that a cure was rolled back for has damaged data. An upgrade is recorded while a member is created.

@@ -283,7 +283,7 @@ impl World {
         let is_brief = self.server.members.iter().all(|o| {
             let pod =
                 self.server.pod(o.m).filter(|p| !p.view.deleting && !p.node_lost && o.view.permit.is_none());
-            let restarts_at = pod.and_then(|p| Some(p.killed? + backoff(p.view.restarts)));
+            let restarts_at = pod.and_then(|p| p.killed).map(|(at, times)| at + backoff(times));
             restarts_at.is_some_and(|at| at.since(self.now).as_secs() < 10)
         });
         let what = if is_calm { "" } else { " just before the kubelets restart etcd" };

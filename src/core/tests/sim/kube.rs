@@ -63,8 +63,8 @@ pub(crate) struct PodObj {
     pub(crate) metadata_drift: bool,
     /// How often in a row it was started in vain while this operator was there and had it as a member's Pod.
     pub(crate) ends: u32,
-    /// When its process was last killed for its memory.
-    pub(crate) killed: Option<Time>,
+    /// When its process was last killed for its memory, and how often that has happened.
+    pub(crate) killed: Option<(Time, u32)>,
     /// The snapshot that it restores.
     pub(crate) source: Option<String>,
 }

@@ -118,10 +118,7 @@ impl World {
             Some(Flaw::NoSandbox) => return Some(false),
             Some(Flaw::NoImage) if pod.view.ip.is_some() => PodFailure::ImagePull("no such image".into()),
             _ => {
-                return pod
-                    .killed
-                    .filter(|at| self.now.since(*at) < backoff(pod.view.restarts))
-                    .map(|_| false);
+                return pod.killed.filter(|(at, times)| self.now.since(*at) < backoff(*times)).map(|_| false);
             }
         };
         let news = pod.view.trouble.as_ref() != Some(&trouble);
@@ -182,7 +179,8 @@ impl World {
             self.kill(&p.pod);
             let now = self.now;
             self.server.edit_pod(p.m, |pod| {
-                (pod.view.started, pod.view.ready, pod.killed) = (false, false, Some(now));
+                let times = pod.killed.map_or(1, |(_, times)| times + 1);
+                (pod.view.started, pod.view.ready, pod.killed) = (false, false, Some((now, times)));
                 pod.view.restarts += 1;
                 pod.view.trouble = Some(PodFailure::OutOfMemory);
             });
