@@ -154,7 +154,7 @@ async fn lose_memory(clusters: &Clusters) -> Result<Duration> {
     let of_mem = ListParams::default().labels(&format!("{}=mem", labels::CLUSTER));
     let all = clusters.api::<EtcdMember>().list(&of_mem).await.context("listing EtcdMembers")?.items;
     // The youngest follows.
-    let youngest = all.iter().max_by_key(|m| (m.creation_timestamp(), m.name_any()));
+    let youngest = all.iter().max_by_key(|m| (m.creation_timestamp(), !m.spec.bootstrap, m.name_any()));
     let victim = youngest.map(|m| m.name_any()).ok_or_else(|| Error::new("there is no member"))?;
     let since = Instant::now();
     clusters.api::<Pod>().delete(&victim, &DeleteParams::default()).await.context("deleting a Pod")?;

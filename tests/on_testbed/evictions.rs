@@ -151,18 +151,14 @@ mod slow {
             .collect();
         let victim = old.keys().chain([&new]).find(|m| !left.contains(m)).unwrap();
         let states = pods.of(victim);
-        let bare = states
-            .iter()
-            .rev()
-            .take_while(|s| !labelled(&s.object))
-            .last()
-            .expect("it lost its label")
-            .version();
-        let stays = states.iter().any(|s| {
-            !labelled(&s.object) && s.version() >= bare && s.object.metadata.deletion_timestamp.is_none()
-        });
-        assert!(stays, "it lost its label only as it ended: {states:#?}");
-        assert!(bare < first(&shrinking, "db", floor(2)), "the label first");
+        // The PDB counts neither an evicted Pod nor one without the label.
+        let counts = |p: &Pod| labelled(p) && p.metadata.deletion_timestamp.is_none();
+        let out = states.iter().rev().take_while(|s| !counts(&s.object)).last().expect("it still counts");
+        let evicted =
+            scene.requests().filter(|r| r.resource.contains("eviction") && r.code < 300).total() > 0;
+        let stays = out.object.metadata.deletion_timestamp.is_none();
+        assert!(evicted || stays, "it was deleted with its label: {states:#?}");
+        assert!(out.version() < first(&shrinking, "db", floor(2)), "the Pod first");
         membership_log::check(&scene, &[]);
         scene.finish().await;
     }

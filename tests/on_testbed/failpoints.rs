@@ -66,14 +66,14 @@ const JOIN: [&str; 10] = [
 ];
 
 /// What the way out of a leader, and then of a follower, does to the outside world, in this order: the follower is sent
-/// away as soon as etcd has let go of the leader, while that one's objects are still being cleared away. Each loses its
-/// label before etcd is asked. The budget falls beside all that.
+/// away as soon as etcd has let go of the leader, while that one's objects are still being cleared away. The leader may be
+/// evicted. The follower, as one of two voters, always loses its label and has its Pod deleted. The budget falls beside all that.
 const LEAVE: [&str; 8] = [
     "cluster-status",
-    "patch-pod",
     "move-leader",
     "member-remove",
     "delete-member",
+    "patch-pod",
     "delete-pod",
     "delete-pvc",
     "release-member",
@@ -141,6 +141,8 @@ async fn an_operator_that_ends_at_each_point_of_a_roll_restarts_each_member_once
 }
 
 mod slow {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[tokio::test]
@@ -156,7 +158,9 @@ mod slow {
         scene.api::<EtcdMember>().delete(&leader, &DeleteParams::default()).await.unwrap();
         scene.scale("db", 1).await;
         run(&mut scene, &points(&LEAVE), "db", 1).await;
-        assert_eq!(made.count(), [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        // An evicted member may start again if the operator ends before its removal.
+        let of_leader = BTreeSet::from_iter(made.pods.of(&leader).into_iter().map(|s| s.object.metadata.uid));
+        assert_eq!(made.count(), [3, 2 + of_leader.len(), 3, 2], "members, Pods, PVCs, Services");
         let counts = membership_log::check(&scene, &[]);
         assert_eq!(counts["member-remove"], 2, "{counts:?}");
         scene.finish().await;

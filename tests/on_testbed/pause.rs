@@ -92,7 +92,7 @@ async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwh
     let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
     scene.scale("db", 3).await;
-    members(&scene, 2).await;
+    members(&scene, 3).await;
     scene.scale("db", 0).await;
     let (name, identity) = paused(&scene).await;
     let resources = json!({"requests": {"cpu": "70m", "memory": "96Mi"}});

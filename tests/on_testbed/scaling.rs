@@ -115,10 +115,12 @@ async fn a_size_that_no_node_can_take_is_corrected_without_a_word_to_the_voters(
     let voters = pods.objects();
     scene.scale("db", 5).await;
     listed(&scene, (3, 1)).await;
+    // The fifth waits, until the learner has been unschedulable for a minute.
+    only_what_is_needed(&scene, 5).await;
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "PodUnschedulable", "db-"]).await;
-    // Three of five is a quorum that works, and no other member is begun meanwhile.
+    // Three of five is a quorum that works, and no other member joins meanwhile.
     wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "3 of 5"]).await;
-    assert_eq!(scene.count().await, [4, 4, 4, 2], "members, Pods, PVCs, Services");
+    listed(&scene, (3, 1)).await;
 
     scene.scale("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
@@ -130,7 +132,7 @@ async fn a_size_that_no_node_can_take_is_corrected_without_a_word_to_the_voters(
         (3, 2, 1),
         "{counts:?}"
     );
-    assert_eq!(pods.objects() - voters, 1, "no voter's Pod was made anew");
+    assert_eq!(pods.objects() - voters, 2, "no voter's Pod was made anew");
     scene.finish().await;
 }
 

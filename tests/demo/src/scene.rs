@@ -100,7 +100,7 @@ impl Observer {
         )?;
         let pods: BTreeMap<String, Pod> = pods.items.into_iter().map(|p| (p.name_any(), p)).collect();
         let mut members = members.items;
-        members.sort_by_key(|m| (m.creation_timestamp().map(|t| t.0), m.name_any()));
+        members.sort_by_key(|m| (m.creation_timestamp().map(|t| t.0), !m.spec.bootstrap, m.name_any()));
         // All at once: one that does not answer must not hold up the picture of the others.
         let mut asking = JoinSet::new();
         for name in pods.iter().filter(|(_, pod)| has_address(pod)).map(|(name, _)| name.clone()) {

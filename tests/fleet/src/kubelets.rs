@@ -3,7 +3,7 @@
 //!
 //! kwok would call every Pod Ready. Here a Pod is Ready when its etcd serves, and its connections end when it does.
 
-use std::collections::{HashMap, hash_map::Entry};
+use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,7 +20,7 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tonic::service::Routes;
@@ -67,6 +67,8 @@ struct Inner {
 #[derive(Default)]
 struct Known {
     work: Option<JoinHandle<()>>,
+    /// Takes the first state of the Pod in which its container may start.
+    release: Option<oneshot::Sender<Pod>>,
     ending: bool,
     ready: bool,
     cpu: String,
@@ -155,10 +157,17 @@ impl Kubelets {
             if !std::mem::replace(&mut known.ending, true) {
                 tokio::spawn(self.clone().remove(pod));
             }
-        } else if let Entry::Vacant(unseen) = pods.entry(uid) {
+            return;
+        }
+        let known = pods.entry(uid).or_insert_with(|| {
+            let (release, released) = oneshot::channel();
             let cpu = cpu(&pod).unwrap_or_default();
-            let work = Some(tokio::spawn(self.clone().run(pod)));
-            unseen.insert(Known { work, cpu, ..Known::default() });
+            let work = Some(tokio::spawn(self.clone().run(released)));
+            Known { work, release: Some(release), cpu, ..Known::default() }
+        });
+        let waits = pod.annotations().get(labels::INITIAL_CLUSTER_STATE).is_some_and(String::is_empty);
+        if let Some(release) = known.release.take_if(|_| !waits) {
+            drop(release.send(pod));
         }
     }
 
@@ -185,7 +194,9 @@ impl Kubelets {
         Api::namespaced(self.0.client.clone(), &pod.namespace().unwrap_or_default())
     }
 
-    async fn run(self, mut pod: Pod) {
+    /// The Pod of a waiting member stays Pending, and then takes as long to start as any other.
+    async fn run(self, released: oneshot::Receiver<Pod>) {
+        let Ok(mut pod) = released.await else { return };
         let ip = Ipv4Addr::from_bits(self.0.next.fetch_add(1, Ordering::Relaxed));
         tokio::time::sleep(START).await;
         for restarts in 0.. {
