@@ -125,7 +125,7 @@ pub struct EtcdMemberSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bootstrap: bool,
 
-    /// `--initial-cluster`, as etcd returned it when the member was added. Empty until then. No Pod is created while it is
+    /// `--initial-cluster`, as etcd returned it when the member was added. Empty until then. etcd does not start while it is
     /// empty.
     pub initial_cluster: String,
 

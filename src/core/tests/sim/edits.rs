@@ -332,6 +332,7 @@ impl World {
         let file = self.etcd.processes.iter().map(|p| self.file(p)).max().unwrap_or(0);
         match self.load().original.clone().filter(|(_, was)| !outages && file < was.quota / 10 * 8) {
             Some((_, was)) => {
+                self.open_window();
                 self.take_back();
                 self.run_for(10);
                 // A quota falls only while every member answers.
@@ -347,7 +348,7 @@ impl World {
             }
             None => self.cure(outages),
         }
-        self.calendar.iter_mut().for_each(|calendar| calendar.closed = false);
+        self.open_window();
         self.mend();
     }
 

@@ -26,7 +26,7 @@ pub(crate) const EVACUATE_AFTER: Duration = Duration::from_secs(45);
 
 #[derive(Default)]
 pub(crate) struct Calendar {
-    pub(crate) closed: bool,
+    closed: bool,
     /// The members whose nodes are cordoned, and since when.
     cordoned: BTreeMap<M, Time>,
 }
@@ -52,6 +52,10 @@ impl World {
 
     pub(crate) fn is_cordoned(&self, m: M) -> bool {
         self.calendar.as_ref().is_some_and(|calendar| calendar.cordoned.contains_key(&m))
+    }
+
+    pub(crate) fn open_window(&mut self) {
+        self.calendar.iter_mut().for_each(|calendar| calendar.closed = false);
     }
 
     pub(crate) fn uncordon(&mut self) {

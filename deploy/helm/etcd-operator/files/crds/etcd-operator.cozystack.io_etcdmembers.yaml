@@ -475,7 +475,7 @@ spec:
                 type: array
               initialCluster:
                 description: |-
-                  `--initial-cluster`, as etcd returned it when the member was added. Empty until then. No Pod is created while it is
+                  `--initial-cluster`, as etcd returned it when the member was added. Empty until then. etcd does not start while it is
                   empty.
                 type: string
               nodeSelector:
