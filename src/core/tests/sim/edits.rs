@@ -202,7 +202,10 @@ impl World {
                         .is_some_and(|t| !t.settings_differ(&p.made_from) && t.version == p.made_from.version)
             })
         };
-        self.server.members.iter().all(|o| o.view.stays() && o.view.permit.is_none() && rests(o.m))
+        self.server
+            .members
+            .iter()
+            .all(|o| o.view.stays() && o.view.recorded.is_voter && o.view.permit.is_none() && rests(o.m))
             && self.server.members.len() == self.server.cluster.as_ref().unwrap().view.replicas
             && self.load.as_ref().is_some_and(|load| load.links.dropped.is_none())
             && self.operator.as_ref().is_some_and(|op| !op.is_acting())
