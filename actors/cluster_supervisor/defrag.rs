@@ -15,7 +15,10 @@ use etcd_operator_core::{
     reason::Reason,
     situation::ClusterSituation,
     time::{Time, timeouts},
-    topics::{maintenance::corruption, rollout::log_padding},
+    topics::{
+        maintenance::{corruption, raft_entry},
+        rollout::log_padding,
+    },
 };
 use etcd_operator_kubernetes::{
     client::error::ApiFailure,
@@ -41,6 +44,7 @@ pub(super) struct DefragState {
     /// Set while an answer is pending, and when the guard has said to wait.
     request_not_before: Time,
     compare_not_before: Time,
+    entry_not_before: Time,
     writing: bool,
     pub(super) requeue: RequeueTimer,
 }
@@ -71,6 +75,7 @@ impl SupervisorState {
             }
         }
         self.compare(myself, s, observed, now);
+        let again = self.write_entry(myself, s, observed).map_or(again, |next| next.min(again));
         let Some(act) = next.action else { return again };
         if now < self.defrag.request_not_before {
             return again.min(self.defrag.request_not_before.since(now));
@@ -126,6 +131,29 @@ impl SupervisorState {
             shared.with(ClusterMemory::padded);
             Ok(Outcome::Done)
         })
+    }
+
+    /// Writes a [`raft_entry`] if one is due. Returns the time until the next.
+    fn write_entry(
+        &mut self,
+        myself: &ActorRef<SupervisorMsg>,
+        s: &ClusterSituation,
+        observed: &ObservedCluster,
+    ) -> Option<Duration> {
+        let delay = raft_entry::due_in(s)?.max(self.defrag.entry_not_before.since(s.now));
+        if !delay.is_zero() {
+            return Some(delay.max(Duration::from_millis(200)));
+        }
+        self.defrag.entry_not_before = s.now + raft_entry::INTERVAL;
+        let (maintenance, mut voters) = (self.context.etcd.maintenance(&self.key), endpoints(observed));
+        voters.retain(|voter| s.member(&voter.member).is_some_and(|m| m.probe.serves()));
+        let task = async move {
+            if let Err(failure) = maintenance.pad_log(&voters, 1).await {
+                tracing::debug!(target: LOG_TARGET, %failure, "cannot write a raft entry");
+            }
+        };
+        self.tasks.run(myself, task, |()| SupervisorMsg::Wake, SupervisorMsg::Panicked);
+        Some(raft_entry::INTERVAL)
     }
 
     /// While the CORRUPT alarm is raised, compares the voters' hashes to find the member that differs.

@@ -153,3 +153,16 @@ fn an_edit_that_does_not_reach_a_restarting_recorder_leaves_it_its_spool() {
     let agent = AgentView { attempts: 1, outdated: true, last_failure, ..Default::default() };
     assert_eq!(step(true, &[RecorderPod { agent, ..running() }], at(700)), None);
 }
+
+#[test]
+fn an_old_recorder_gives_way_if_there_is_no_room_for_two() {
+    let old =
+        RecorderPod { agent: AgentView { running: true, ..AgentView::default() }, ..RecorderPod::default() };
+    let agent = AgentView { trouble: Some(PodFailure::Unschedulable("full".into())), ..AgentView::default() };
+    let pods = [old, RecorderPod { current: true, agent, ..RecorderPod::default() }];
+    assert_eq!(
+        [Time(0), Time(0) + GRACE].map(|now| step(true, &pods, now)),
+        [None, Some(RecorderStep::Delete(0))]
+    );
+    assert_eq!(["exceeded quota: pods", "timeout"].map(|why| gives_way(&pods[..1], why)), [Some(0), None]);
+}

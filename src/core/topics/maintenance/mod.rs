@@ -3,3 +3,4 @@
 pub(crate) mod compaction;
 pub mod corruption;
 pub mod nospace;
+pub mod raft_entry;
