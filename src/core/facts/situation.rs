@@ -53,7 +53,7 @@ pub struct MemberFacts {
     pub stranded: Option<Time>,
     /// The restart count at which the member last served.
     pub last_up: Option<LastUp>,
-    /// When a kubelet with the default backoff starts its crashed container again.
+    /// When a kubelet with the default backoff starts its crashed container again. None after a first crash.
     pub backoff_until: Option<Time>,
     /// Since when this process has seen the member come no closer to serving. None if the member serves, or has no Pod and none
     /// is refused.

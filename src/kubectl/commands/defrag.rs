@@ -109,7 +109,11 @@ fn danger(
     let capacity = pvc.and_then(|pvc| pvc.status.as_ref()?.capacity.as_ref()?.get("storage"));
     let volume = bytes(capacity.unwrap_or(&storage.size)).and_then(|volume| u64::try_from(volume).ok());
     let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref());
-    let is_killed = disk::defragmentation_outlasts_probe(in_use)
+    // Most disks are fast enough, so only a member that has been killed before is spared.
+    let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let is_killed = containers
+        .any(|c| c.last_state.iter().flat_map(|last| &last.terminated).any(|end| end.exit_code == 137))
+        && disk::defragmentation_outlasts_probe(in_use)
         && pod.spec.iter().flat_map(|spec| &spec.containers).any(probe_reads_database);
     let probe = "the liveness probe of its Pod kills a defragmentation after two minutes. Run kubectl etcd restart first";
     volume
@@ -198,7 +202,10 @@ mod tests {
             from_value(json!({"metadata": {}, "status": {"capacity": {"storage": "8Gi"}}})).unwrap();
         let check = |path: &str, pvc: Option<&PersistentVolumeClaim>, mib: u64| {
             let etcd = json!({"name": "etcd", "livenessProbe": {"httpGet": {"path": path, "port": 2381}}});
-            let pod: Pod = from_value(json!({"metadata": {}, "spec": {"containers": [etcd]}})).unwrap();
+            let status = json!({"containerStatuses": [{"lastState": {"terminated": {"exitCode": 137}}}]});
+            let pod: Pod =
+                from_value(json!({"metadata": {}, "spec": {"containers": [etcd]}, "status": status}))
+                    .unwrap();
             danger(&member, &pod, pvc, mib * disk::MIB, mib * disk::MIB)
         };
         assert_eq!(check("/livez", None, 200), None);

@@ -76,6 +76,9 @@ fn severity_of(condition: &Condition, reason: Option<Reason>) -> Option<Severity
             | conditions::CLIENTS_READY,
             _,
         ) if warns => Some(Severity::Warning),
+        (conditions::PROGRESSING, _) if reason == Some(Reason::OutsideMaintenanceWindow) => {
+            Some(Severity::Hint)
+        }
         (conditions::PROGRESSING, "True") | (conditions::DISRUPTIONS_ALLOWED, "False") => {
             Some(Severity::Hint)
         }
@@ -89,6 +92,7 @@ fn finding(condition: &Condition, reason: Option<Reason>, severity: Severity) ->
         conditions::PROGRESSING if severity > Severity::Hint && reason != Some(Reason::RestoringInPlace) => {
             "The operator cannot finish a change"
         }
+        conditions::PROGRESSING if condition.status == "False" => "A change is pending",
         conditions::PROGRESSING => "The operator is changing the cluster",
         conditions::DEGRADED => "The operator reports that the cluster is degraded",
         conditions::SPEC_WARNINGS => "The operator warns about the spec",

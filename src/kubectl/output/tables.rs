@@ -131,7 +131,12 @@ fn is_noteworthy(kind: &str, status: &str, reason: &str) -> bool {
     } else {
         "False"
     };
-    let held = [Reason::AwaitingClients, Reason::TlsChangeHeldBack, Reason::RestoreHeldBack];
+    let held = [
+        Reason::AwaitingClients,
+        Reason::TlsChangeHeldBack,
+        Reason::RestoreHeldBack,
+        Reason::OutsideMaintenanceWindow,
+    ];
     status != normal || held.iter().any(|held| held.as_str() == reason)
 }
 

@@ -25,8 +25,10 @@ impl Kubernetes {
         let recorded = cluster.status.as_ref().and_then(|status| status.observed.as_ref());
         let mut target =
             recorded.map_or_else(|| Cow::Owned(ObservedClusterSpec::from(&cluster.spec)), Cow::Borrowed);
-        // Admission may add tolerations. Without them, each successor would be evacuated again.
-        for of in observed.members.iter().filter(|_| cluster.spec.evacuation.is_some()) {
+        // Admission may add tolerations. Without them, the nodes that it chooses would all look unschedulable.
+        let is_tainted =
+            |of: &&ObservedMember| self.node_of(key, of).is_some_and(|node| self.0.stores.is_tainted(&node));
+        for of in observed.members.iter().filter(is_tainted) {
             let pod = self.0.stores.get::<Pod>(&key.namespace, of.member.name.as_str());
             for added in pod.iter().filter_map(|pod| pod.spec.as_ref()?.tolerations.as_ref()).flatten() {
                 if !target.tolerations.contains(added) {

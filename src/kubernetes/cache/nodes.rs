@@ -175,6 +175,10 @@ impl Stores {
         nodes.view(key, target, members)
     }
 
+    pub(crate) fn is_tainted(&self, node: &str) -> bool {
+        lock(&self.shared.nodes).all.get(node).is_some_and(|node| !node.taints.is_empty())
+    }
+
     /// Watches Nodes whenever RBAC allows it. It asks first, so that no refusal shows in metrics and audit logs.
     pub(super) async fn watch_nodes(self, client: Client) {
         let needed = [PolicyRule {

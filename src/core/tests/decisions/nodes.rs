@@ -123,3 +123,18 @@ fn a_removed_member_on_a_lost_node_holds_back_no_rollout() {
     assert_eq!(settle(&mut s), 3);
     assert_has(&report(&s).progressing.message, &["removed member m3"]);
 }
+
+#[test]
+fn a_working_member_is_not_restarted_on_a_cordoned_node_if_that_could_be_for_good() {
+    for (nodes, usable, evacuates, restarts) in
+        [("A", 1, false, 0), ("ABC", 0, false, 0), ("aBc", 3, true, 2), ("aBc", 3, false, 3)]
+    {
+        let mut s = on(nodes, usable);
+        s.cluster.evacuate_after.take_if(|_| !evacuates);
+        edit(&mut s, |b| b.pod = "new".into());
+        assert_eq!(settle(&mut s), restarts, "{nodes}");
+        assert_eq!(report(&s).progressing.message.contains("Uncordon"), restarts < nodes.len());
+        s.cluster.restart = Some("now".into());
+        assert!(next(&s).is_some());
+    }
+}

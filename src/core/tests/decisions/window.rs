@@ -40,6 +40,8 @@ fn cures_scaling_and_requested_restarts_do_not_wait() {
     let pending = edited(|b| b.pod = "more memory".into());
     let mut s = pending.clone();
     stop(&mut s, 2, Some(PodFailure::OutOfMemory));
+    assert_eq!(settle(&mut s), 0, "one crash may be an accident");
+    back_off(&mut s, 10);
     assert_eq!(settle(&mut s), 1, "only the member that is down");
 
     s.cluster.replicas = 5;

@@ -3,7 +3,7 @@
 //! The guard judges each restart of a working member once more, on a fresh member list.
 
 use super::{
-    downgrade, log_padding,
+    downgrade, drift, log_padding,
     step::{
         Step,
         Urgency::{self, Down, NoRestart, NoSpace, Permitted, Routine},
@@ -32,6 +32,7 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (snapshot_in_transfer, &[Down]),
     (data_only_in_memory, &[Down]),
     (certificates_missing, &[NoSpace, Routine]),
+    (node_unschedulable, &[NoSpace, Routine]),
     (another_restart, &[Routine]),
     (another_cure, &[NoSpace]),
     (certificate_not_proved, &[Permitted, Down, NoSpace, Routine]),
@@ -86,6 +87,21 @@ fn data_only_in_memory(s: &ClusterSituation, step: &Step<'_>) -> Option<String> 
 fn certificates_missing(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     (lost_copy::blocks_start(s, step.member) && others(s, step).next().is_some())
         .then(|| "the Secret with its certificates is missing".into())
+}
+
+/// A local volume would keep the next Pod from getting any node, and the operator cannot tell whether a volume is local. It takes
+/// that risk if another node exists and the cluster can spare the member or takes no writes, or if a user asks for the restart.
+fn node_unschedulable(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let m = step.member;
+    let node = s.nodes.of_members.get(&m.member.uid).filter(|node| node.unschedulable && !m.member.memory)?;
+    let can_wait = step.urgency == Routine
+        && (s.cluster.evacuate_after.is_some() || !s.is_quorum(|other| other.member.name != m.member.name));
+    ((s.nodes.usable_nodes == 0 || can_wait) && !drift::is_restart_requested(s, m)).then(|| {
+        format!(
+            "its node {} is cordoned or tainted, so its next Pod may not start. Uncordon the node, or run kubectl etcd restart if its volume can move",
+            node.name
+        )
+    })
 }
 
 /// A member in memory is restarted by replacing it. A leader that leaves does not count, because it may have no successor until

@@ -3,7 +3,7 @@
 use crate::{
     evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
     reason::Reason,
-    running::{is_out, is_stuck},
+    running::{fails, is_out, is_stuck},
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::{drift, liveness, volume_expansion},
     view::Presence,
@@ -53,6 +53,7 @@ impl<'a> Step<'a> {
             let asked = (restarts && drift::is_restart_requested(s, m))
                 .then(|| step(Reason::RestartRequested, Urgency::NoRestart));
             return differs
+                .filter(|_| !awaits_window(s, m))
                 .map(|reason| step(reason, Urgency::Down))
                 .or(asked)
                 .filter(|_| m.pod == Presence::Absent);
@@ -65,7 +66,8 @@ impl<'a> Step<'a> {
             return None;
         }
         if is_out(s, m) || has_not_come_back(s, m) {
-            let due = due.filter(|why| *why != Reason::RestartRequested || restarts);
+            let due =
+                due.filter(|why| (*why != Reason::RestartRequested || restarts) && !awaits_window(s, m));
             return due.or_else(|| has_outgrown_tmpfs(s, m)).map(|reason| step(reason, Urgency::Down));
         }
         if pending {
@@ -96,6 +98,15 @@ impl<'a> Step<'a> {
     pub(super) fn changes_spec(&self) -> bool {
         drift::changes_spec(self.reason)
     }
+}
+
+/// Outside the maintenance window, a member that is down first gets the chance to come back with the spec that it has.
+fn awaits_window(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let keeps_failing = match m.pod.present() {
+        Some(_) => is_stuck(s, m) || (m.crashes() && m.backoff_until.is_some()),
+        None => fails(s, m),
+    };
+    s.is_outside_window() && m.member.permit.is_none() && !keeps_failing
 }
 
 /// A leaving member must run until etcd has removed it, which may need its own vote.

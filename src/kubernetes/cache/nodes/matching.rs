@@ -17,7 +17,7 @@ pub(super) struct NodeFacts {
     labels: Box<str>,
     pub(super) zone: Option<String>,
     /// Those that keep Pods away, including a cordon.
-    taints: Vec<Taint>,
+    pub(super) taints: Vec<Taint>,
     ready: bool,
     deleting: bool,
 }
