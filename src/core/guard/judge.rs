@@ -277,6 +277,7 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             learner_not_answering,
             learner_behind,
             quorum_of_more_not_serving,
+            quorum_would_need_learner,
             promote,
         ],
         Change::Update { .. } => &[not_listed, learner_present, update],
@@ -408,6 +409,11 @@ fn learner_behind(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 fn quorum_of_more_not_serving(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let voters = e.list.voters().count() + 1;
     if e.serving(None) + 1 < quorum(voters) { wait(Reason::AwaitingQuorum) } else { None }
+}
+
+/// With one of three voters down, a fourth adds no tolerance. Writes would only depend on one more member, whose spec may be new.
+fn quorum_would_need_learner(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    some_voter_not_serving(change, e).filter(|_| e.serving(None) < quorum(e.list.voters().count() + 1))
 }
 
 fn promote(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {

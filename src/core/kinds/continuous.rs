@@ -60,8 +60,9 @@ impl RecorderPod {
         let unheard = self.agent.running && self.report.is_none() && old.report.is_none();
         let since = self.caught_up().map(|span| span.from.time).or(unheard.then_some(self.begun));
         // The old Pod may have the room that this one needs.
-        let lacks_node =
-            matches!(self.agent.trouble, Some(PodFailure::Unschedulable(_))) && now >= self.begun + GRACE;
+        let is_full = |why: &str| why.contains("Insufficient") || why.contains("Too many pods");
+        let lacks_node = matches!(&self.agent.trouble, Some(PodFailure::Unschedulable(why)) if is_full(why))
+            && now >= self.begun + GRACE;
         lacks_node || since.is_some_and(|since| now >= since + DRAIN)
     }
 }

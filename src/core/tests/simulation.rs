@@ -160,7 +160,8 @@ fn rare_schedules_converge() {
     // A member runs out of memory after its permit was withdrawn. A member that is to leave is cut off from the leader.
     // The member that a cure was rolled back for has damaged data. An upgrade is recorded while a member is created.
     // An image arrives just as its spec is rolled back. The learner that a cure was rolled back for is replaced.
-    for seed in [89, 2_535, 3_535, 4_437, 2_876, 503, 1_473, 3_223, 4_517].map(|n| EDITS.start + n) {
+    // A voter is drained while a learner has too little memory.
+    for seed in [89, 2_535, 3_535, 4_437, 2_876, 503, 1_473, 3_223, 4_517, 4_970].map(|n| EDITS.start + n) {
         passes(seed, 1, &[]);
     }
 }

@@ -111,9 +111,12 @@ fn danger(
     let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref());
     // Most disks are fast enough, so only a member that has been killed before is spared.
     let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let is_killed = containers
-        .any(|c| c.last_state.iter().flat_map(|last| &last.terminated).any(|end| end.exit_code == 137))
-        && disk::defragmentation_outlasts_probe(in_use)
+    let is_killed = containers.any(|c| {
+        c.last_state
+            .iter()
+            .flat_map(|last| &last.terminated)
+            .any(|end| end.exit_code == 137 && c.name == names::CONTAINER)
+    }) && disk::defragmentation_outlasts_probe(in_use)
         && pod.spec.iter().flat_map(|spec| &spec.containers).any(probe_reads_database);
     let probe = "the liveness probe of its Pod kills a defragmentation after two minutes. Run kubectl etcd restart first";
     volume
@@ -202,7 +205,7 @@ mod tests {
             from_value(json!({"metadata": {}, "status": {"capacity": {"storage": "8Gi"}}})).unwrap();
         let check = |path: &str, pvc: Option<&PersistentVolumeClaim>, mib: u64| {
             let etcd = json!({"name": "etcd", "livenessProbe": {"httpGet": {"path": path, "port": 2381}}});
-            let status = json!({"containerStatuses": [{"lastState": {"terminated": {"exitCode": 137}}}]});
+            let status = json!({"containerStatuses": [{"name": "etcd", "lastState": {"terminated": {"exitCode": 137}}}]});
             let pod: Pod =
                 from_value(json!({"metadata": {}, "spec": {"containers": [etcd]}, "status": status}))
                     .unwrap();

@@ -158,7 +158,10 @@ fn an_edit_that_does_not_reach_a_restarting_recorder_leaves_it_its_spool() {
 fn an_old_recorder_gives_way_if_there_is_no_room_for_two() {
     let old =
         RecorderPod { agent: AgentView { running: true, ..AgentView::default() }, ..RecorderPod::default() };
-    let agent = AgentView { trouble: Some(PodFailure::Unschedulable("full".into())), ..AgentView::default() };
+    let agent = AgentView {
+        trouble: Some(PodFailure::Unschedulable("Insufficient cpu".into())),
+        ..AgentView::default()
+    };
     let pods = [old, RecorderPod { current: true, agent, ..RecorderPod::default() }];
     assert_eq!(
         [Time(0), Time(0) + GRACE].map(|now| step(true, &pods, now)),

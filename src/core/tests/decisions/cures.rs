@@ -220,13 +220,13 @@ fn a_member_with_a_full_disk_gets_the_pod_that_its_file_system_waits_for() {
 }
 
 #[test]
-fn a_member_that_runs_in_silence_gets_raft_entries_for_a_while() {
+fn a_member_that_runs_in_silence_gets_raft_entries() {
     let due_in =
         |s: &_| etcd_operator_core::topics::maintenance::raft_entry::due_in(s).map(|time| time.as_secs());
     let mut s = healthy(3);
     assert_eq!(due_in(&s), None);
     stop(&mut s, 2, None);
-    for (seconds, expected) in [(0, Some(5)), (5, Some(0)), (55, None)] {
+    for (seconds, expected) in [(0, Some(5)), (5, Some(0)), (600, Some(0))] {
         pass(&mut s, seconds);
         assert_eq!(due_in(&s), expected);
     }

@@ -582,3 +582,11 @@ fn leadership_goes_to_a_member_that_stays_and_never_back_and_forth() {
     assert_eq!(case([Leaving; 3]).reason(&change), Reason::VoterNotServing);
     assert_eq!(case([Staying; 3]).judge(&Change::MoveLeader { peer_url: url(1) }), Verdict::AlreadyDone);
 }
+
+#[test]
+fn no_learner_is_promoted_into_a_quorum_that_would_need_it_for_an_absent_voter() {
+    let case =
+        all_well([three(), vec![learner(3)]].concat()).second(learns_at(3, Time(NOW.0 + 1_000), 5_000));
+    assert_eq!(case.judge(&promote(3)), Verdict::Allow(Call::Promote(id(3))));
+    assert_eq!(case.probe(1, silent()).reason(&promote(3)), Reason::VoterNotServing);
+}

@@ -138,3 +138,11 @@ fn a_working_member_is_not_restarted_on_a_cordoned_node_if_that_could_be_for_goo
         assert!(next(&s).is_some());
     }
 }
+
+#[test]
+fn a_restart_that_waits_for_a_cordon_holds_back_no_new_member() {
+    let mut s = on("aBc", 9);
+    s.cluster.replicas = 5;
+    edit(&mut s, |b| b.pod = "new".into());
+    assert_eq!((settle(&mut s), s.members.len()), (2, 5));
+}

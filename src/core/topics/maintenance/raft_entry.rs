@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use crate::{
-    running::{STUCK, is_up, stalled_for, time_to_load},
+    running::{is_up, stalled_for},
     situation::{ClusterSituation, MemberFacts},
+    topics::halt::halt_reason,
 };
 
 /// How long a member is silent before each such entry. etcd repeats its proposal after 7 s.
@@ -19,9 +20,6 @@ pub fn due_in(s: &ClusterSituation) -> Option<Duration> {
         let stays = m.pod.present().is_some_and(|pod| !pod.deleting);
         is_up(m) && stays && m.probe.status().is_none() && !m.defragmenting && s.has_quorum()
     };
-    let waited = s.staying().filter(is_silent).map(|m| stalled_for(s, m));
-    waited
-        .filter(|waited| *waited < STUCK + 2 * time_to_load(s))
-        .map(|waited| INTERVAL.saturating_sub(waited))
-        .min()
+    let waited = s.staying().filter(is_silent).map(|m| stalled_for(s, m)).max()?;
+    halt_reason(s).is_none().then(|| INTERVAL.saturating_sub(waited))
 }

@@ -32,8 +32,9 @@ pub(crate) fn add_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     if s.serving() < voters {
         return Some(ClusterDecision::Wait(not_serving(s)));
     }
-    // Roll existing members before adding one. Replacements do not wait for that.
-    let rolls = if s.is_leaving() || s.grows_first() { None } else { plan::routine(s) };
+    // Roll existing members before adding one. Replacements do not wait for that, and nothing waits for a cordon.
+    let is_cordoned = !s.unschedulable_since.is_empty() && s.restarting().is_none();
+    let rolls = if s.is_leaving() || s.grows_first() || is_cordoned { None } else { plan::routine(s) };
     Some(rolls.unwrap_or_else(|| waiting::admit_or_create(s)))
 }
 

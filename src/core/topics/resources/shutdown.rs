@@ -46,7 +46,9 @@ pub(crate) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
 pub fn moves_leader(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let stability =
         |m: &MemberFacts| m.member.stability(&m.pod, s.unschedulable_since.contains_key(&m.member.uid));
-    let is_better = |other: &MemberFacts| other.probe.serves() && stability(other) > stability(m);
+    let is_better = |other: &MemberFacts| {
+        other.probe.serves() && !s.is_restarting(other) && stability(other) > stability(m)
+    };
     m.member.stays() && m.probe.serves() && s.is_leader(m) && s.voters().any(is_better)
 }
 

@@ -94,8 +94,11 @@ fn certificates_missing(s: &ClusterSituation, step: &Step<'_>) -> Option<String>
 fn node_unschedulable(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let m = step.member;
     let node = s.nodes.of_members.get(&m.member.uid).filter(|node| node.unschedulable && !m.member.memory)?;
-    let can_wait = step.urgency == Routine
-        && (s.cluster.evacuate_after.is_some() || !s.is_quorum(|other| other.member.name != m.member.name));
+    let moves_anyway = s.cluster.evacuate_after.is_some()
+        && s.rollback().is_none()
+        && step.reason != Reason::CertificatesChanged;
+    let can_wait =
+        step.urgency == Routine && (moves_anyway || !s.is_quorum(|other| other.member.name != m.member.name));
     ((s.nodes.usable_nodes == 0 || can_wait) && !drift::is_restart_requested(s, m)).then(|| {
         format!(
             "its node {} is cordoned or tainted, so its next Pod may not start. Uncordon the node, or run kubectl etcd restart if its volume can move",

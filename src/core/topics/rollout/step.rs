@@ -53,7 +53,7 @@ impl<'a> Step<'a> {
             let asked = (restarts && drift::is_restart_requested(s, m))
                 .then(|| step(Reason::RestartRequested, Urgency::NoRestart));
             return differs
-                .filter(|_| !awaits_window(s, m))
+                .filter(|_| !keeps_its_spec(s, m))
                 .map(|reason| step(reason, Urgency::Down))
                 .or(asked)
                 .filter(|_| m.pod == Presence::Absent);
@@ -67,7 +67,7 @@ impl<'a> Step<'a> {
         }
         if is_out(s, m) || has_not_come_back(s, m) {
             let due =
-                due.filter(|why| (*why != Reason::RestartRequested || restarts) && !awaits_window(s, m));
+                due.filter(|why| (*why != Reason::RestartRequested || restarts) && !keeps_its_spec(s, m));
             return due.or_else(|| has_outgrown_tmpfs(s, m)).map(|reason| step(reason, Urgency::Down));
         }
         if pending {
@@ -101,10 +101,11 @@ impl<'a> Step<'a> {
 }
 
 /// Outside the maintenance window, a member that is down first gets the chance to come back with the spec that it has.
-fn awaits_window(s: &ClusterSituation, m: &MemberFacts) -> bool {
+fn keeps_its_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let keeps_failing = match m.pod.present() {
-        Some(_) => is_stuck(s, m) || (m.crashes() && m.backoff_until.is_some()),
-        None => fails(s, m),
+        Some(_) if m.crashes() => is_stuck(s, m) || m.backoff_until.is_some(),
+        Some(_) if s.has_quorum() => is_stuck(s, m),
+        _ => fails(s, m),
     };
     s.is_outside_window() && m.member.permit.is_none() && !keeps_failing
 }
