@@ -110,6 +110,14 @@ refused:
 # The differences that an edit may leave, and where the manual says so. `+` is a line of the edited cluster, and `-` one of
 # the new cluster.
 intended:
+  # A successor prefers the zone of the member that it replaces.
+  - edits: ["*"]
+    lines:
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].key=app.kubernetes.io/component"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].operator=In"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].values[]=MEMBER"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].values[]=db-*"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=topology.kubernetes.io/zone"
   - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md
@@ -190,4 +198,5 @@ ignored:
   - "*cozystack.io/certificate-versions=*"
   - "*cozystack.io/records=*"
   - "Pod * .spec.initContainers[publish-ip]*"
+  - "Pod * .spec.*[join].*"
   - "Pod HELPER *[ETCD_ENDPOINTS].value=*"

@@ -290,9 +290,16 @@ fn a_promotion_needs_the_quorum_of_one_voter_more() {
     let members = vec![listed(0), listed(1), listed(2), learner(3)];
     let case = all_well(members).second(learns_at(3, LATER, 5_000));
     let one_down = case.probe(2, silent());
-    assert_eq!(one_down.judge(&promote(3)), Verdict::Allow(Call::Promote(id(3))), "2 + 1 of 4");
+    assert_eq!(one_down.reason(&promote(3)), Reason::VoterNotServing, "2 + 1 of 4 would need the learner");
     let two_down = one_down.probe(1, silent());
     assert_eq!(two_down.reason(&promote(3)), Reason::AwaitingQuorum, "1 + 1 of 4");
+    let of_five =
+        all_well([three(), vec![listed(3), learner(4)]].concat()).second(learns_at(4, LATER, 5_000));
+    assert_eq!(
+        of_five.probe(2, silent()).judge(&promote(4)),
+        Verdict::Allow(Call::Promote(id(4))),
+        "3 + 1 of 5"
+    );
 }
 
 #[test]
@@ -581,12 +588,4 @@ fn leadership_goes_to_a_member_that_stays_and_never_back_and_forth() {
     assert_eq!(case([Terminating, Staying, Leaving]).probe(0, unknown()).judge(&change), to_m1);
     assert_eq!(case([Leaving; 3]).reason(&change), Reason::VoterNotServing);
     assert_eq!(case([Staying; 3]).judge(&Change::MoveLeader { peer_url: url(1) }), Verdict::AlreadyDone);
-}
-
-#[test]
-fn no_learner_is_promoted_into_a_quorum_that_would_need_it_for_an_absent_voter() {
-    let case =
-        all_well([three(), vec![learner(3)]].concat()).second(learns_at(3, Time(NOW.0 + 1_000), 5_000));
-    assert_eq!(case.judge(&promote(3)), Verdict::Allow(Call::Promote(id(3))));
-    assert_eq!(case.probe(1, silent()).reason(&promote(3)), Reason::VoterNotServing);
 }

@@ -83,7 +83,7 @@ fn a_node_dies_during_a_growth() -> Scenario {
         "a-node-dies.md",
         "A node dies during a growth",
         "A cluster of three grows to five. While the fourth member is still a learner, the node of a voter dies. The operator \
-         finishes what makes the cluster stronger, begins nothing else, and goes on when the node is back.",
+         does not raise the quorum meanwhile, and goes on when the node is back.",
         w,
     )
 }
