@@ -110,7 +110,6 @@ refused:
 # The differences that an edit may leave, and where the manual says so. `+` is a line of the edited cluster, and `-` one of
 # the new cluster.
 intended:
-  # A successor prefers the zone of the member that it replaces.
   - edits: ["*"]
     lines:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].key=app.kubernetes.io/component"
@@ -118,6 +117,8 @@ intended:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].values[]=MEMBER"
       - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].values[]=db-*"
       - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=topology.kubernetes.io/zone"
+    page: docs/concepts.md
+    says: A successor prefers the zone of the member that it replaces
   - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md

@@ -263,20 +263,20 @@ fn planted() -> Option<Mutant> {
 /// Schedules that catch those faults which few do. They are tried first, to save the time of a search. When the simulation has
 /// changed they may catch nothing any more: then the search finds others, and the output names them.
 const CATCHES: &[(Mutant, u64)] = &[
-    (Mutant::QuorumOffByOne, 10912),
+    (Mutant::QuorumOffByOne, 7660),
     (Mutant::RemoveWithoutQuorum, 6862),
-    (Mutant::NewForEver, 1946),
+    (Mutant::NewForEver, 341),
     (Mutant::AnyVolume, 4702),
     (Mutant::ReadSkipped, 10078),
-    (Mutant::ClockOfTheCall, 17854),
-    (Mutant::RestartAnyTime, 4792),
-    (Mutant::AnyoneAnswers, 882),
+    (Mutant::ClockOfTheCall, 11971),
+    (Mutant::RestartAnyTime, 6613),
+    (Mutant::AnyoneAnswers, 1647),
     (Mutant::FlagBesideOthers, 741),
     (Mutant::SilenceIsDeath, 741),
     (Mutant::ForceBeatsReady, 652),
     (Mutant::VolumesGoAtOnce, 741),
-    (Mutant::FlagForEver, 2327),
-    (Mutant::FrozenJoinList, 3955),
+    (Mutant::FlagForEver, 864),
+    (Mutant::FrozenJoinList, 1196),
 ];
 
 #[test]
