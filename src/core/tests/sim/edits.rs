@@ -400,7 +400,9 @@ impl World {
             },
             !derives,
         );
-        let voters = self.etcd.instances[index].voters().count();
+        // A removal may be on its way, and a majority must be left after it.
+        let stays = |m: M| self.server.member(m).is_some_and(|o| o.view.stays());
+        let voters = self.etcd.instances[index].voters().filter(|l| stays(l.m)).count();
         if outages && voters > 2 && self.chance.percent(60) {
             let m = self.some_voter();
             match self.chance.below(6) {
