@@ -342,7 +342,12 @@ fn the_pod_monitor_reaches_the_members_of_all_namespaces_and_names_their_cluster
     let endpoint = &monitor["podMetricsEndpoints"][0];
     assert_eq!(container_port(&member["spec"], &endpoint["port"]), Some(u64::from(METRICS_PORT)));
     let source = format!("__meta_kubernetes_pod_label_{}", labels::CLUSTER.replace(['.', '/', '-'], "_"));
-    assert_eq!(endpoint["relabelings"], json!([{"sourceLabels": [source], "targetLabel": "etcd_cluster"}]));
+    let waiting =
+        json!({"action": "drop", "regex": "Pending", "sourceLabels": ["__meta_kubernetes_pod_phase"]});
+    assert_eq!(
+        endpoint["relabelings"],
+        json!([{"sourceLabels": [source], "targetLabel": "etcd_cluster"}, waiting])
+    );
 }
 
 #[test]

@@ -175,10 +175,15 @@ async fn the_oldest_kubernetes_takes_the_chart_and_all_that_we_send_and_judges_e
     let policies = shipped("deploy/policies")
         .into_values()
         .filter(|policy| !policy["kind"].to_string().contains("Validating"));
-    for object in crds
-        .chain(policies)
-        .chain(shipped("deploy/examples").into_values())
-        .chain(built::objects().into_values())
+    // So does the preStop sleep. The operator then sends the Pod without it, as the next test shows.
+    let mut built = built::objects();
+    built.get_mut("member").unwrap()["spec"]["containers"][0]
+        .as_object_mut()
+        .unwrap()
+        .remove("lifecycle")
+        .unwrap();
+    for object in
+        crds.chain(policies).chain(shipped("deploy/examples").into_values()).chain(built.into_values())
     {
         let what = format!("{} {}", object["kind"], object["metadata"]["name"]);
         match oldest.apply(&object, true).await {
