@@ -192,7 +192,7 @@ async fn the_operator_works_with_rights_in_its_namespaces_alone_and_a_second_one
         assert_eq!(bench.create("EtcdCluster", namespace, spec.clone(), false).await, "accepted");
     }
     let (_operator, log) = bench.operator(first).await;
-    until("pods=1", async || bench.cluster("a").await + &log()).await;
+    until("pods=3", async || bench.cluster("a").await + &log()).await;
     until("CertManagerNotInstalled", async || bench.cluster("b").await + &log()).await;
     let secrets =
         Api::<Secret>::namespaced(bench.server.client(), "a").list(&Default::default()).await.unwrap();
@@ -211,7 +211,7 @@ async fn the_operator_works_with_rights_in_its_namespaces_alone_and_a_second_one
         json!(events.list(&Default::default()).await.unwrap().items).to_string()
     })
     .await;
-    until("pods=1", async || bench.cluster("late").await + &log()).await;
+    until("pods=3", async || bench.cluster("late").await + &log()).await;
     assert_eq!(bench.cluster("c").await, "null pods=0");
     assert!(!bench.cluster("a").await.contains("DeletionNotProtected"));
 
