@@ -40,8 +40,8 @@ pub(crate) enum Mutant {
     CureWaitsForAll,
     /// The quorum is paused for a restart although the next Pod would be refused.
     NoDryRun,
-    /// A spec that was rolled back is tried again without a look at the kubelet's backoff.
-    RetryAnyTime,
+    /// A spec that was rolled back is tried again at the end of the kubelet's backoff, not at its start.
+    RetryTooLate,
     /// One serving voter less is taken for a quorum.
     QuorumOffByOne,
     /// The guard judges on the list of its last turn.
@@ -394,9 +394,12 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
         }
         Some(Mutant::QuotaBelowData) => status::report(&without_data(s)),
         Some(Mutant::OneReadProves) => status::report(&proved_by_one_read(s)),
-        Some(Mutant::RetryAnyTime) => {
+        Some(Mutant::RetryTooLate) => {
             let mut s = s.clone();
-            s.members.iter_mut().for_each(|m| m.backoff_until = Some(Time(u64::MAX)));
+            for m in &mut s.members {
+                let ends_soon = m.backoff_until.is_some_and(|at| at.since(s.now).as_secs() <= 10);
+                m.backoff_until = ends_soon.then_some(Time(u64::MAX));
+            }
             status::report(&s)
         }
         Some(Mutant::StageSkipped) => super::tls_transitions::skip_a_stage(status::report(s)),
