@@ -118,10 +118,13 @@ impl Supervisor {
             Ok(client)
         };
         let ((), client) = futures::try_join!(runtimes, control_plane)?;
+        // One after the other. The socket for device plugins has a fixed path, and a kubelet exits if another one binds it
+        // in the same moment.
         for n in self.nodes() {
             self.start_kubelet(n)?;
+            node_is(&client, n, is_ready).await?;
         }
-        self.nodes_ready(&client).await?;
+        futures::future::try_join_all(self.nodes().map(|n| node_is(&client, n, is_untainted))).await?;
         self.say("nodes ready");
         default_service_account(&client).await?;
         until_reachable(&in_family("10.98.0.1:443"), "the API server's Service").await?;
@@ -184,22 +187,6 @@ impl Supervisor {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-    }
-
-    async fn nodes_ready(&self, client: &Client) -> Result<()> {
-        let nodes = Api::<Node>::all(client.clone());
-        let ready = |node: Option<&Node>| {
-            let Some(node) = node else { return false };
-            let conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
-            let tainted =
-                node.spec.as_ref().is_some_and(|s| s.taints.as_ref().is_some_and(|t| !t.is_empty()));
-            !tainted && conditions.into_iter().any(|c| c.type_ == "Ready" && c.status == "True")
-        };
-        let waits = self.nodes().map(|n| {
-            let nodes = nodes.clone();
-            async move { await_condition(nodes, &format!("node{n}"), ready).await }
-        });
-        futures::future::try_join_all(waits).await.map(drop).context("waiting for the nodes")
     }
 
     /// Takes orders, one connection after another: two orders for one node must not mix.
@@ -362,4 +349,21 @@ async fn dns_ready() -> Result<()> {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+async fn node_is(client: &Client, n: u32, so: fn(&Node) -> bool) -> Result<()> {
+    let (nodes, name) = (Api::<Node>::all(client.clone()), format!("node{n}"));
+    let found = await_condition(nodes, &name, |node: Option<&Node>| node.is_some_and(so)).await;
+    found.map(drop).context(format_args!("waiting for {name}"))
+}
+
+fn is_ready(node: &Node) -> bool {
+    node.status
+        .iter()
+        .flat_map(|s| s.conditions.iter().flatten())
+        .any(|c| c.type_ == "Ready" && c.status == "True")
+}
+
+fn is_untainted(node: &Node) -> bool {
+    node.spec.iter().flat_map(|spec| &spec.taints).all(Vec::is_empty)
 }
