@@ -364,7 +364,7 @@ impl SupervisorState {
         let observed = self.context.reads.cluster(&self.key);
         let login = self.root.login();
         let defrags = self.context.reads.defrag_queue(&self.key);
-        let nodes = self.context.reads.nodes(&self.key).unwrap_or_default();
+        let nodes = self.context.reads.nodes(&self.key, &observed).unwrap_or_default();
         let window = self.context.reads.maintenance_window(&self.key, now);
         self.controller_refusal.clone_from(&defrags.refused);
         if observed.metadata_drift.is_empty() {

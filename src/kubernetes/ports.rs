@@ -51,7 +51,7 @@ pub trait KubeReads: Send + Sync {
 
     /// The nodes of the cluster's members, from the cache. `None` while Nodes are not synced or may not be read. After a call,
     /// a Node that changes the result wakes the cluster's supervisor.
-    fn nodes(&self, _key: &ClusterKey) -> Option<NodesView> {
+    fn nodes(&self, _key: &ClusterKey, _observed: &ObservedCluster) -> Option<NodesView> {
         None
     }
 

@@ -18,7 +18,7 @@ const WATCH_LAG: Duration = Duration::from_secs(5);
 
 type Domain = fn(&NodeView) -> Option<&String>;
 
-fn node<'a>(s: &'a ClusterSituation, m: &MemberFacts) -> Option<&'a NodeView> {
+pub(crate) fn node<'a>(s: &'a ClusterSituation, m: &MemberFacts) -> Option<&'a NodeView> {
     s.nodes.of_members.get(&m.member.uid)
 }
 

@@ -243,6 +243,11 @@ impl MemberView {
         self.deleting.is_none()
     }
 
+    /// False for a waiting member that is being deleted: nothing will ever release its container.
+    pub fn may_run(&self) -> bool {
+        self.stays() || !self.waiting
+    }
+
     /// How long the member in this Pod is likely to keep running.
     pub(crate) fn stability(&self, pod: &Presence<PodView>, node_is_unschedulable: bool) -> Stability {
         if pod.present().is_none_or(|pod| pod.deleting) {

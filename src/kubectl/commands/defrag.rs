@@ -112,10 +112,9 @@ fn danger(
     // Most disks are fast enough, so only a member that has been killed before is spared.
     let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let is_killed = containers.any(|c| {
-        c.last_state
-            .iter()
-            .flat_map(|last| &last.terminated)
-            .any(|end| end.exit_code == 137 && c.name == names::CONTAINER)
+        c.last_state.iter().flat_map(|last| &last.terminated).any(|end| {
+            end.exit_code == 137 && end.reason.as_deref() != Some("OOMKilled") && c.name == names::CONTAINER
+        })
     }) && disk::defragmentation_outlasts_probe(in_use)
         && pod.spec.iter().flat_map(|spec| &spec.containers).any(probe_reads_database);
     let probe = "the liveness probe of its Pod kills a defragmentation after two minutes. Run kubectl etcd restart first";

@@ -62,12 +62,10 @@ impl Kubernetes {
         self.check_secret_keys(&key.cluster.namespace, next).await?;
         let own = Reservation { member: key.clone(), running, next: next.spec.clone(), at: Instant::now() };
         let others = self.0.reservations.add(own);
-        let result = match self.0.writer.dry_run_pod(next).await {
-            Err(failure) if pre_stop::is_refused(&failure) => {
-                self.0.writer.dry_run_pod(&pre_stop::without(next)).await
-            }
-            result => result,
-        };
+        let mut result = self.0.writer.dry_run_pod(next).await;
+        if let Some(pod) = pre_stop::fallback(next, &result) {
+            result = self.0.writer.dry_run_pod(&pod).await;
+        }
         let verdict = match result {
             Ok(()) if others.is_empty() => Ok(None),
             Ok(()) => match self.exceeded_quota(key, next, leaving, &others, "").await {

@@ -250,12 +250,10 @@ impl Kubernetes {
     }
 
     async fn create_pod(&self, key: &MemberKey, wanted: &Pod) -> ActionResult {
-        let created = match self.0.writer.create(Failpoint::CreatePod, wanted).await {
-            Err(failure) if pre_stop::is_refused(&failure) => {
-                self.0.writer.create(Failpoint::CreatePod, &pre_stop::without(wanted)).await
-            }
-            result => result,
-        };
+        let mut created = self.0.writer.create(Failpoint::CreatePod, wanted).await;
+        if let Some(pod) = pre_stop::fallback(wanted, &created) {
+            created = self.0.writer.create(Failpoint::CreatePod, &pod).await;
+        }
         match created? {
             Created::New(_) => {
                 let message = format!("created Pod {}", key.name);
@@ -290,8 +288,7 @@ impl Kubernetes {
             if other.metadata.deletion_timestamp.is_none() {
                 return Ok(false);
             }
-            // A waiting member that is being deleted can never start.
-            names.extend((!observed::member(other).waiting).then(|| other.name_any()));
+            names.extend(observed::member(other).may_run().then(|| other.name_any()));
         }
         for name in names {
             if reader.get::<Pod>(namespace, &name).await?.is_some() {

@@ -25,10 +25,10 @@ impl Kubernetes {
         let recorded = cluster.status.as_ref().and_then(|status| status.observed.as_ref());
         let mut target =
             recorded.map_or_else(|| Cow::Owned(ObservedClusterSpec::from(&cluster.spec)), Cow::Borrowed);
+        let placed: Vec<_> =
+            observed.members.iter().filter_map(|of| Some((of, self.node_of(key, of)?))).collect();
         // Admission may add tolerations. Without them, the nodes that it chooses would all look unschedulable.
-        let is_tainted =
-            |of: &&ObservedMember| self.node_of(key, of).is_some_and(|node| self.0.stores.is_tainted(&node));
-        for of in observed.members.iter().filter(is_tainted) {
+        for (of, _) in placed.iter().filter(|(_, node)| self.0.stores.is_tainted(node)) {
             let pod = self.0.stores.get::<Pod>(&key.namespace, of.member.name.as_str());
             for added in pod.iter().filter_map(|pod| pod.spec.as_ref()?.tolerations.as_ref()).flatten() {
                 if !target.tolerations.contains(added) {
@@ -36,8 +36,7 @@ impl Kubernetes {
                 }
             }
         }
-        let members =
-            observed.members.iter().filter_map(|of| Some((of.member.uid.clone(), self.node_of(key, of)?)));
+        let members = placed.into_iter().map(|(of, node)| (of.member.uid.clone(), node));
         self.0.stores.nodes(key, &target, members.collect())
     }
 

@@ -89,8 +89,8 @@ impl KubeReads for Kubernetes {
         self.pending_defrags(key)
     }
 
-    fn nodes(&self, key: &ClusterKey) -> Option<NodesView> {
-        self.nodes_of(key, &KubeReads::cluster(self, key))
+    fn nodes(&self, key: &ClusterKey, observed: &ObservedCluster) -> Option<NodesView> {
+        self.nodes_of(key, observed)
     }
 
     fn maintenance_window(&self, key: &ClusterKey, now: Time) -> MaintenanceWindow {

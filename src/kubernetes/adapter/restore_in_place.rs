@@ -10,7 +10,7 @@ use super::{Kubernetes, build_failure};
 use crate::{
     access::writer::Created,
     client::error::ApiFailure,
-    convert::restore_in_place,
+    convert::{observed, restore_in_place},
     ports::{ActionResult, ClusterKey, MemberKey, Outcome},
 };
 
@@ -46,8 +46,7 @@ impl Kubernetes {
         }
         let cached = self.0.stores.members_of(&key.cluster.uid);
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &cached).await?;
-        let may_start = |member: etcd_operator_core::view::MemberView| member.stays() || !member.waiting;
-        for other in members.iter().filter(|other| may_start(crate::convert::observed::member(other))) {
+        for other in members.iter().filter(|other| observed::member(other).may_run()) {
             let name = other.name_any();
             if name != key.name.as_str() && reader.get::<Pod>(namespace, &name).await?.is_some() {
                 tracing::warn!(

@@ -13,13 +13,11 @@ pub(super) fn with(pod: Pod) -> Pod {
     set(pod, Some(Lifecycle { pre_stop: Some(sleep), ..Default::default() }))
 }
 
-/// Whether the API server or a policy refuses the hook. Kubernetes 1.29 does by default, and etcd's image has no `sleep`.
-pub(crate) fn is_refused(failure: &ApiFailure) -> bool {
-    matches!(failure, ApiFailure::Invalid(why) | ApiFailure::Forbidden(why) if why.contains("preStop"))
-}
-
-pub(crate) fn without(pod: &Pod) -> Pod {
-    set(pod.clone(), None)
+/// The Pod without the hook, if the API server or a policy has refused that. Kubernetes 1.29 does by default, and etcd's
+/// image has no `sleep`.
+pub(crate) fn fallback<T>(pod: &Pod, result: &Result<T, ApiFailure>) -> Option<Pod> {
+    matches!(result, Err(ApiFailure::Invalid(why) | ApiFailure::Forbidden(why)) if why.contains("preStop"))
+        .then(|| set(pod.clone(), None))
 }
 
 fn set(mut pod: Pod, lifecycle: Option<Lifecycle>) -> Pod {

@@ -2,6 +2,7 @@
 
 use crate::{
     action::{MemberAction, MemberDecision, wait, wait_soon},
+    evidence::placement,
     guard::Change,
     lost::lost_volume,
     reason::Reason,
@@ -14,7 +15,7 @@ use crate::{
 pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
     let pod = m.pod.present().filter(|pod| !m.member.stays() && pod.ours && pod.ready && pod.voter_label);
     let Some(pod) = pod.filter(|_| s.is_voter(m) && m.probe.serves()) else { return Shutdown::Skip };
-    let has_node = s.nodes.of_members.get(&m.member.uid).is_some_and(|node| !node.unschedulable);
+    let has_node = placement::node(s, m).is_some_and(|node| !node.unschedulable);
     let can_return = has_node && !m.member.memory && lost_volume(m).is_none();
     // An eviction that keeps being refused must not hold up the removal.
     let is_recent = |at| s.now.since(at) < pdb::REPORT_AFTER;

@@ -12,6 +12,7 @@ use super::{
     upgrade,
 };
 use crate::{
+    evidence::placement,
     evidence::{
         canary, lost_copy,
         trial::{Trial, fails_for_all, has_failed, has_got_worse, has_read_only_volume, is_excused},
@@ -93,7 +94,7 @@ fn certificates_missing(s: &ClusterSituation, step: &Step<'_>) -> Option<String>
 /// that risk if another node exists and the cluster can spare the member or takes no writes, or if a user asks for the restart.
 fn node_unschedulable(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let m = step.member;
-    let node = s.nodes.of_members.get(&m.member.uid).filter(|node| node.unschedulable && !m.member.memory)?;
+    let node = placement::node(s, m).filter(|node| node.unschedulable && !m.member.memory)?;
     let moves_anyway = s.cluster.evacuate_after.is_some()
         && s.rollback().is_none()
         && step.reason != Reason::CertificatesChanged;
