@@ -7,6 +7,7 @@
 
 mod defrag;
 mod downgrade;
+mod exclusion;
 mod monitor;
 mod non_blocking;
 mod status;
@@ -50,6 +51,7 @@ use crate::{
     wake::{Waker, WakerSlot},
 };
 use defrag::DefragState;
+use exclusion::ExclusionState;
 use monitor::{Monitor, RELEASE_DELAY};
 use non_blocking::NonBlockingActions;
 use status::LABEL_WAIT;
@@ -118,6 +120,7 @@ pub(crate) struct SupervisorState {
     last_available_reason: Option<Reason>,
     published_warnings: Vec<(Reason, String)>,
     defrag: DefragState,
+    exclusion: ExclusionState,
     users: etcd_operator_core::topics::auth::users::UsersMemory,
     /// Since when the status write has been waiting for a voter label. See [`LABEL_WAIT`].
     label_awaited_since: Option<Time>,
@@ -173,6 +176,7 @@ impl Actor for ClusterSupervisor {
             last_available_reason: None,
             published_warnings: vec![],
             defrag: DefragState::default(),
+            exclusion: ExclusionState::default(),
             users: Default::default(),
             label_awaited_since: None,
             provisional_until: None,
@@ -225,6 +229,7 @@ impl Actor for ClusterSupervisor {
                 state.on_defragmented(name, of, &change, answer);
             }
             SupervisorMsg::SnapshotInterrupted(at, result) => state.on_snapshot_interrupted(at, result),
+            SupervisorMsg::Excluded(result) => state.on_excluded(result),
             SupervisorMsg::AlarmDisarmed(result) => state.on_alarm_disarmed(result),
             SupervisorMsg::Compared(hashes) => state.shared.with(|memory| memory.compared(hashes)),
             SupervisorMsg::Users(result) => state.users.ended(result, state.context.clock.now()),
@@ -305,7 +310,10 @@ impl SupervisorState {
         let fault = requeue.fault().or(non_blocking.fault()).map(ToOwned::to_owned);
         let fault = fault.or_else(|| self.children.fault());
         let refused = requeue.message().or(non_blocking.refused()).or(self.controller_refusal.as_deref());
-        let refused = refused.or(self.metadata_refusal.message()).map(ToOwned::to_owned);
+        let refused = refused
+            .or(self.metadata_refusal.message())
+            .or(self.exclusion.requeue.message())
+            .map(ToOwned::to_owned);
         self.shared.with(|memory| memory.set_faults(fault, refused));
     }
 

@@ -49,6 +49,8 @@ pub(crate) enum SupervisorMsg {
     Respawn,
     /// The guard's answer to a defrag request, with the member and the UID of the EtcdDefrag, if there is one.
     Defragmented(MemberName, Option<Uid>, Change, Answer),
+    /// Result of taking a member out of the client Service, or of putting it back.
+    Excluded(Result<Outcome, ApiFailure>),
     /// Result of disarming the NOSPACE alarm.
     AlarmDisarmed(Result<(), EtcdFailure>),
     /// The result of interrupting a snapshot, and the compacted revision before it.

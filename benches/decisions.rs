@@ -221,6 +221,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,
+            client_service_excludes: None,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

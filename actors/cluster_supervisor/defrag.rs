@@ -60,10 +60,11 @@ impl SupervisorState {
         now: Time,
     ) -> Duration {
         let next = next(defrags, s, &self.defrag.memory);
-        let mut again = RESYNC_INTERVAL;
+        let lead = self.exclusion.wanted.follow(s, &next);
+        let mut again = self.reconcile_exclusion(myself, s);
         if let Some((defrag, progress)) = next.status.filter(|_| !self.defrag.writing) {
             match self.defrag.requeue.delay(now) {
-                Some(delay) => again = delay,
+                Some(delay) => again = again.min(delay),
                 None => {
                     if let Some(effect) =
                         self.context.writes.write_defrag_status(&self.key, &defrag, &progress, now)
@@ -77,8 +78,9 @@ impl SupervisorState {
         self.compare(myself, s, observed, now);
         let again = self.write_entry(myself, s, observed).map_or(again, |next| next.min(again));
         let Some(act) = next.action else { return again };
-        if now < self.defrag.request_not_before {
-            return again.min(self.defrag.request_not_before.since(now));
+        let delay = lead.max(self.defrag.request_not_before.since(now));
+        if !delay.is_zero() {
+            return again.min(delay);
         }
         // The request is sent again if the guard does not answer.
         self.defrag.request_not_before = now + timeouts::GUARD_REQUEST;

@@ -29,6 +29,9 @@ pub const ROLE_VOTER: &str = "voter";
 pub const SHARD: &str = "etcd-operator.cozystack.io/shard";
 /// In the selector of a client Service until authentication is on. No Pod has this label, so the Service has no endpoints.
 pub const AWAITS_AUTH: &str = "etcd-operator.cozystack.io/awaits-auth";
+/// In the selector of a client Service, and on the Pods of the other voters: the member that is being defragmented. It stays on
+/// the Pods afterwards.
+pub const SERVES_FOR: &str = "etcd-operator.cozystack.io/serves-for";
 /// On a helper Pod, in place of [`CLUSTER`]: name of the EtcdCluster. No Service and no PDB selects by it.
 pub const HELPER_OF: &str = "etcd-operator.cozystack.io/helper-of";
 /// On a Secret: name of the EtcdCluster that may give its password to a user. The operator never sets it.

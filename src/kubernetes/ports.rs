@@ -136,6 +136,9 @@ pub trait KubeWrites: Send + Sync {
         now: Time,
     ) -> Option<ActionFuture>;
 
+    /// Makes the client Service select all voters but this one.
+    fn exclude_from_service(&self, key: &ClusterKey, member: Option<MemberName>) -> ActionFuture;
+
     /// Deletes the Pod of this EtcdSnapshot. Its controller creates another.
     fn interrupt_snapshot(&self, key: &ClusterKey, snapshot: &str) -> ActionFuture;
 

@@ -1,6 +1,7 @@
 //! One member is defragmented at a time, nothing else changes meanwhile, and the NOSPACE alarm is disarmed afterwards.
 
 use etcd_operator_core::kinds::defrag::{DefragView, MemberOutcome, Phase, Progress, Rule};
+use etcd_operator_kubernetes::client::error::ApiFailure;
 
 use crate::world::{Fault, Outcome, World, secs};
 
@@ -65,6 +66,72 @@ async fn followers_are_defragmented_first_and_the_leader_last_after_it_has_hande
         *end == Some(MemberOutcome::Defragmented { before: 5_000, after: Some(1_000) })
     };
     assert!(told.members.iter().all(|turn| given(&turn.outcome)), "{told:?}");
+}
+
+fn excluded(world: &World) -> Option<String> {
+    world.at(|s| Some(s.truth.clusters.values().next()?.view.client_service_excludes.clone()?.0))
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_member_leaves_the_client_service_before_its_defragmentation_and_comes_back() {
+    let world = World::with_formed(3).await;
+    world.run_for(secs(120)).await;
+    world.fault(&["Defragment"], 3, Fault::Slow(secs(30)));
+    // The last probes of the idle cluster show nothing to reclaim.
+    fill(&world, 5_000, 1_000);
+    ask(&world, "first");
+    world.at(|s| s.defrags[0].rule = Ok(Rule { min_free_space: 3_000, ..ALL }));
+    let mut last = None;
+    for done in 0..3 {
+        world.until("the next is out", secs(60), |w| ![&None, &last].contains(&&excluded(w))).await;
+        last = excluded(&world);
+        world.run_for(secs(1)).await;
+        assert_eq!(defragmented(&world).len(), done, "kube-proxy gets no time");
+        world.run_for(secs(20)).await;
+        assert_eq!([defragmented(&world).pop(), excluded(&world)], [last.clone(), last.clone()]);
+    }
+    world
+        .until("all are back", secs(30), |w| phase(w, "first") == Phase::Complete && excluded(w).is_none())
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_client_service_selects_all_voters_again_when_another_fails_or_the_operator_has_restarted() {
+    for restarts in [false, true] {
+        let mut world = World::with_formed(3).await;
+        world.fault(&["Defragment"], 1, Fault::Slow(secs(240)));
+        ask(&world, "long");
+        world.until("it is under way", secs(60), |w| defragmented(w).len() == 1).await;
+        let member = excluded(&world).unwrap();
+        if restarts {
+            world.kill_operator().await;
+            world.at(|s| s.defrags.clear());
+            world.start_operator().await;
+        } else {
+            world.hold(world.members("c").iter().find(|other| **other != member).unwrap());
+        }
+        world.until("it is back", secs(20), |w| excluded(w).is_none()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_member_and_a_service_that_cannot_be_changed_do_not_stop_a_defragmentation() {
+    for members in [1, 3] {
+        let world = World::with_formed(members).await;
+        if members > 1 {
+            world.fault(
+                &["ExcludeFromService"],
+                u32::MAX,
+                Fault::Api(ApiFailure::Forbidden("policy".into())),
+            );
+        }
+        ask(&world, "first");
+        let is_done = |w: &World| {
+            assert_eq!(excluded(w), None);
+            phase(w, "first") == Phase::Complete
+        };
+        world.until("it is complete", secs(60), is_done).await;
+    }
 }
 
 // The fake etcd fails the test if a membership call begins beside another call.

@@ -236,6 +236,7 @@ impl World {
                 has_retention: false,
                 clients: Vec::new(),
                 client_service_differs: false,
+                client_service_excludes: None,
                 from_snapshot: false,
                 tls: Default::default(),
                 root: None,

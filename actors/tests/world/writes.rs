@@ -464,6 +464,17 @@ impl KubeWrites for FakeApi {
         Some(self.call("WriteMemberStatus", &key.cluster, key.name.as_str(), change))
     }
 
+    fn exclude_from_service(&self, key: &ClusterKey, member: Option<MemberName>) -> ActionFuture {
+        let (uid, name) = (key.uid.clone(), member.clone().map(|member| member.0).unwrap_or_default());
+        let change = move |state: &mut State, now| {
+            let mut cluster = state.truth.clusters.get(&uid).cloned().ok_or(ApiFailure::NotFound)?;
+            (cluster.view.client_service_excludes, cluster.rv) = (member, state.next());
+            state.put(now, Object::Cluster(uid, Some(cluster)));
+            Ok(Outcome::Done)
+        };
+        self.call("ExcludeFromService", key, &name, Box::new(change))
+    }
+
     fn interrupt_snapshot(&self, key: &ClusterKey, snapshot: &str) -> ActionFuture {
         let change = |state: &mut State, _| {
             state.snapshot = None;

@@ -96,6 +96,8 @@ pub struct ClusterView {
     pub clients: Vec<ClientView>,
     /// Whether the client Service exists, and differs from `spec.clientService`.
     pub client_service_differs: bool,
+    /// The member that the client Service leaves out for its defragmentation.
+    pub client_service_excludes: Option<MemberName>,
     /// Risky settings in the spec. They are reported and stop nothing.
     pub warnings: Vec<SpecWarning>,
     /// Seconds after which Progressing stops claiming progress.

@@ -419,6 +419,10 @@ impl ClusterMemory {
     /// Records the EtcdSnapshot that is being taken, and the EtcdDefrag that goes first.
     pub fn set_queue(&mut self, queue: &DefragQueue) {
         update(&mut self.snapshot, queue.snapshot.clone(), &mut self.last);
+        // The last probes of an idle cluster may be an hour old.
+        if self.defrag.is_none() && !queue.defrags.is_empty() {
+            self.signal();
+        }
         update(&mut self.defrag, queue.defrags.first().cloned().map(Box::new), &mut self.last);
     }
 

@@ -48,9 +48,10 @@ pub(super) fn findings(observed: &Observation, environment: &Environment) -> Vec
 fn is_right(service: &Service, cluster: &str, port: u16) -> bool {
     let selectors = [labels::cluster_selector(cluster), labels::voter_selector(cluster)];
     service.spec.as_ref().is_some_and(|spec| {
-        // The condition Available explains a Service that waits for authentication.
+        // The operator narrows the selector until authentication is on, and during a defragmentation.
         let is_ours = |selector: &BTreeMap<_, _>| {
-            selectors.contains(selector) || selector.contains_key(labels::AWAITS_AUTH)
+            selectors.contains(selector)
+                || [labels::AWAITS_AUTH, labels::SERVES_FOR].iter().any(|label| selector.contains_key(*label))
         };
         spec.selector.as_ref().is_some_and(is_ours)
             && spec.ports.iter().flatten().any(|has| has.port == i32::from(port))

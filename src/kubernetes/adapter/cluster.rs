@@ -185,6 +185,10 @@ impl KubeWrites for Kubernetes {
         Some(write.boxed())
     }
 
+    fn exclude_from_service(&self, key: &ClusterKey, member: Option<MemberName>) -> ActionFuture {
+        self.clone().select_all_but(key.clone(), member).boxed()
+    }
+
     fn interrupt_snapshot(&self, key: &ClusterKey, snapshot: &str) -> ActionFuture {
         self.clone().delete_snapshot_pod(key.clone(), snapshot.to_owned()).boxed()
     }

@@ -1,12 +1,13 @@
-//! Reads a cluster's EtcdDefrags from the cache and interrupts a snapshot that is in the way of the cure for NOSPACE.
+//! Reads a cluster's EtcdDefrags from the cache, and moves clients and snapshots out of the way of a defragmentation.
 
-use etcd_operator_api::{EtcdDefrag, EtcdSnapshot, SnapshotPhase};
-use etcd_operator_core::{kinds::defrag::DefragQueue, reason::Reason};
+use etcd_operator_api::{EtcdDefrag, EtcdSnapshot, SnapshotPhase, labels, names};
+use etcd_operator_core::{ids::MemberName, kinds::defrag::DefragQueue, reason::Reason};
 use etcd_operator_failpoints::Failpoint;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
+use serde_json::json;
 
-use super::Kubernetes;
+use super::{Kubernetes, owned::Writable as _};
 use crate::{
     access::writer::Target,
     convert::{defrag, helper_pod::agent},
@@ -14,6 +15,26 @@ use crate::{
 };
 
 impl Kubernetes {
+    /// A Service's selector cannot negate, so the other Pods get a label first.
+    pub(super) async fn select_all_but(self, key: ClusterKey, member: Option<MemberName>) -> ActionResult {
+        let label = json!({ labels::SERVES_FOR: member.as_ref().map(MemberName::as_str) });
+        if let Some(MemberName(member)) = &member {
+            let pods = self.0.stores.of_cluster::<Pod>(&key.namespace, &key.name);
+            for pod in
+                pods.iter().filter(|pod| pod.labels().contains_key(labels::ROLE) && pod.name_any() != *member)
+            {
+                if pod.labels().get(labels::SERVES_FOR) != Some(member) {
+                    self.patch(Failpoint::PatchPod, &**pod, json!({ "metadata": { "labels": label } }))
+                        .await?;
+                }
+            }
+        }
+        match self.find::<Service>(&key.namespace, &names::client_service(&key.name)) {
+            Some(live) => self.patch(Service::PATCH, &*live, json!({ "spec": { "selector": label } })).await,
+            None => Ok(Outcome::Outdated),
+        }
+    }
+
     pub(super) async fn delete_snapshot_pod(self, key: ClusterKey, name: String) -> ActionResult {
         let Some(snapshot) = self.0.stores.get::<EtcdSnapshot>(&key.namespace, &name) else {
             return Ok(Outcome::Outdated);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, labels, names};
 use etcd_operator_core::{
     action::Basis,
     certificates::{CertificateKind, Issuer, Port},
@@ -257,6 +257,9 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
                 cached.own.get(&Owned::Service(ServiceKind::Client)).and_then(OwnedObject::get::<Service>)
             {
                 view.client_service_differs = client_service::patch(&service, cluster).is_some();
+                let excluded =
+                    service.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.get(labels::SERVES_FOR));
+                view.client_service_excludes = excluded.cloned().map(MemberName);
                 let reason = Reason::ClientServiceFieldIgnored;
                 view.warnings
                     .extend(client_service::dropped(&service).map(|message| SpecWarning { reason, message }));

@@ -64,6 +64,7 @@ pub const KNOWN: &[Flag] = &[
     Flag { name: "experimental-initial-corrupt-check", since: 5, until: 6 },
     Flag { name: "experimental-corrupt-check-time", since: 5, until: 6 },
     Flag { name: "experimental-compact-hash-check-enabled", since: 5, until: 6 },
+    Flag { name: "experimental-stop-grpc-service-on-defrag", since: 5, until: 6 },
     Flag { name: "feature-gates", since: 6, until: 7 },
     Flag { name: "corrupt-check-time", since: 6, until: 7 },
     always("cert-file"),
@@ -115,7 +116,7 @@ impl CommandLine<'_> {
 /// For a version that this build has no flags for.
 pub fn args(member: &EtcdMember) -> Result<Vec<String>, FlagError> {
     let mut line = start(member, ALL_INTERFACES)?;
-    corruption_checks(&mut line)?;
+    features(&mut line)?;
     options(&mut line, member)?;
     tls(&mut line, member)?;
     Ok(line.args)
@@ -199,13 +200,21 @@ const CORRUPT_CHECK_TIME: &str = "4h";
 /// Enables every corruption check that this version has. A member compares its data with its peers before it serves, and
 /// exits if the data differs. The leader compares the compacted revisions each minute, which is cheap, and periodically the
 /// whole database, which covers keys that are never compacted. On a difference the leader raises the CORRUPT alarm.
-fn corruption_checks(line: &mut CommandLine<'_>) -> Result<(), FlagError> {
+///
+/// During a defragmentation the member fails gRPC health checks, so clients that make them go to other members.
+fn features(line: &mut CommandLine<'_>) -> Result<(), FlagError> {
     if line.version.minor == 5 {
+        if line.version.patch >= 14 {
+            line.push("experimental-stop-grpc-service-on-defrag", "true")?;
+        }
         line.push("experimental-initial-corrupt-check", "true")?;
         line.push("experimental-compact-hash-check-enabled", "true")?;
         line.push("experimental-corrupt-check-time", CORRUPT_CHECK_TIME)
     } else {
-        line.push("feature-gates", "InitialCorruptCheck=true,CompactHashCheck=true")?;
+        line.push(
+            "feature-gates",
+            "InitialCorruptCheck=true,CompactHashCheck=true,StopGRPCServiceOnDefrag=true",
+        )?;
         line.push("corrupt-check-time", CORRUPT_CHECK_TIME)
     }
 }

@@ -130,7 +130,12 @@ impl OwnedKind for Service {
         let (none, empty) = (ServiceSpec::default(), ServiceSpec::default());
         let (has, wants) = (live.spec.as_ref().unwrap_or(&none), wanted.spec.as_ref().unwrap_or(&empty));
         let mut spec = Map::new();
-        if has.selector != wants.selector {
+        let mut selector = has.selector.clone();
+        // A defragmentation adds and removes this label.
+        if let Some(selector) = selector.as_mut().filter(|_| !is_headless(wanted)) {
+            selector.remove(labels::SERVES_FOR);
+        }
+        if selector != wants.selector {
             spec.insert("selector".into(), exactly(has.selector.as_ref(), wants.selector.as_ref()));
         }
         if let Some(ports) = ports(has.ports.as_deref(), wants.ports.as_deref()) {

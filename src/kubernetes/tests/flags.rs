@@ -201,7 +201,9 @@ fn each_row_of_the_table_is_known_to_exactly_the_minors_that_it_names() {
                 name if name.ends_with("-check-time") => "4h",
                 name if name.ends_with("-notify-interval") => "5s",
                 name if name.starts_with("experimental-") || name.starts_with("peer-skip-") => "true",
-                "feature-gates" => "InitialCorruptCheck=true,CompactHashCheck=true",
+                "feature-gates" => {
+                    "InitialCorruptCheck=true,CompactHashCheck=true,StopGRPCServiceOnDefrag=true"
+                }
                 "log-level" => "warn",
                 "metrics" => "extensive",
                 "auto-compaction-mode" => "periodic",

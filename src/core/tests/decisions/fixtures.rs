@@ -312,6 +312,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,
+            client_service_excludes: None,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

@@ -266,6 +266,7 @@ impl Server {
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,
+            client_service_excludes: None,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

@@ -199,11 +199,17 @@ fn every_member_checks_itself_for_diverging_data_whatever_its_options_are() {
         ),
         (
             "3.6.0",
-            &["--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true", "--corrupt-check-time=4h"],
+            &[
+                "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true,StopGRPCServiceOnDefrag=true",
+                "--corrupt-check-time=4h",
+            ],
         ),
         (
             "3.7.3",
-            &["--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true", "--corrupt-check-time=4h"],
+            &[
+                "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true,StopGRPCServiceOnDefrag=true",
+                "--corrupt-check-time=4h",
+            ],
         ),
     ] {
         for spec in [json!({ "version": version }), json!({ "version": version, "options": {} })] {
@@ -213,6 +219,14 @@ fn every_member_checks_itself_for_diverging_data_whatever_its_options_are() {
             assert_eq!(checks, wanted, "{version}");
         }
     }
+}
+
+#[test]
+fn etcd_before_3_5_14_gets_no_flag_for_health_checks_during_a_defragmentation() {
+    let has = |version| {
+        args(&build_pod(&build_member(json!({ "version": version }), false))).join(" ").contains("on-defrag")
+    };
+    assert_eq!(["3.5.13", "3.5.14"].map(has), [false, true]);
 }
 
 #[test]

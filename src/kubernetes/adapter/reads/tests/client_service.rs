@@ -62,3 +62,32 @@ async fn a_service_that_the_watch_does_not_show_is_not_closed() {
     assert_eq!(found, (Outcome::Outdated, ObjectState::Drifted));
     assert!(selects_voters(&api));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_service_leaves_out_one_member_at_a_time_and_that_is_no_drift() {
+    let (api, kubernetes, key) = world().await;
+    let path = |name: &str| format!("/api/v1/namespaces/ns/pods/{name}");
+    let all = ["a", "b", "d"];
+    for name in all {
+        let mut pod = object("Pod", name, ["EtcdMember", name], &json!({"containers": []}));
+        pod["metadata"]["labels"] = json!(labels::for_member("c", name));
+        pod["metadata"]["labels"][labels::ROLE] = json!(labels::ROLE_VOTER);
+        api.put(&path(name), pod);
+    }
+    let service = Owned::Service(ServiceKind::Client);
+    after(&kubernetes, &key, ClusterAction::Create(service)).await;
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    for member in [Some("a"), Some("b"), Some("a"), None] {
+        kubernetes.exclude_from_service(&key, member.map(Into::into)).await.unwrap();
+        let selector = api.get(SERVICE).unwrap()["spec"]["selector"].take();
+        for name in all {
+            let has = api.get(&path(name)).unwrap()["metadata"]["labels"].take();
+            let is_selected = selector.as_object().unwrap().iter().all(|(key, value)| has[key] == *value);
+            assert_eq!(is_selected, member != Some(name), "{name} without {member:?}");
+        }
+        let seen = observe(&kubernetes, &key);
+        assert_eq!(seen.objects[&service], ObjectState::Right);
+        assert_eq!(seen.cluster.present().unwrap().client_service_excludes, member.map(Into::into));
+    }
+    assert!(selects_voters(&api));
+}

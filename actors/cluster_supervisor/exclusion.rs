@@ -1,0 +1,56 @@
+//! Writes the [`Exclusion`] of a member to the client Service. Like the status, it does not wait for other actions, so the
+//! member comes back also while the cluster is halted.
+
+use std::time::Duration;
+
+use etcd_operator_core::{
+    cluster::RESYNC_INTERVAL, ids::MemberName, kinds::defrag_exclusion::Exclusion,
+    situation::ClusterSituation,
+};
+use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
+use ractor::ActorRef;
+
+use super::SupervisorState;
+use crate::{
+    messages::SupervisorMsg,
+    requeue::{LastSuccess, REQUEUE_WHILE_FAILING, RequeueTimer},
+};
+
+#[derive(Debug, Default)]
+pub(super) struct ExclusionState {
+    pub(super) wanted: Exclusion,
+    pub(super) requeue: RequeueTimer,
+    last: LastSuccess<Option<MemberName>>,
+    writing: bool,
+}
+
+impl SupervisorState {
+    /// Returns the requeue delay.
+    pub(super) fn reconcile_exclusion(
+        &mut self,
+        myself: &ActorRef<SupervisorMsg>,
+        s: &ClusterSituation,
+    ) -> Duration {
+        let state = &mut self.exclusion;
+        let Some(member) = state.wanted.change(s) else {
+            state.requeue.start_over();
+            return RESYNC_INTERVAL;
+        };
+        let delay = state.requeue.delay(s.now).or(state.last.delay(&member, s.now));
+        if delay.is_none() && !state.writing {
+            state.writing = true;
+            state.last.record(Some(member.clone()), s.now);
+            let effect = self.context.writes.exclude_from_service(&self.key, member);
+            self.spawn(myself, effect, SupervisorMsg::Excluded);
+        }
+        delay.unwrap_or(RESYNC_INTERVAL).min(REQUEUE_WHILE_FAILING)
+    }
+
+    pub(super) fn on_excluded(&mut self, result: Result<Outcome, ApiFailure>) {
+        self.exclusion.writing = false;
+        if let Err(failure) = result {
+            tracing::debug!(%failure, "cannot change the selector of the client Service");
+            self.exclusion.requeue.failed(self.context.clock.now(), &failure);
+        }
+    }
+}
