@@ -10,6 +10,7 @@ mod downgrade;
 mod exclusion;
 mod monitor;
 mod non_blocking;
+mod start;
 mod status;
 mod turns;
 mod users;
@@ -25,7 +26,7 @@ use etcd_operator_core::{
     observed::ObservedCluster,
     reason::Reason,
     situation::ClusterSituation,
-    status::{PROVISIONAL_FOR, Report, stuck_in},
+    status::{Report, stuck_in},
     time::Time,
     topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
     view::Presence,
@@ -54,6 +55,7 @@ use defrag::DefragState;
 use exclusion::ExclusionState;
 use monitor::{Monitor, RELEASE_DELAY};
 use non_blocking::NonBlockingActions;
+use start::Start;
 use status::LABEL_WAIT;
 use turns::Turns;
 
@@ -97,6 +99,7 @@ pub(crate) struct SupervisorState {
     monitor: Monitor,
     /// Whether the next tick frees the idle cluster's memory, and reconciles nothing.
     releases: bool,
+    start: Start,
     turns: Turns,
     shared: Arc<SharedMemory>,
     me: Waker<SupervisorMsg>,
@@ -155,6 +158,7 @@ impl Actor for ClusterSupervisor {
             reader: context.etcd.reader(&key),
             monitor: Monitor::default(),
             releases: false,
+            start: Start::default(),
             turns: Turns::default(),
             key,
             context,
@@ -215,11 +219,8 @@ impl Actor for ClusterSupervisor {
                 return Ok(());
             }
             SupervisorMsg::Tick(_) | SupervisorMsg::Respawn => {}
-            SupervisorMsg::Admitted(permit) => {
-                let now = state.context.clock.now();
-                state.turns.admit(permit, now);
-                state.provisional_until = Some(now + PROVISIONAL_FOR);
-            }
+            SupervisorMsg::Admitted(admission) => state.on_admitted(admission),
+            SupervisorMsg::ProbedOne(result) => state.on_probed_one(&myself, *result),
             SupervisorMsg::Signal => state.on_signal(),
             SupervisorMsg::MonitorEnded(failure) => state.on_monitor_ended(&failure),
             SupervisorMsg::Read(at, result) => state.on_read(&myself, at, result),
@@ -262,7 +263,7 @@ impl Actor for ClusterSupervisor {
     ) -> Result<(), ActorProcessingErr> {
         state.context.replacements.leave(&state.key.uid);
         // ractor passes the state to the parent, which may be stopping too and then keeps it.
-        state.turns = Turns::default();
+        (state.start, state.turns) = Default::default();
         // Exiting now would kill the guard in the middle of a call. Let the guard finish its reconcile first.
         myself.stop_children_and_wait(Some("the supervisor ends".into()), Some(GUARD_STOP)).await;
         Ok(())
@@ -364,10 +365,10 @@ impl SupervisorState {
     }
 
     async fn reconcile(&mut self, myself: &ActorRef<SupervisorMsg>) -> Result<(), ActorProcessingErr> {
-        if !self.turns.has_started() {
+        let now = self.context.clock.now();
+        if !self.reconcile_start(myself, now) {
             return Ok(());
         }
-        let now = self.context.clock.now();
         self.context.reads.subscribe(&self.key);
         let observed = self.context.reads.cluster(&self.key);
         let login = self.root.login();
@@ -391,6 +392,7 @@ impl SupervisorState {
             self.monitor.stop();
             self.set_idle(false);
         }
+        let starts = self.start.observe(situation.as_deref(), &observed);
         let next = match self.with_turns(situation, &observed, now) {
             Some(situation) => {
                 self.context.replacements.observe(&self.key.uid, &situation);
@@ -438,7 +440,7 @@ impl SupervisorState {
                 DELETION_CHECK
             }
         };
-        let next = self.turns.expire_in(now).map_or(next, |time| time.min(next));
+        let next = self.turns.expire_in(now).into_iter().chain(starts).fold(next, Duration::min);
         self.requeue.after(myself, self.context.clock.jittered(next), SupervisorMsg::Tick);
         Ok(())
     }

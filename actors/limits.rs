@@ -72,13 +72,30 @@ pub struct StartRateLimit {
     starting: Arc<Semaphore>,
 }
 
+/// A cluster's turn to start.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    /// The cluster counts as starting until it drops this.
+    pub permit: Option<OwnedSemaphorePermit>,
+    /// Whether it had to wait for other clusters.
+    pub has_queued: bool,
+}
+
 impl StartRateLimit {
     /// How many clusters may wait for their first probes. TLS handshakes can take more CPU time than the rate leaves them.
     const AT_ONCE: usize = 24;
 
-    /// Waits until few enough clusters are starting. The cluster counts until it drops the permit.
-    pub(crate) async fn admit(&self) -> Option<OwnedSemaphorePermit> {
-        self.starting.clone().acquire_owned().await.ok()
+    /// Waits until few enough clusters are starting.
+    pub(crate) async fn admit(&self) -> Admission {
+        let has_queued = self.starting.available_permits() == 0;
+        Admission { permit: self.starting.clone().acquire_owned().await.ok(), has_queued }
+    }
+
+    /// The same, behind the clusters that the rate still delays.
+    pub(crate) async fn admit_again(&self) -> Admission {
+        let last = *self.reserved_until.lock().unwrap_or_else(PoisonError::into_inner);
+        tokio::time::sleep_until(last).await;
+        self.admit().await
     }
 
     /// Allows a burst of `per_second` starts, then `per_second` each second.

@@ -15,7 +15,8 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
-use tokio::sync::OwnedSemaphorePermit;
+
+use crate::limits::Admission;
 
 /// Messages to the root actor.
 #[derive(Debug)]
@@ -40,7 +41,9 @@ pub(crate) enum SupervisorMsg {
     /// Result of a status write.
     StatusWritten(Result<Outcome, ApiFailure>),
     /// Few enough other clusters are starting.
-    Admitted(Option<OwnedSemaphorePermit>),
+    Admitted(Admission),
+    /// The probe of the member that is to be monitored until the first reconcile.
+    ProbedOne(Box<(Uid, Probe, Endpoint)>),
     /// A heartbeat has shown a change in etcd.
     Signal,
     /// The standing connection has ended.

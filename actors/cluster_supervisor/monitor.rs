@@ -69,7 +69,12 @@ impl SupervisorState {
         if s.now < self.monitor.not_before {
             return self.monitor.not_before.since(s.now);
         }
-        let (me, shared, uid) = (myself.clone(), self.shared.clone(), member.member.uid.clone());
+        self.start_monitor(myself, member.member.uid.clone(), target);
+        RESYNC_INTERVAL
+    }
+
+    pub(super) fn start_monitor(&mut self, myself: &ActorRef<SupervisorMsg>, uid: Uid, target: Endpoint) {
+        let (me, shared) = (myself.clone(), self.shared.clone());
         let on_heartbeat = move |heartbeat: Heartbeat| {
             if shared.with(|memory| memory.is_outdated_by(&uid, &heartbeat)) {
                 let _ = me.cast(SupervisorMsg::Signal);
@@ -79,7 +84,6 @@ impl SupervisorState {
         let monitor = async move { reader.monitor(&monitored, &on_heartbeat).await };
         task.run(myself, monitor, SupervisorMsg::MonitorEnded, SupervisorMsg::Panicked);
         self.monitor.running = Some((target, task));
-        RESYNC_INTERVAL
     }
 
     /// Reads the links of an idle cluster. etcd sends no event for a link between followers.
@@ -132,6 +136,7 @@ impl SupervisorState {
     }
 
     pub(super) fn on_signal(&mut self) {
+        self.start_reconciling();
         self.shared.with(ClusterMemory::signal);
         self.monitor.links = None;
         self.list_requested_at = None;

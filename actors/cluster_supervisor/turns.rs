@@ -1,50 +1,32 @@
-//! A cluster's turns in the limits that it shares with other clusters: its first probes, its creation, its rollouts.
+//! A cluster's turns in the limits that it shares with other clusters: its creation and its rollouts.
 
 use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
-    etcd::Probe,
     observed::ObservedCluster,
     situation::ClusterSituation,
     time::Time,
     topics::{creation_limit::creation, rollout_limit::rollout},
     view::Presence,
 };
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::SupervisorState;
 use crate::queues::Turn;
 
-/// How long a cluster counts as starting at most. Silent members must not hold up other clusters.
-const LONGEST_START: Duration = Duration::from_secs(1);
-
 #[derive(Default)]
 pub(super) struct Turns {
-    has_started: bool,
-    /// Held until the members' first probes are in, with the time at which it was granted.
-    start: Option<(OwnedSemaphorePermit, Time)>,
     creation_in_namespace: Turn,
     creation: Turn,
     rollout: Turn,
 }
 
 impl Turns {
-    pub(super) fn admit(&mut self, permit: Option<OwnedSemaphorePermit>, now: Time) {
-        (self.has_started, self.start) = (true, permit.map(|permit| (permit, now)));
-    }
-
-    /// Whether the cluster's turn for its first reconcile has come.
-    pub(super) fn has_started(&self) -> bool {
-        self.has_started
-    }
-
     /// The time until a turn runs out. No watch event marks that moment.
     pub(super) fn expire_in(&self, now: Time) -> Option<Duration> {
         let queued = [&self.creation_in_namespace, &self.creation, &self.rollout]
             .into_iter()
             .filter_map(|turn| turn.expires_in(now));
-        let start = self.start.as_ref().map(|_| LONGEST_START);
-        queued.map(|time| time.max(Duration::from_secs(1))).chain(start).min()
+        queued.map(|time| time.max(Duration::from_secs(1))).min()
     }
 }
 
@@ -57,12 +39,8 @@ impl SupervisorState {
         now: Time,
     ) -> Option<Arc<ClusterSituation>> {
         let Self { turns, context, key, me, .. } = self;
-        let unprobed = |s: &ClusterSituation| s.voters().any(|m| matches!(m.probe, Probe::Unknown { .. }));
-        let is_loading = matches!(observed.cluster, Presence::Unknown);
-        let awaits_probes = is_loading || s.as_deref().is_some_and(unprobed);
-        turns.start.take_if(|(_, since)| !awaits_probes || now.since(*since) >= LONGEST_START);
         // A Secret that is being read must not cost the cluster its place.
-        if is_loading {
+        if matches!(observed.cluster, Presence::Unknown) {
             return s;
         }
         let waker = || {
