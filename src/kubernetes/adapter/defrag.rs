@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::{Kubernetes, owned::Writable as _};
+use super::Kubernetes;
 use crate::{
     access::writer::Target,
     convert::{defrag, helper_pod::agent},
@@ -30,7 +30,9 @@ impl Kubernetes {
             }
         }
         match self.find::<Service>(&key.namespace, &names::client_service(&key.name)) {
-            Some(live) => self.patch(Service::PATCH, &*live, json!({ "spec": { "selector": label } })).await,
+            Some(live) => {
+                self.patch(Failpoint::PatchService, &*live, json!({ "spec": { "selector": label } })).await
+            }
             None => Ok(Outcome::Outdated),
         }
     }

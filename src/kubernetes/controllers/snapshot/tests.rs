@@ -12,6 +12,19 @@ use crate::{
 
 const SNAPSHOT: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns/etcdsnapshots/s";
 
+async fn context(api: &FakeApi) -> ControllerContext {
+    let (stores, calls) = (crate::cache::Stores::start(api.client(), &[]), CallLimiter::new(1, || {}));
+    stores.ready().await;
+    ControllerContext {
+        stores,
+        reader: Reader::new(api.client(), calls.clone()),
+        writer: Writer::new(api.client(), Ownership::without_lease(), calls),
+        events: Events::start(api.client(), "test".into()),
+        image: Some("operator:1".into()),
+        clock: system_clock(),
+    }
+}
+
 /// What is left to do for an EtcdSnapshot and what its status says, if its Pod runs and was to be gone so many seconds ago.
 async fn settled(overdue: i64) -> (Requeue, Value) {
     let api = FakeApi::default();
@@ -33,16 +46,7 @@ async fn settled(overdue: i64) -> (Requeue, Value) {
             "status": {"phase": "Running", "containerStatuses": [{"name": "snapshot-agent", "image": "",
                 "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}}]}}),
     );
-    let (stores, calls) = (crate::cache::Stores::start(api.client(), &[]), CallLimiter::new(1, || {}));
-    stores.ready().await;
-    let reconciler = SnapshotReconciler(ControllerContext {
-        stores,
-        reader: Reader::new(api.client(), calls.clone()),
-        writer: Writer::new(api.client(), Ownership::without_lease(), calls),
-        events: Events::start(api.client(), "test".into()),
-        image: Some("operator:1".into()),
-        clock: system_clock(),
-    });
+    let reconciler = SnapshotReconciler(context(&api).await);
     loop {
         let now = api.get(SNAPSHOT).unwrap();
         let after = reconciler.reconcile(&serde_json::from_value(now.clone()).unwrap()).await.unwrap();
@@ -65,4 +69,17 @@ async fn a_snapshot_on_a_node_that_is_gone_fails_although_no_event_comes() {
         "its Pod is deleted by force"
     );
     assert_eq!(status["conditions"][0]["reason"], "SnapshotFailed");
+}
+
+#[tokio::test]
+async fn velero_s_label_marks_a_prefix_restore_as_coming_from_a_backup() {
+    let context = context(&FakeApi::default()).await;
+    for (labels, from_backup) in [(json!({}), false), (json!({"velero.io/restore-name": "r"}), true)] {
+        let spec =
+            json!({"clusterRef": {"name": "db"}, "source": {"pvc": {"claimName": "c"}}, "prefix": "/a/"});
+        let restore: etcd_operator_api::EtcdPrefixRestore =
+            serde_json::from_value(json!({"metadata": {"labels": labels}, "spec": spec})).unwrap();
+        let view = context.view(&restore, None);
+        assert_eq!((view.writes_keys, view.from_backup), (true, from_backup));
+    }
 }
