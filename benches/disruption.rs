@@ -73,6 +73,8 @@ struct Seen {
     requests: u32,
     failed: BTreeMap<String, u32>,
     slowest_ms: u32,
+    /// Requests of over 250 ms.
+    slow: u32,
     lost_leases: u32,
     lost_watches: u32,
 }
@@ -138,16 +140,17 @@ fn report(table: &mut Table, name: &str, role: Role, change: Change, runs: &[Run
     let elections: Vec<u32> = runs.iter().map(|run| run.elections).collect();
     table.note(format!("\n{name}: leadership changes {elections:?}"));
     let mut lost = 0_u32;
-    for kind in ["service", "members"] {
+    for kind in runs.iter().take(1).flat_map(|run| run.seen.keys()) {
         let seen: Vec<&Seen> = runs.iter().filter_map(|run| run.seen.get(kind)).collect();
         let failed: Vec<u32> = seen.iter().map(|s| s.failed.values().sum::<u32>()).collect();
         let slowest: Vec<u32> = seen.iter().map(|s| s.slowest_ms).collect();
+        let slow: Vec<u32> = seen.iter().map(|s| s.slow).collect();
         let requests: u32 = seen.iter().map(|s| s.requests).sum();
         let leases: u32 = seen.iter().map(|s| s.lost_leases).sum();
         let watches: u32 = seen.iter().map(|s| s.lost_watches).sum();
         lost += leases + watches;
         table.note(format!(
-            "  {kind}: failed {failed:?} of {requests}, slowest {slowest:?} ms, lost {leases} leases and {watches} watches"
+            "  {kind}: failed {failed:?} of {requests}, slowest {slowest:?} ms, over 250 ms {slow:?}, lost {leases} leases and {watches} watches"
         ));
         let mut errors = BTreeMap::<&str, u32>::new();
         for (error, n) in seen.iter().flat_map(|s| &s.failed) {
@@ -216,11 +219,12 @@ impl Db {
         }
         let members = self.members().await?;
         let victim = with_role(&members, role)?;
+        let mut command = self.clients();
         if matches!(change, Change::Defragment | Change::BareDefragment) {
             self.fragment(victim, &members).await?;
+            command.arg("--more");
         }
         let urls: Vec<&str> = members.iter().map(|member| member.url.as_str()).collect();
-        let mut command = self.clients();
         command.arg("--members").arg(urls.join(",")).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut clients = command.spawn().context("starting the clients")?;
         let ended = || Error::new("the clients ended early");

@@ -13,7 +13,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::core::ObjectMeta;
 use kube::{Api, Client, ResourceExt as _};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::Value;
 
 use crate::pki::{self, Pki, Place};
 
@@ -97,10 +97,9 @@ impl Fleet {
         made.context(format_args!("creating EtcdCluster {}", place.0)).map(|c| c.uid().unwrap_or_default())
     }
 
-    /// Asks for another amount of CPU in each of these clusters, which takes a restart of every member.
-    pub(crate) async fn change(&self, places: &[Place], cpu: &str) -> Result<()> {
-        let patch =
-            Patch::Merge(json!({"spec": {"resources": {"requests": {"cpu": cpu, "memory": "128Mi"}}}}));
+    /// Applies a merge patch to each of these clusters.
+    pub(crate) async fn edit(&self, places: &[Place], patch: Value) -> Result<()> {
+        let patch = Patch::Merge(patch);
         for_each(places, |place| async {
             let done = self.api::<EtcdCluster>(place).patch(&place.0, &PatchParams::default(), &patch).await;
             done.map(drop).context(format_args!("editing EtcdCluster {}", place.0))

@@ -4,6 +4,7 @@
 mod etcd;
 mod fleet;
 mod heap;
+mod keys;
 mod kubelets;
 mod member;
 mod nodes;

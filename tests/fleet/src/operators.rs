@@ -101,7 +101,24 @@ impl Operators {
 
     /// The series of all replicas together. None if a scrape fails.
     pub(crate) async fn series(&self) -> Option<usize> {
-        futures::future::join_all((METRICS..).take(self.replicas.len()).map(scrape)).await.into_iter().sum()
+        Some(self.metrics().await?.lines().filter(|line| !line.starts_with('#')).count())
+    }
+
+    /// How many reconciles of clusters events have caused. None for another operator.
+    pub(crate) async fn reconciles(&self) -> Option<f64> {
+        const COUNT: &str = "etcd_operator_queue_duration_seconds_count{actor=\"supervisor\"} ";
+        self.metrics()
+            .await?
+            .lines()
+            .filter_map(|line| line.strip_prefix(COUNT)?.parse().ok())
+            .reduce(|a, b| a + b)
+    }
+
+    async fn metrics(&self) -> Option<String> {
+        futures::future::join_all((METRICS..).take(self.replicas.len()).map(scrape))
+            .await
+            .into_iter()
+            .collect()
     }
 
     /// Stops all replicas at once.
@@ -114,8 +131,8 @@ impl Operators {
     }
 }
 
-/// How many series a replica serves. None if it serves none over plain HTTP.
-async fn scrape(port: u16) -> Option<usize> {
+/// A replica's metrics. None if it serves none over plain HTTP.
+async fn scrape(port: u16) -> Option<String> {
     let get = async {
         let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).await.ok()?, String::new());
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
@@ -123,5 +140,5 @@ async fn scrape(port: u16) -> Option<usize> {
     };
     let answer = tokio::time::timeout(SCRAPE, get).await.ok()??;
     let (head, body) = answer.split_once("\r\n\r\n")?;
-    head.lines().next()?.contains(" 200 ").then(|| body.lines().filter(|line| !line.starts_with('#')).count())
+    head.lines().next()?.contains(" 200 ").then(|| body.to_owned())
 }

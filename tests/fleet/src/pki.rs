@@ -1,12 +1,9 @@
 //! The TLS Secrets of each cluster, as cert-manager writes them: a CA for clients, a CA for peers, and three certificates.
-//!
-//! Every certificate is unique. An RSA 4096 key takes seconds to generate, so the keys come from a small pool. A line of text
-//! before each key makes the Secrets' values differ, so an operator cannot save memory by sharing equal values.
+//! Each has a key of its own.
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use etcd_operator_testbed::{Context as _, Error, Result};
@@ -24,30 +21,24 @@ use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 
-use crate::output::output_of;
+use crate::keys::{Key, Primes};
 
 /// The name of a cluster, and its namespace.
 pub(crate) type Place = (String, String);
 
-/// More than the five keys of one cluster.
-const POOL: usize = 8;
+const KEYS_PER_CLUSTER: usize = 5;
 /// cert-manager's default lifetime.
 const DAYS: i64 = 90;
 
 /// See the module.
 pub(crate) struct Pki {
-    keys: Vec<Key>,
-    serial: AtomicU64,
+    /// The key for a serial number.
+    keys: Box<dyn Fn(usize) -> Result<Key> + Send + Sync>,
+    serial: AtomicUsize,
     servers: Mutex<HashMap<Place, ServerConfig>>,
 }
 
-struct Key {
-    pair: KeyPair,
-    /// In PKCS #1, cert-manager's default.
-    pem: String,
-}
-
-type Ca<'a> = CertifiedIssuer<'static, &'a KeyPair>;
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
 /// `spec.tls` of the cluster with this name.
 pub(crate) fn spec(name: &str) -> Value {
@@ -61,31 +52,21 @@ fn secret_name(cluster: &str, role: &str) -> String {
 }
 
 impl Pki {
-    /// Reads the keys in this directory, and generates those that are missing.
-    pub(crate) fn open(directory: &Path) -> Result<Self> {
-        std::fs::create_dir_all(directory).context(format_args!("creating {}", directory.display()))?;
-        let key = |n: usize| {
-            let path = directory.join(format!("{n}.pem"));
-            if !path.exists() {
-                let new = openssl(&["genpkey", "-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:4096"])?;
-                std::fs::write(&path, new).context(format_args!("writing {}", path.display()))?;
-            }
-            let path = path.to_string_lossy();
-            let pair = KeyPair::from_pem(&openssl(&["pkey", "-in", &path])?).context("reading a key")?;
-            Ok(Key { pair, pem: openssl(&["pkey", "-in", &path, "-traditional"])? })
-        };
-        Ok(Self::of((0..POOL).map(key).collect::<Result<_>>()?))
+    /// For so many clusters, with a cache in this directory.
+    pub(crate) fn open(directory: &Path, clusters: usize) -> Result<Self> {
+        let primes = Primes::open(directory, KEYS_PER_CLUSTER * clusters + 1)?;
+        Ok(Self::of(move |serial| primes.key(serial)))
     }
 
-    fn of(keys: Vec<Key>) -> Self {
-        Self { keys, serial: AtomicU64::new(1), servers: Mutex::default() }
+    fn of(keys: impl Fn(usize) -> Result<Key> + Send + Sync + 'static) -> Self {
+        Self { keys: Box::new(keys), serial: AtomicUsize::new(1), servers: Mutex::default() }
     }
 
     /// With ECDSA keys, which need no cache.
     #[cfg(test)]
     pub(crate) fn quick() -> Self {
         let key = |pair: KeyPair| Key { pem: pair.serialize_pem(), pair };
-        Self::of((0..POOL).map(|_| key(KeyPair::generate().unwrap())).collect())
+        Self::of(move |_| Ok(key(KeyPair::generate().unwrap())))
     }
 
     /// Issues the Secrets of a cluster: server, operator client, peer. Blocks for five signatures.
@@ -99,7 +80,7 @@ impl Pki {
         let (ca, peer_ca) = (self.ca(&format!("{name}-ca"))?, self.ca(&format!("{name}-peer-ca"))?);
         let (server, certificate, key) =
             self.leaf(place, "server", &ca, servers, &[ServerAuth, ClientAuth])?;
-        let config = server_config(&ca, &certificate, key)?;
+        let config = server_config(&ca, &certificate, &key)?;
         self.servers.lock().unwrap_or_else(PoisonError::into_inner).insert(place.clone(), config);
         let (client, ..) = self.leaf(place, "client", &ca, Vec::new(), &[ClientAuth])?;
         let (peer, ..) = self.leaf(place, "peer", &peer_ca, peers, &[ServerAuth, ClientAuth])?;
@@ -116,7 +97,7 @@ impl Pki {
         Ok(Arc::new(config).into())
     }
 
-    fn params(&self, subject: &str, sans: Vec<String>) -> Result<(CertificateParams, &Key)> {
+    fn params(&self, subject: &str, sans: Vec<String>) -> Result<(CertificateParams, Key)> {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let day = |days: i64| {
             let at = (Timestamp::now() + SignedDuration::from_hours(24 * days)).to_zoned(TimeZone::UTC);
@@ -125,38 +106,34 @@ impl Pki {
         let mut params = CertificateParams::new(sans).context("reading SANs")?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, subject);
-        params.serial_number = Some(serial.into());
+        params.serial_number = Some((serial as u64).into());
         (params.not_before, params.not_after) = (day(-1), day(DAYS));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-        Ok((params, &self.keys[serial as usize % POOL]))
+        Ok((params, (self.keys)(serial)?))
     }
 
-    fn ca(&self, subject: &str) -> Result<Ca<'_>> {
+    fn ca(&self, subject: &str) -> Result<Ca> {
         let (mut params, key) = self.params(subject, Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages.push(KeyUsagePurpose::KeyCertSign);
-        CertifiedIssuer::self_signed(params, &key.pair).context("signing a CA certificate")
+        CertifiedIssuer::self_signed(params, key.pair).context("signing a CA certificate")
     }
 
     fn leaf(
         &self,
         (cluster, namespace): &Place,
         role: &str,
-        ca: &Ca<'_>,
+        ca: &Ca,
         sans: Vec<String>,
         usages: &[ExtendedKeyUsagePurpose],
-    ) -> Result<(Secret, Certificate, &Key)> {
+    ) -> Result<(Secret, Certificate, Key)> {
         let name = secret_name(cluster, role);
         let (mut params, key) = self.params(&name, sans)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.extended_key_usages = usages.to_vec();
         params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&key.pair, ca).context("signing a certificate")?;
-        let data = [
-            ("ca.crt", ca.pem()),
-            ("tls.crt", certificate.pem()),
-            ("tls.key", format!("{name}\n{}", key.pem)),
-        ];
+        let data = [("ca.crt", ca.pem()), ("tls.crt", certificate.pem()), ("tls.key", key.pem.clone())];
         let secret = Secret {
             metadata: ObjectMeta {
                 name: Some(name),
@@ -172,7 +149,7 @@ impl Pki {
 }
 
 /// Requires a client certificate from this CA, as `--client-cert-auth` does.
-fn server_config(ca: &Ca<'_>, certificate: &Certificate, key: &Key) -> Result<ServerConfig> {
+fn server_config(ca: &Ca, certificate: &Certificate, key: &Key) -> Result<ServerConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(ca.der().clone()).context("trusting a CA")?;
     let verifier = WebPkiClientVerifier::builder(roots.into()).build().context("trusting a CA")?;
@@ -182,26 +159,4 @@ fn server_config(ca: &Ca<'_>, certificate: &Certificate, key: &Key) -> Result<Se
         builder.with_single_cert(vec![certificate.der().clone()], key).context("loading a key")?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)
-}
-
-fn openssl(args: &[&str]) -> Result<String> {
-    output_of(Command::new("openssl").args(args))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn no_two_clusters_share_a_value_although_they_share_keys() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let pki = Pki::quick();
-        let secrets = (0..2 * POOL).flat_map(|n| pki.issue(&(format!("db-{n}"), "ns".to_owned())).unwrap());
-        let values: BTreeSet<Vec<u8>> =
-            secrets.flat_map(|s| s.data.unwrap().into_values()).map(|v| v.0).collect();
-        // Two CA certificates, three certificates and three keys.
-        assert_eq!(values.len(), 2 * POOL * 8);
-    }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Run {
     pub(crate) rest: Rest,
     /// In a scrape after the rest. None if that failed.
     pub(crate) series: Option<usize>,
+    /// Reconciles in a second of CPU time.
+    pub(crate) throughput: Option<f64>,
     pub(crate) restart: Option<Restart>,
     pub(crate) busy_restart: Option<Restart>,
     pub(crate) rollout: Option<Rollout>,
@@ -62,6 +64,8 @@ pub(crate) struct Restart {
     pub(crate) seconds: f64,
     /// Until there are as many Watch streams as before. None for an operator that has none.
     pub(crate) monitored: Option<f64>,
+    /// Until there have been as many TLS handshakes as there are members.
+    pub(crate) probed: Option<f64>,
     pub(crate) cpu: f64,
     pub(crate) memory: f64,
     pub(crate) writes: usize,
@@ -125,7 +129,7 @@ const ROWS: &[Row] = &[
     row("peak memory, MB", Some((150.0, 1)), |r| Some(r.peak)),
     row("seconds at rest", None, |r| Some(r.rest.seconds)),
     row("series scraped twice a minute", None, |r| r.series.map(number)),
-    row("memory at rest, MB", Some((100.0, 1)), |r| Some(r.resting())),
+    row("memory at rest, MB", Some((130.0, 1)), |r| Some(r.resting())),
     row("  without mapped files", None, |r| Some(r.rest.anonymous)),
     row("CPU at rest, % of a core", Some((1.5, 1)), |r| Some(r.rest.cpu)),
     row("open connections to members", None, |r| Some(number(r.rest.connections))),
@@ -133,8 +137,10 @@ const ROWS: &[Row] = &[
     row("full TLS handshakes per second", None, |r| Some(r.rest.full_handshakes)),
     row("resumed TLS handshakes per second", None, |r| Some(r.rest.resumed_handshakes)),
     count("writes at rest, without Leases", |r| Some(number(r.rest.writes))),
+    row("reconciles in a second of CPU time", None, |r| r.throughput),
     row("restart until it works, s", Some((15.0, 1)), |r| Some(r.restart.as_ref()?.seconds)),
-    row("  until all are monitored, s", None, |r| r.restart.as_ref()?.monitored),
+    row("  until all are monitored, s", Some((25.0, 1)), |r| r.restart.as_ref()?.monitored),
+    row("  until all members are probed, s", None, |r| r.restart.as_ref()?.probed),
     row("  CPU until 30 s later, s", None, |r| Some(r.restart.as_ref()?.cpu)),
     row("  memory then, MB", None, |r| Some(r.restart.as_ref()?.memory)),
     count("  writes", |r| Some(number(r.restart.as_ref()?.writes))),

@@ -54,6 +54,8 @@ enum Scenario {
     Restart,
     /// Restart the operator while another process keeps one core busy
     BusyRestart,
+    /// Annotate every cluster, so that each is reconciled
+    Reconcile,
     /// Change the spec of a tenth of the clusters
     Rollout,
     /// Record the writes for one more cluster, for the step `replay`
@@ -111,6 +113,7 @@ pub(crate) async fn measure(testbed: Testbed, plan: Plan, folder: &Path) -> Resu
         match scenario {
             Scenario::Restart => run.restart = Some(bench.restart(false).await?),
             Scenario::BusyRestart => run.busy_restart = Some(bench.restart(true).await?),
+            Scenario::Reconcile => run.throughput = bench.reconcile().await?,
             Scenario::Rollout => run.rollout = Some(bench.change().await?),
             Scenario::Replay => bench.record().await?.store(&folder.join(script::FILE))?,
         }
@@ -123,7 +126,8 @@ pub(crate) async fn measure(testbed: Testbed, plan: Plan, folder: &Path) -> Resu
 /// The nodes and the namespaces of a fleet.
 async fn stage(testbed: &Testbed, shape: Shape, blind: bool) -> Result<(Kubelets, Fleet)> {
     let keys = etcd_operator_testbed::layout::cache_dir().with_file_name("fleet-keys");
-    let pki = (!shape.plain).then(|| Pki::open(&keys).map(Arc::new)).transpose()?;
+    // The replay records one more cluster.
+    let pki = (!shape.plain).then(|| Pki::open(&keys, shape.clusters + 1).map(Arc::new)).transpose()?;
     let kubelets = Kubelets::start(user("supervisor").await?, pki.clone(), blind).await?;
     Ok((kubelets, Fleet::new(testbed, shape, pki).await?))
 }
@@ -240,12 +244,18 @@ impl Bench {
         };
         let _busy = busy.then(spin).transpose().context("keeping a core busy")?;
         let (since, mark) = (Instant::now(), self.testbed.audit_log().mark()?);
+        let handshakes = self.kubelets.traffic().full + SIZE * self.clusters();
         self.operators = Operators::start(&self.testbed, &self.command)?;
         let seconds = self.fleet.budgets_back(&places, since, limit(self.clusters())).await?.as_secs_f64();
         print(&format!("restart: ready after {seconds:.1} s"));
         let monitored =
             self.until("every cluster monitored", since, || self.kubelets.traffic().watches >= streams);
         let monitored = Some(monitored.await?.as_secs_f64()).filter(|_| streams > 0);
+        let mut probed = None;
+        if streams > 0 && !self.fleet.shape.plain {
+            let all = self.until("every member probed", since, || self.kubelets.traffic().full >= handshakes);
+            probed = Some(all.await?.as_secs_f64());
+        }
         tokio::time::sleep(AFTER_RESTART).await;
         // One write for each budget, and what follows from it for that cluster, is what was asked for.
         let others = self.requests(mark)?.filter(|r| !places.iter().any(|p| r.name.starts_with(&p.0)));
@@ -253,6 +263,7 @@ impl Bench {
         Ok(Restart {
             seconds,
             monitored,
+            probed,
             cpu: self.operators.cpu()?,
             memory: self.operators.most("VmRSS")?,
             writes: others.writes(),
@@ -260,10 +271,25 @@ impl Bench {
         })
     }
 
+    /// Reconciles of idle clusters, with their members, in a second of CPU time. The API server cannot deliver events so fast.
+    async fn reconcile(&self) -> Result<Option<f64>> {
+        let (before, cpu) = (self.operators.reconciles().await, self.operators.cpu()?);
+        self.fleet
+            .edit(
+                &Vec::from_iter(self.fleet.places()),
+                json!({"metadata": {"annotations": {"touched": "true"}}}),
+            )
+            .await?;
+        self.quiet(Duration::from_secs(3)).await?;
+        let cpu = self.operators.cpu()? - cpu;
+        Ok(self.operators.reconciles().await.zip(before).map(|(after, before)| (after - before) / cpu))
+    }
+
     async fn change(&self) -> Result<Rollout> {
         let places = spread(&self.fleet, self.clusters().div_ceil(10));
         let (since, mark) = (Instant::now(), self.testbed.audit_log().mark()?);
-        self.fleet.change(&places, MORE_CPU).await?;
+        let resources = json!({"requests": {"cpu": MORE_CPU, "memory": "128Mi"}});
+        self.fleet.edit(&places, json!({"spec": {"resources": resources}})).await?;
         let changed = || self.kubelets.ready(Some(MORE_CPU)) == places.len() * SIZE;
         self.until("every member restarted with its new spec", since, changed).await?;
         let seconds = self.complete(since).await?.as_secs_f64();

@@ -21,6 +21,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	_ "google.golang.org/grpc/health"
 )
 
 const (
@@ -40,6 +42,7 @@ type report struct {
 	Requests    int            `json:"requests"`
 	Failed      map[string]int `json:"failed"`
 	SlowestMs   int64          `json:"slowestMs"`
+	Slow        int            `json:"slow"`
 	LostLeases  int            `json:"lostLeases"`
 	LostWatches int            `json:"lostWatches"`
 }
@@ -54,6 +57,9 @@ func (r *report) request(verb string, send func(context.Context) error) {
 	defer r.mutex.Unlock()
 	r.Requests++
 	r.SlowestMs = max(r.SlowestMs, took.Milliseconds())
+	if took > 250*time.Millisecond {
+		r.Slow++
+	}
 	if err != nil {
 		r.Failed[verb+": "+address.ReplaceAllString(err.Error(), "ADDRESS")]++
 	}
@@ -122,6 +128,24 @@ func connect(config clientv3.Config, key string, r *report, stop *atomic.Bool) f
 	}
 }
 
+// The result makes ten new connections a second, each for one read, until stop is set.
+func reconnect(config clientv3.Config, r *report, stop *atomic.Bool) func() {
+	return func() {
+		var running sync.WaitGroup
+		for tick := time.Tick(100 * time.Millisecond); !stop.Load(); <-tick {
+			running.Go(func() {
+				r.request("get", func(ctx context.Context) error {
+					etcd := must(clientv3.New(config))
+					defer etcd.Close()
+					_, err := etcd.Get(ctx, "new")
+					return err
+				})
+			})
+		}
+		running.Wait()
+	}
+}
+
 // Leaves a database with so many megabytes in use, and 32 free.
 func fragment(config clientv3.Config, megabytes int64) {
 	etcd, ctx := must(clientv3.New(config)), context.Background()
@@ -146,6 +170,7 @@ func main() {
 	service := flag.String("service", "", "the client URL of the Service")
 	members := flag.String("members", "", "the client URLs of the members, with commas")
 	megabytes := flag.Int64("fragment", 0, "only prepare a defragmentation of so many megabytes")
+	more := flag.Bool("more", false, "add clients with health checks, and new connections through the Service")
 	var files transport.TLSInfo
 	flag.StringVar(&files.TrustedCAFile, "cacert", "", "as for etcdctl")
 	flag.StringVar(&files.CertFile, "cert", "", "as for etcdctl")
@@ -165,7 +190,17 @@ func main() {
 	var stop atomic.Bool
 	var clients []func()
 	reports := map[string]*report{}
-	for kind, config := range map[string]clientv3.Config{"service": viaService, "members": direct} {
+	configs := map[string]clientv3.Config{"service": viaService, "members": direct}
+	if *more {
+		direct.DialOptions = []grpc.DialOption{
+			grpc.WithDisableServiceConfig(),
+			grpc.WithDefaultServiceConfig(`{"loadBalancingPolicy": "round_robin", "healthCheckConfig": {"serviceName": ""}}`),
+		}
+		configs["checking"] = direct
+		reports["new"] = &report{Failed: map[string]int{}}
+		clients = append(clients, reconnect(viaService, reports["new"], &stop))
+	}
+	for kind, config := range configs {
 		reports[kind] = &report{Failed: map[string]int{}}
 		for n := range connections {
 			clients = append(clients, connect(config, fmt.Sprint(kind, "/", n), reports[kind], &stop))
