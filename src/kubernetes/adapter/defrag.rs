@@ -31,7 +31,7 @@ impl Kubernetes {
         }
         match self.find::<Service>(&key.namespace, &names::client_service(&key.name)) {
             Some(live) => {
-                self.patch(Failpoint::PatchService, &*live, json!({ "spec": { "selector": label } })).await
+                self.patch(Failpoint::RepairObject, &*live, json!({ "spec": { "selector": label } })).await
             }
             None => Ok(Outcome::Outdated),
         }
