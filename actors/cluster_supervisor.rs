@@ -296,8 +296,11 @@ impl SupervisorState {
             Err(failure) => {
                 tracing::debug!(?action, %failure, "an action failed");
                 // Metadata repairs and non-blocking actions have their own backoff and delay nothing else.
-                if matches!(action, ClusterAction::RepairMetadata(_)) {
+                if let ClusterAction::RepairMetadata(object) = action {
                     self.metadata_refusal.failed(&failure);
+                    if failure.is_contention() {
+                        self.shared.with(|memory| memory.drift_repairs(None).missed(object));
+                    }
                 } else if !action.is_non_blocking() {
                     self.requeue.failed(now, &failure);
                 }

@@ -233,8 +233,11 @@ impl MemberState {
             Ok(Outcome::Outdated) => self.requeue.outdated(now),
             Err(failure) => {
                 // Metadata repairs have their own backoff and delay nothing else.
-                if matches!(action, Some(MemberAction::RepairMetadata(_))) {
+                if let Some(MemberAction::RepairMetadata(object)) = action {
                     self.metadata_refusal.failed(&failure);
+                    if failure.is_contention() {
+                        shared.with(|memory| memory.drift_repairs(Some(uid)).missed(object));
+                    }
                 } else {
                     self.requeue.failed(now, &failure);
                     self.reported = false;

@@ -378,11 +378,15 @@ impl ClusterMemory {
         metadata_drift: &[MetadataDrift],
         now: Time,
     ) -> Option<MetadataDrift> {
-        let drift_repairs = match member {
+        self.drift_repairs(member).repaired(object, metadata_drift, now).cloned()
+    }
+
+    /// The metadata repairs of this member, or of the cluster itself.
+    pub fn drift_repairs(&mut self, member: Option<&Uid>) -> &mut DriftRepairs {
+        match member {
             Some(member) => &mut self.change(member).drift_repairs,
             None => &mut self.drift_repairs,
-        };
-        drift_repairs.repaired(object, metadata_drift, now).cloned()
+        }
     }
 
     /// Records that the EtcdMembers were read live at `at`.

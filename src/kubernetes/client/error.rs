@@ -65,6 +65,11 @@ pub enum ApiFailure {
 }
 
 impl ApiFailure {
+    /// Whether only other calls were in the way.
+    pub fn is_contention(&self) -> bool {
+        matches!(self, Self::Conflict(_) | Self::TooManyCalls | Self::Throttled { .. })
+    }
+
     /// Classifies kube's error. A write may have landed if the response was a 5xx, unreadable or missing.
     pub fn classify(error: &kube::Error, call: Call) -> Self {
         match error {

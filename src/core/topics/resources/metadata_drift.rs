@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    backoff::Backoff,
     time::Time,
     view::{MetadataDrift, Owned},
 };
@@ -17,9 +16,9 @@ const MAX_DELAY: Duration = Duration::from_secs(3_600);
 /// After this many repairs of one entry, another controller is assumed to keep changing it.
 const CONTESTED_AFTER: u32 = 3;
 
-/// The entries that were repaired, and when each may be repaired again.
+/// The entries that were repaired, how often, and when each may be repaired again.
 #[derive(Debug, Clone, Default)]
-pub struct DriftRepairs(BTreeMap<MetadataDrift, (Backoff, Time)>);
+pub struct DriftRepairs(BTreeMap<MetadataDrift, (u32, Time)>);
 
 impl DriftRepairs {
     /// Whether this entry may be repaired now.
@@ -38,14 +37,21 @@ impl DriftRepairs {
         self.0.retain(|_, (_, not_before)| now.since(*not_before) < MAX_DELAY);
         let mut contested = None;
         for entry in due.iter().filter(|entry| entry.object == object) {
-            let new = || (Backoff::new(FIRST_DELAY, MAX_DELAY), now);
-            let (backoff, not_before) = self.0.entry(entry.clone()).or_insert_with(new);
-            *not_before = now + backoff.failed(now);
-            if backoff.failures() == CONTESTED_AFTER {
+            let (times, not_before) = self.0.entry(entry.clone()).or_default();
+            *not_before = now + FIRST_DELAY.saturating_mul(2_u32.saturating_pow(*times)).min(MAX_DELAY);
+            *times += 1;
+            if *times == CONTESTED_AFTER {
                 contested = contested.or(Some(entry));
             }
         }
         contested
+    }
+
+    /// Takes back the count of the last repair of `object`, which an unrelated write or overload has kept from being applied.
+    pub fn missed(&mut self, object: Owned) {
+        for (_, (times, _)) in self.0.iter_mut().filter(|(entry, _)| entry.object == object) {
+            *times = times.saturating_sub(1);
+        }
     }
 }
 
@@ -89,6 +95,16 @@ mod tests {
             entry(Owned::Pvc, "label team=a"),
         ] {
             assert!(drift_repairs.is_due(&other, Time(1)), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn repairs_that_lose_a_conflict_blame_nobody_and_do_not_lengthen_the_delay() {
+        let (mut drift_repairs, all) = (DriftRepairs::default(), [entry(Owned::Pvc, "another record")]);
+        for now in (0..9).map(|n| Time(n * 10_000)) {
+            assert!(drift_repairs.is_due(&all[0], now));
+            assert_eq!(drift_repairs.repaired(Owned::Pvc, &all, now), None);
+            drift_repairs.missed(Owned::Pvc);
         }
     }
 
