@@ -49,7 +49,8 @@ pub(crate) struct Children {
     shared: Arc<SharedMemory>,
     supervisor: Waker<SupervisorMsg>,
     guard: Slot<ActorRef<GuardMsg>>,
-    members: BTreeMap<Uid, Slot<Waker<MemberMsg>>>,
+    /// Boxed, because a node of the tree has room for eleven.
+    members: BTreeMap<Uid, Box<Slot<Waker<MemberMsg>>>>,
     guards_started: u64,
     fault: Option<(String, Time)>,
 }
@@ -126,7 +127,7 @@ impl Children {
             if self.members.get(uid).is_none_or(|slot| slot.is_due(now)) {
                 // Boxed, like the guard's start, so that an idle supervisor needs no memory for the future.
                 let waker = Box::pin(start_member(myself, self.args(member, &guard))).await?;
-                let slot = self.members.entry(uid.clone()).or_insert_with(Slot::new);
+                let slot = self.members.entry(uid.clone()).or_insert_with(|| Box::new(Slot::new()));
                 slot.child = Some((waker.actor().get_id(), waker));
             }
         }

@@ -87,8 +87,6 @@ struct LastProbe {
 /// Dropping it aborts the calls in flight.
 pub(crate) struct MemberState {
     args: MemberArgs,
-    /// On every log line of this member.
-    span: tracing::Span,
     me: Waker<MemberMsg>,
     tasks: Tasks,
     in_flight: Option<InFlight>,
@@ -128,15 +126,8 @@ impl Actor for MemberActor {
         let me = Waker::new(myself, || MemberMsg::Wake);
         slot.set(me.clone());
         me.wake();
-        let span = tracing::info_span!(
-            "member",
-            namespace = %args.key.cluster.namespace,
-            cluster = %args.key.cluster.name,
-            member = %args.key.name,
-        );
         Ok(Box::new(MemberState {
             args,
-            span,
             me,
             tasks: Tasks::default(),
             in_flight: None,
@@ -163,7 +154,8 @@ impl Actor for MemberActor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         // Nothing awaits below, so the span covers only this reconcile.
-        let span = state.span.clone();
+        let MemberKey { cluster, name, .. } = &state.args.key;
+        let span = tracing::info_span!("member", namespace = %cluster.namespace, cluster = %cluster.name, member = %name);
         let _inside = span.enter();
         match message {
             // The reconcile finds out whether anything has changed.

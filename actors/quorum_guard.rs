@@ -68,8 +68,6 @@ pub(crate) struct GuardArgs {
 
 pub(crate) struct GuardState {
     args: GuardArgs,
-    /// On every log line of this guard.
-    span: tracing::Span,
     memory: GuardMemory,
     requests: BTreeMap<Uid, GuardRequest>,
     tasks: Tasks,
@@ -94,7 +92,6 @@ impl Actor for QuorumGuard {
         args.shared.with(|memory| memory.defragments(None));
         Ok(Box::new(GuardState {
             memory: GuardMemory::new(args.context.clock.now(), args.fresh),
-            span: tracing::info_span!("guard", namespace = %args.key.namespace, cluster = %args.key.name),
             args,
             requests: BTreeMap::new(),
             tasks: Tasks::default(),
@@ -115,17 +112,21 @@ impl Actor for QuorumGuard {
             GuardMsg::RefreshList => state.refresh_list = true,
             GuardMsg::Reconcile => {
                 state.reconcile_pending = false;
-                let span = state.span.clone();
+                let span = state.span();
                 // Boxed, so that an idle guard needs no memory for the future.
                 Box::pin(state.reconcile(&myself).instrument(span)).await;
             }
             GuardMsg::Defragmented(result) => {
                 let (request, target, answer, probe) = *result;
-                state.span.clone().in_scope(|| state.on_defragmented(request, &target, answer, probe));
+                state.span().in_scope(|| state.on_defragmented(request, &target, answer, probe));
             }
             GuardMsg::Panicked(message) => return Err(message.into()),
         }
         let work = state.refresh_list || !state.requests.is_empty();
+        if !work {
+            // An emptied map still holds a node of 2 kB.
+            state.requests.clear();
+        }
         if work && !state.reconcile_pending {
             // Queued behind the other messages, so that one reconcile answers all of them.
             state.reconcile_pending = myself.cast(GuardMsg::Reconcile).is_ok();
@@ -135,6 +136,11 @@ impl Actor for QuorumGuard {
 }
 
 impl GuardState {
+    /// For every log line of this guard. It is not kept, because a span takes about 1 kB.
+    fn span(&self) -> tracing::Span {
+        tracing::info_span!("guard", namespace = %self.args.key.namespace, cluster = %self.args.key.name)
+    }
+
     fn now(&self) -> Time {
         self.args.context.clock.now()
     }

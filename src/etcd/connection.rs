@@ -41,6 +41,8 @@ impl Connection {
             .initial_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
             .max_header_list_size(MAX_HEADER_BYTES)
+            // etcd's responses have few headers, and a table of them takes more memory than it saves traffic.
+            .header_table_size(0)
             .handshake(stream)
             .await?;
         let (ended, end) = watch::channel(None);

@@ -95,10 +95,10 @@ async fn watch_leader(connection: &Connection) -> Result<Status, BoxError> {
         .header("te", "trailers")
         .header("hasleader", "true")
         .body(())?;
-    let (head, mut body) = Box::pin(connection.send(request, None)).await?.into_parts();
-    let status = match Status::from_header_map(&head.headers) {
+    let response = Box::pin(connection.send(request, None)).await?;
+    let status = match Status::from_header_map(response.headers()) {
         Some(status) => Some(status),
-        None => body.trailers().await?.as_ref().and_then(Status::from_header_map),
+        None => response.into_body().trailers().await?.as_ref().and_then(Status::from_header_map),
     };
     Ok(status.unwrap_or_else(|| Status::unknown("the Watch stream ended without a status")))
 }
