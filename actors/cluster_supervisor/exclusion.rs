@@ -20,6 +20,8 @@ use crate::{
 pub(super) struct ExclusionState {
     pub(super) wanted: Exclusion,
     pub(super) requeue: RequeueTimer,
+    /// What the failures in `requeue` are about.
+    change: Option<Option<MemberName>>,
     last: LastSuccess<Option<MemberName>>,
     writing: bool,
 }
@@ -32,10 +34,11 @@ impl SupervisorState {
         s: &ClusterSituation,
     ) -> Duration {
         let state = &mut self.exclusion;
-        let Some(member) = state.wanted.change(s) else {
+        let change = state.wanted.change(s);
+        if std::mem::replace(&mut state.change, change.clone()) != change {
             state.requeue.start_over();
-            return RESYNC_INTERVAL;
-        };
+        }
+        let Some(member) = change else { return RESYNC_INTERVAL };
         let delay = state.requeue.delay(s.now).or(state.last.delay(&member, s.now));
         if delay.is_none() && !state.writing {
             state.writing = true;

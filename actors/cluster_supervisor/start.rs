@@ -1,7 +1,7 @@
 //! When a cluster gets its first reconcile.
 //!
 //! Most of a fleet's start is TLS handshakes. So while clusters queue, one that looks settled only opens its standing
-//! connection, and queues again for the other members. Any sign of trouble ends that wait.
+//! connection, and queues again for the other members. A signal ends that wait, and so does no longer looking settled.
 
 use std::time::Duration;
 

@@ -115,6 +115,21 @@ async fn the_client_service_selects_all_voters_again_when_another_fails_or_the_o
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_pod_is_relabelled_while_the_service_cannot_take_the_last_member_back() {
+    let world = World::with_formed(3).await;
+    ask(&world, "first");
+    world.until("one is out", secs(60), |w| excluded(w).is_some()).await;
+    let before = world.at(|s| s.journal.begun.len());
+    world.fault(&["ExcludeFromService"], u32::MAX, Fault::Api(ApiFailure::TooManyCalls));
+    world.until("it is complete", secs(60), |w| phase(w, "first") == Phase::Complete).await;
+    world.clear_faults();
+    world.until("it is back", secs(70), |w| excluded(w).is_none()).await;
+    assert!(world.at(|s| {
+        s.journal.begun[before..].iter().all(|w| w.verb != "ExcludeFromService" || w.member.is_empty())
+    }));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_single_member_and_a_service_that_cannot_be_changed_do_not_stop_a_defragmentation() {
     for members in [1, 3] {
         let world = World::with_formed(members).await;

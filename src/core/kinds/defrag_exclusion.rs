@@ -37,7 +37,7 @@ impl Exclusion {
             asked.map(|(member, _)| member).or(self.member.as_ref().filter(|_| next.status.is_some()));
         let busy = s.members.iter().find(|m| m.defragmenting).map(|m| &m.member.name);
         let member = busy.or(member.filter(|member| s.to_defragment.contains(member)));
-        let member = member.filter(|member| others_serve(s, member)).cloned();
+        let member = member.filter(|member| !s.has_alarm("NOSPACE") && others_serve(s, member)).cloned();
         let is_new = asked.is_some_and(|(_, of)| self.defrag.replace(of.clone()).as_ref() != Some(of));
         if is_new || (member.is_some() && member != self.member) {
             self.effective_at = s.now + LEAD;
@@ -50,8 +50,13 @@ impl Exclusion {
     pub fn change(&self, s: &ClusterSituation) -> Option<Option<MemberName>> {
         let state = s.objects.get(&Owned::Service(ServiceKind::Client));
         let member = self.member.as_ref().filter(|_| state == Some(&ObjectState::Right));
-        let differs = member != s.cluster.client_service_excludes.as_ref();
-        (differs && state != Some(&ObjectState::Foreign)).then(|| member.cloned())
+        match &s.cluster.client_service_excludes {
+            // Never from one member straight to the next: its Pods would be relabelled while the Service selects by that label.
+            Some(excluded) => {
+                (member != Some(excluded) && state != Some(&ObjectState::Foreign)).then_some(None)
+            }
+            None => member.cloned().map(Some),
+        }
     }
 }
 

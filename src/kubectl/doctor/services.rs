@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_api::{labels, names};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
 
 use super::{Environment, Finding, Severity};
@@ -37,7 +37,7 @@ pub(super) fn findings(observed: &Observation, environment: &Environment) -> Vec
     ] {
         let why = match services.iter().find(|service| service.name_any() == name) {
             None => format!("Service {name} does not exist"),
-            Some(service) if is_right(service, &cluster, port) => continue,
+            Some(service) if is_right(service, &cluster, port, &observed.pods) => continue,
             Some(_) => format!("Service {name} does not route to port {port} of the members"),
         };
         findings.push(Finding::new(severity, what, why, ADVICE));
@@ -45,13 +45,17 @@ pub(super) fn findings(observed: &Observation, environment: &Environment) -> Vec
     findings
 }
 
-fn is_right(service: &Service, cluster: &str, port: u16) -> bool {
+fn is_right(service: &Service, cluster: &str, port: u16, pods: &[Pod]) -> bool {
     let selectors = [labels::cluster_selector(cluster), labels::voter_selector(cluster)];
     service.spec.as_ref().is_some_and(|spec| {
-        // The operator narrows the selector until authentication is on, and during a defragmentation.
-        let is_ours = |selector: &BTreeMap<_, _>| {
-            selectors.contains(selector)
-                || [labels::AWAITS_AUTH, labels::SERVES_FOR].iter().any(|label| selector.contains_key(*label))
+        // The condition Available explains a Service that waits for authentication.
+        let is_ours = |selector: &BTreeMap<String, String>| {
+            let mut selector = selector.clone();
+            // A defragmentation leaves out one member.
+            selector.retain(|key, member| {
+                key != labels::SERVES_FOR || !pods.iter().any(|pod| pod.labels().get(key) == Some(member))
+            });
+            selectors.contains(&selector) || selector.contains_key(labels::AWAITS_AUTH)
         };
         spec.selector.as_ref().is_some_and(is_ours)
             && spec.ports.iter().flatten().any(|has| has.port == i32::from(port))

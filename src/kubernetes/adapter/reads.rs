@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, names};
 use etcd_operator_core::{
     action::Basis,
     certificates::{CertificateKind, Issuer, Port},
@@ -39,7 +39,7 @@ use crate::{
         upgrade, users,
     },
     ports::{ClusterKey, KubeReads},
-    resources::{PodSettings, certificate, client_service, owners},
+    resources::{PodSettings, certificate, client_service, owners, service::excluded},
 };
 
 impl KubeReads for Kubernetes {
@@ -257,9 +257,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
                 cached.own.get(&Owned::Service(ServiceKind::Client)).and_then(OwnedObject::get::<Service>)
             {
                 view.client_service_differs = client_service::patch(&service, cluster).is_some();
-                let excluded =
-                    service.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.get(labels::SERVES_FOR));
-                view.client_service_excludes = excluded.cloned().map(MemberName);
+                view.client_service_excludes = excluded(&service).map(Into::into);
                 let reason = Reason::ClientServiceFieldIgnored;
                 view.warnings
                     .extend(client_service::dropped(&service).map(|message| SpecWarning { reason, message }));

@@ -84,6 +84,11 @@ pub fn client_service(
     Ok(build(&owner, names::client_service(owner.name), spec, Some(&extra)))
 }
 
+/// The member that the client Service leaves out for its defragmentation.
+pub(crate) fn excluded(service: &Service) -> Option<&str> {
+    service.spec.as_ref()?.selector.as_ref()?.get(labels::SERVES_FOR).map(String::as_str)
+}
+
 /// The client Service, changed so that it selects no Pod. It keeps its address and its DNS name.
 #[must_use]
 pub fn closed(mut service: Service) -> Service {

@@ -49,7 +49,9 @@ impl DriftRepairs {
 
     /// Takes back the count of the last repair of `object`, which an unrelated write or overload has kept from being applied.
     pub fn missed(&mut self, object: Owned) {
-        for (_, (times, _)) in self.0.iter_mut().filter(|(entry, _)| entry.object == object) {
+        for (_, (times, _)) in
+            self.0.iter_mut().filter(|(entry, (times, _))| entry.object == object && *times < CONTESTED_AFTER)
+        {
             *times = times.saturating_sub(1);
         }
     }

@@ -77,7 +77,7 @@ async fn the_service_leaves_out_one_member_at_a_time_and_that_is_no_drift() {
     let service = Owned::Service(ServiceKind::Client);
     after(&kubernetes, &key, ClusterAction::Create(service)).await;
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    for member in [Some("a"), Some("b"), Some("a"), None] {
+    for member in [Some("a"), None, Some("b"), None, Some("a"), None] {
         kubernetes.exclude_from_service(&key, member.map(Into::into)).await.unwrap();
         let selector = api.get(SERVICE).unwrap()["spec"]["selector"].take();
         for name in all {

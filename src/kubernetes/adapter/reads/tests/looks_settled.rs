@@ -11,7 +11,9 @@ use crate::fake_api::FakeApi;
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_looks_settled_only_with_a_current_status_ready_pods_and_its_objects() {
-    for fault in ["none", "edited", "not ready", "Pod", "PodDisruptionBudget", "Service"] {
+    for fault in
+        ["none", "edited", "not ready", "terminating", "excluded", "Pod", "PodDisruptionBudget", "Service"]
+    {
         let api = FakeApi::default();
         let mut cluster = object("EtcdCluster", "c", ["", ""], &json!({"version": "3.6.16", "replicas": 1}));
         cluster["metadata"]["generation"] = json!(if fault == "edited" { 2 } else { 1 });
@@ -24,6 +26,8 @@ async fn a_cluster_looks_settled_only_with_a_current_status_ready_pods_and_its_o
         let mut pod = object("Pod", "m", ["EtcdMember", "m"], &json!({"containers": []}));
         pod["status"] = json!({"conditions": ready(fault != "Pod")});
         pod["metadata"]["labels"] = json!(labels::for_cluster("c"));
+        pod["metadata"]["deletionTimestamp"] =
+            json!((fault == "terminating").then_some("2026-01-01T00:00:00Z"));
         api.put("/api/v1/namespaces/ns/pods/m", pod);
         for (kind, name, path) in [
             ("Service", "c", "/api/v1/namespaces/ns/services"),
@@ -34,6 +38,9 @@ async fn a_cluster_looks_settled_only_with_a_current_status_ready_pods_and_its_o
                 let mut owned = object(kind, name, ["EtcdCluster", "c"], &json!({}));
                 owned["apiVersion"] = json!(if kind == "Service" { "v1" } else { "policy/v1" });
                 owned["metadata"]["labels"] = json!(labels::for_cluster("c"));
+                if (fault, name) == ("excluded", "c-client") {
+                    owned["spec"]["selector"] = json!({labels::SERVES_FOR: "m"});
+                }
                 api.put(&format!("{path}/{name}"), owned);
             }
         }
