@@ -88,7 +88,7 @@ async fn after_a_restart_every_cluster_is_monitored_before_the_other_members_are
     let names: Vec<String> = (100..220).map(|n| format!("c{n}")).collect();
     names.iter().for_each(|name| world.create_cluster(name, 2));
     world.start_operator().await;
-    world.run_for(secs(30)).await;
+    world.run_for(secs(10)).await;
     world.stop_operator().await;
     world.at(|s| (s.journal.looks, s.knobs.etcd_read) = (Vec::new(), millis(900)));
     world.start_operator().await;
@@ -97,12 +97,16 @@ async fn after_a_restart_every_cluster_is_monitored_before_the_other_members_are
     world.until("each has had a probe", secs(10), |w| names.iter().all(|name| probes(w, name) > 0)).await;
     // The first 24 did not queue.
     assert_eq!(names.iter().filter(|name| probes(&world, name) == 1).count(), 96);
-    // Only its standing connection shows that the last one needs the operator.
+    // The last one fails, and no Pod event shows it.
     let last = world.at(|s| s.journal.looks.last().unwrap().1.clone());
     world.at(|s| s.faults.unheard_per_mille = 1_000);
     world.members(&last).iter().for_each(|member| world.hold(member));
-    world.until("it does not wait for its turn", millis(2_500), |w| probes(w, &last) > 1).await;
-    world.until("all members are probed", secs(10), |w| names.iter().all(|name| probes(w, name) > 2)).await;
+    world.until("it does not wait for its turn", millis(2_500), |w| w.available(&last) == "QuorumLost").await;
+    world
+        .until("all members are probed", secs(10), |w| {
+            names.iter().all(|name| *name == last || probes(w, name) > 2)
+        })
+        .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,7 +65,7 @@ async fn a_service_that_the_watch_does_not_show_is_not_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn the_service_leaves_out_one_member_at_a_time_and_that_is_no_drift() {
-    let (api, kubernetes, key) = world().await;
+    let (api, ..) = world().await;
     let path = |name: &str| format!("/api/v1/namespaces/ns/pods/{name}");
     let all = ["a", "b", "d"];
     for name in all {
@@ -75,8 +75,9 @@ async fn the_service_leaves_out_one_member_at_a_time_and_that_is_no_drift() {
         api.put(&path(name), pod);
     }
     let service = Owned::Service(ServiceKind::Client);
-    after(&kubernetes, &key, ClusterAction::Create(service)).await;
+    let (kubernetes, key) = over(&api).await;
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    after(&kubernetes, &key, ClusterAction::Create(service)).await;
     for member in [Some("a"), None, Some("b"), None, Some("a"), None] {
         kubernetes.exclude_from_service(&key, member.map(Into::into)).await.unwrap();
         let selector = api.get(SERVICE).unwrap()["spec"]["selector"].take();
