@@ -314,10 +314,8 @@ impl SupervisorState {
         let fault = requeue.fault().or(non_blocking.fault()).map(ToOwned::to_owned);
         let fault = fault.or_else(|| self.children.fault());
         let refused = requeue.message().or(non_blocking.refused()).or(self.controller_refusal.as_deref());
-        let refused = refused
-            .or(self.metadata_refusal.message())
-            .or(self.exclusion.requeue.message())
-            .map(ToOwned::to_owned);
+        let refused =
+            refused.or(self.metadata_refusal.message()).or(self.exclusion.refusal()).map(ToOwned::to_owned);
         self.shared.with(|memory| memory.set_faults(fault, refused));
     }
 

@@ -19,11 +19,18 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct ExclusionState {
     pub(super) wanted: Exclusion,
-    pub(super) requeue: RequeueTimer,
+    requeue: RequeueTimer,
     /// What the failures in `requeue` are about.
     change: Option<Option<MemberName>>,
     last: LastSuccess<Option<MemberName>>,
     writing: bool,
+}
+
+impl ExclusionState {
+    /// Why a member cannot be put back. One that cannot be left out does not degrade the cluster.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        self.requeue.message().filter(|_| self.change == Some(None))
+    }
 }
 
 impl SupervisorState {
@@ -52,7 +59,7 @@ impl SupervisorState {
     pub(super) fn on_excluded(&mut self, result: Result<Outcome, ApiFailure>) {
         self.exclusion.writing = false;
         if let Err(failure) = result {
-            tracing::debug!(%failure, "cannot change the selector of the client Service");
+            tracing::warn!(%failure, "cannot change the selector of the client Service for a defragmentation");
             self.exclusion.requeue.failed(self.context.clock.now(), &failure);
         }
     }

@@ -134,6 +134,7 @@ async fn a_single_member_and_a_service_that_cannot_be_changed_do_not_stop_a_defr
     for members in [1, 3] {
         let world = World::with_formed(members).await;
         if members > 1 {
+            world.fault(&["Defragment"], 1, Fault::Slow(secs(25)));
             world.fault(
                 &["ExcludeFromService"],
                 u32::MAX,
@@ -143,6 +144,7 @@ async fn a_single_member_and_a_service_that_cannot_be_changed_do_not_stop_a_defr
         ask(&world, "first");
         let is_done = |w: &World| {
             assert_eq!(excluded(w), None);
+            assert_ne!(w.degraded("c"), "ObjectRefused");
             phase(w, "first") == Phase::Complete
         };
         world.until("it is complete", secs(60), is_done).await;

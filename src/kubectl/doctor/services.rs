@@ -42,7 +42,19 @@ pub(super) fn findings(observed: &Observation, environment: &Environment) -> Vec
         };
         findings.push(Finding::new(severity, what, why, ADVICE));
     }
+    findings.extend(services.iter().filter_map(exclusion));
     findings
+}
+
+fn exclusion(service: &Service) -> Option<Finding> {
+    let (label, name) = (labels::SERVES_FOR, service.name_any());
+    let member = service.spec.as_ref()?.selector.as_ref()?.get(label)?;
+    Some(Finding::new(
+        Severity::Hint,
+        format!("Service {name} leaves out {member}"),
+        "The operator does that while it defragments the member",
+        format!("If no operator is running, remove {label} from the selector with kubectl edit service"),
+    ))
 }
 
 fn is_right(service: &Service, cluster: &str, port: u16, pods: &[Pod]) -> bool {
@@ -60,4 +72,23 @@ fn is_right(service: &Service, cluster: &str, port: u16, pods: &[Pod]) -> bool {
         spec.selector.as_ref().is_some_and(is_ours)
             && spec.ports.iter().flatten().any(|has| has.port == i32::from(port))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{environment, healthy};
+
+    #[test]
+    fn a_member_that_is_left_out_is_named_and_is_an_outage_only_if_no_pod_is_selected() {
+        let (mut observed, mut environment) = (healthy(), environment());
+        let label = [(labels::SERVES_FOR.to_owned(), "db-x".to_owned())];
+        let service =
+            environment.services.iter_mut().flatten().find(|s| s.name_any() == "db-client").unwrap();
+        service.spec.as_mut().unwrap().selector.as_mut().unwrap().extend(label.clone());
+        assert_eq!(findings(&observed, &environment)[0].severity, Severity::Outage);
+        observed.pods[0].labels_mut().extend(label);
+        let found = findings(&observed, &environment).into_iter().map(|finding| finding.what);
+        assert_eq!(Vec::from_iter(found), ["Service db-client leaves out db-x"]);
+    }
 }
