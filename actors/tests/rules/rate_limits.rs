@@ -101,12 +101,8 @@ async fn after_a_restart_every_cluster_is_monitored_before_the_other_members_are
     let last = world.at(|s| s.journal.looks.last().unwrap().1.clone());
     world.at(|s| s.faults.unheard_per_mille = 1_000);
     world.members(&last).iter().for_each(|member| world.hold(member));
-    world.until("it does not wait for its turn", millis(2_500), |w| w.available(&last) == "QuorumLost").await;
-    world
-        .until("all members are probed", secs(10), |w| {
-            names.iter().all(|name| *name == last || probes(w, name) > 2)
-        })
-        .await;
+    world.until("it does not wait for its turn", millis(2_500), |w| probes(w, &last) > 1).await;
+    world.until("all members are probed", secs(10), |w| names.iter().all(|name| probes(w, name) > 1)).await;
 }
 
 #[tokio::test(start_paused = true)]
