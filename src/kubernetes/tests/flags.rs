@@ -222,7 +222,9 @@ fn each_row_of_the_table_is_known_to_exactly_the_minors_that_it_names() {
                 .output()
                 .unwrap();
             let message = String::from_utf8_lossy(&output.stderr).into_owned();
-            let known = (flag.since..=flag.until).contains(&minor);
+            let is_too_old = flag.name.ends_with("-on-defrag")
+                && ["3.5.11", "3.5.12", "3.5.13"].contains(&version.as_str());
+            let known = (flag.since..=flag.until).contains(&minor) && !is_too_old;
             assert_eq!(output.status.success(), known, "etcd {version} --{}: {message}", flag.name);
         }
     }
