@@ -37,7 +37,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::{
     context::Context,
-    messages::{Answer, GuardMsg, GuardRequest, MemberMsg, SupervisorMsg},
+    messages::{Answer, GuardMsg, GuardRequest, IDLE, MemberMsg, SupervisorMsg},
     requeue::{LastSuccess, REQUEUE_WHILE_FAILING, RequeueTimer},
     shared_memory::SharedMemory,
     tasks::{Tasks, bounded},
@@ -77,7 +77,7 @@ enum InFlight {
 }
 
 /// The last probe that was started.
-struct LastProbe {
+pub(crate) struct LastProbe {
     pod: Uid,
     /// A hash of what calls for a new probe when it changes: see [`probe_triggers`].
     triggers: u64,
@@ -92,7 +92,9 @@ pub(crate) struct MemberState {
     in_flight: Option<InFlight>,
     last_action: LastSuccess<MemberAction>,
     probing: bool,
-    last_probe: Option<LastProbe>,
+    pub last_probe: Option<LastProbe>,
+    /// See [`MemberMsg::Release`].
+    released: bool,
     /// Whether the last decision found nothing to do.
     settled: bool,
     /// See [`MemberSituation::awaited`].
@@ -116,12 +118,12 @@ impl Actor for MemberActor {
     type Msg = MemberMsg;
     // Boxed, because ractor's task has room for it twice.
     type State = Box<MemberState>;
-    type Arguments = (MemberArgs, WakerSlot<MemberMsg>);
+    type Arguments = (MemberArgs, Option<LastProbe>, WakerSlot<MemberMsg>);
 
     async fn pre_start(
         &self,
         myself: ActorRef<MemberMsg>,
-        (args, slot): Self::Arguments,
+        (args, last_probe, slot): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let me = Waker::new(myself, || MemberMsg::Wake);
         slot.set(me.clone());
@@ -133,7 +135,8 @@ impl Actor for MemberActor {
             in_flight: None,
             last_action: LastSuccess::default(),
             probing: false,
-            last_probe: None,
+            last_probe,
+            released: false,
             settled: false,
             awaited: false,
             requeue: RequeueTimer::default(),
@@ -160,7 +163,13 @@ impl Actor for MemberActor {
         match message {
             // The reconcile finds out whether anything has changed.
             MemberMsg::Wake => {
+                state.released = false;
                 state.args.context.metrics.observe_queue_time("member", state.me.acknowledge())
+            }
+            MemberMsg::Release => {
+                state.released = true;
+                state.stop_if_released(&myself);
+                return Ok(());
             }
             MemberMsg::Tick(generation) if !state.requeue.is_current(generation) => return Ok(()),
             MemberMsg::Tick(_) => {}
@@ -171,6 +180,7 @@ impl Actor for MemberActor {
             MemberMsg::Panicked(message) => return Err(message.into()),
         }
         state.reconcile(&myself);
+        state.stop_if_released(&myself);
         Ok(())
     }
 }
@@ -182,6 +192,13 @@ impl MemberState {
 
     fn uid(&self) -> &Uid {
         &self.args.key.uid
+    }
+
+    fn stop_if_released(&self, myself: &ActorRef<MemberMsg>) {
+        // Only an idle member has no timer.
+        if self.released && !self.probing && !self.requeue.is_set() {
+            myself.stop(Some(IDLE.into()));
+        }
     }
 
     fn on_written(&mut self, result: Result<Outcome, ApiFailure>) {
@@ -349,7 +366,6 @@ impl MemberState {
         let again = self.probe_if_due(myself, &observed, every, now);
         if is_idle && again == every {
             // The supervisor wakes this actor at each of its resyncs.
-            self.tasks.reap();
             return self.requeue.cancel();
         }
         self.requeue.after(

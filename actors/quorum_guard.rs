@@ -36,7 +36,7 @@ use tracing::Instrument;
 
 use crate::{
     context::Context,
-    messages::{Answer, GuardMsg, GuardRequest, SupervisorMsg},
+    messages::{Answer, GuardMsg, GuardRequest, IDLE, SupervisorMsg},
     shared_memory::SharedMemory,
     tasks::Tasks,
     wake::Waker,
@@ -61,16 +61,15 @@ pub(crate) struct GuardArgs {
     pub shared: Arc<SharedMemory>,
     /// Woken when the list has changed.
     pub supervisor: Waker<SupervisorMsg>,
-    /// Whether no call of a previous operator process can be in flight. No guard makes a call before the cluster ID is
-    /// recorded.
-    pub fresh: bool,
 }
 
 pub(crate) struct GuardState {
     args: GuardArgs,
-    memory: GuardMemory,
+    pub memory: GuardMemory,
     requests: BTreeMap<Uid, GuardRequest>,
     tasks: Tasks,
+    /// Those whose result is not handled yet.
+    defragmentations: u32,
     refresh_list: bool,
     reconcile_pending: bool,
     /// When the most recently promoted voter was first seen running. etcd counts [`CONNECTED`] from then.
@@ -81,20 +80,21 @@ impl Actor for QuorumGuard {
     type Msg = GuardMsg;
     // Boxed, because ractor's task has room for it twice.
     type State = Box<GuardState>;
-    type Arguments = GuardArgs;
+    type Arguments = (GuardArgs, GuardMemory);
 
     async fn pre_start(
         &self,
         _: ActorRef<GuardMsg>,
-        args: GuardArgs,
+        (args, memory): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         // A previous guard may have crashed during a defragmentation.
         args.shared.with(|memory| memory.defragments(None));
         Ok(Box::new(GuardState {
-            memory: GuardMemory::new(args.context.clock.now(), args.fresh),
+            memory,
             args,
             requests: BTreeMap::new(),
             tasks: Tasks::default(),
+            defragmentations: 0,
             refresh_list: false,
             reconcile_pending: false,
             last_promoted_up_at: None,
@@ -116,17 +116,16 @@ impl Actor for QuorumGuard {
                 // Boxed, so that an idle guard needs no memory for the future.
                 Box::pin(state.reconcile(&myself).instrument(span)).await;
             }
+            GuardMsg::Release if state.reconcile_pending || state.defragmentations > 0 => {}
+            GuardMsg::Release => myself.stop(Some(IDLE.into())),
             GuardMsg::Defragmented(result) => {
                 let (request, target, answer, probe) = *result;
+                state.defragmentations -= 1;
                 state.span().in_scope(|| state.on_defragmented(request, &target, answer, probe));
             }
             GuardMsg::Panicked(message) => return Err(message.into()),
         }
         let work = state.refresh_list || !state.requests.is_empty();
-        if !work {
-            // An emptied map still holds a node of 2 kB.
-            state.requests.clear();
-        }
         if work && !state.reconcile_pending {
             // Queued behind the other messages, so that one reconcile answers all of them.
             state.reconcile_pending = myself.cast(GuardMsg::Reconcile).is_ok();
@@ -274,6 +273,7 @@ impl GuardState {
         };
         let done =
             |(target, answer, probe)| GuardMsg::Defragmented(Box::new((request, target, answer, probe)));
+        self.defragmentations += 1;
         self.tasks.run(myself, task, done, GuardMsg::Panicked);
     }
 
