@@ -108,7 +108,8 @@ impl SupervisorState {
         let (members, mut task) = (targets.clone(), Tasks::default());
         let until_a_change = async move {
             loop {
-                tokio::time::sleep(links::IDLE_INTERVAL).await;
+                // Ends on a full second, so that many clusters share one wake of the process.
+                tokio::time::sleep(links::IDLE_INTERVAL - Duration::from_millis(clock.now().0 % 1_000)).await;
                 for (member, target) in &members {
                     // A member that cannot be read for long turns unready, and the hourly probe reports other causes.
                     let Ok(metrics) = reader.peers(target).await else { continue };

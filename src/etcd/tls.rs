@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_handshakes_of_a_config_share_one_parsed_key() {
+    fn all_handshakes_of_a_config_share_one_identity() {
         let Issued { certificate, key } = issue_ca("ca", 0..1).unwrap();
         let tls = TlsConfig::new(&certificate, Some(&(certificate.clone(), key)));
         let [a, b] = [&tls, &tls.clone()].map(|tls| Handshake::new(tls).unwrap().0);

@@ -18,10 +18,12 @@ use rustls::{
 use crate::{
     certificate::{Certificate, Purpose},
     chain::{chains, usable_chains},
+    packed::PackedFile,
     pem_blocks::blocks,
     private_key::{KeyPair, PrivateKey},
     public_key::{Algorithm, Curve, Hash, PublicKey},
     shared::SharedBytes,
+    verdicts::Check,
     verify::{parse_ca_bundle, parse_presented},
 };
 
@@ -82,9 +84,15 @@ fn config(
         .with_custom_certificate_verifier(Arc::new(Verifier { roots, webpki }));
     let Some((certificate, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let (leaf, rest) = parse_presented(Some(certificate))?;
-    let key = Key(Arc::new(PrivateKey::read(Some(key))?.pair(&leaf.key)?));
+    if !(Check::Paired { certificate: &leaf.der, key }).holds(|| pair(&leaf, key).is_ok()) {
+        pair(&leaf, key)?;
+    }
     let chain = [leaf].into_iter().chain(rest).map(|one| SharedBytes::new(&one.der)).collect();
-    Ok(builder.with_client_cert_resolver(Arc::new(Identity { chain, key })))
+    Ok(builder.with_client_cert_resolver(Arc::new(Identity { chain, key: PackedFile::new(key) })))
+}
+
+fn pair(leaf: &Certificate, key: &[u8]) -> Result<KeyPair, String> {
+    PrivateKey::read(Some(key))?.pair(&leaf.key)
 }
 
 /// Why a client has refused the server's certificate.
@@ -205,16 +213,17 @@ impl fmt::Debug for Verifier {
     }
 }
 
-/// What the client presents. Unlike rustls's `SingleCertAndKey`, it has no copy of its own of the certificates.
+/// What the client presents. Unlike rustls's `SingleCertAndKey`, it has no copy of its own of the certificates or the key.
 struct Identity {
     chain: Box<[SharedBytes]>,
-    key: Key,
+    key: PackedFile,
 }
 
 impl ResolvesClientCert for Identity {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let chain = self.chain.iter().map(|der| CertificateDer::from(der.to_vec())).collect();
-        Some(Arc::new(CertifiedKey::new(chain, Arc::new(self.key.clone()))))
+        let key = pair(&Certificate::parse_presented(self.chain.first()?).ok()?, &self.key.bytes()).ok()?;
+        Some(Arc::new(CertifiedKey::new(chain, Arc::new(Key(Arc::new(key))))))
     }
 
     fn has_certs(&self) -> bool {

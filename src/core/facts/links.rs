@@ -124,7 +124,8 @@ impl Link {
 /// The links from one member to its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Peers {
-    links: BTreeMap<MemberId, Link>,
+    /// Boxed, because a node of the tree has room for eleven.
+    links: BTreeMap<MemberId, Box<Link>>,
     /// See [`PeerMetrics::receiving`].
     pub receiving: BTreeSet<MemberId>,
     first: Time,
@@ -140,7 +141,10 @@ impl Peers {
             let (active, checks) =
                 (metrics.active.contains(id), metrics.checks.get(id).copied().unwrap_or(0));
             let before = before.and_then(|before| before.links.get(id));
-            (*id, before.map_or(Link::new(active, checks, now), |link| link.after(active, checks, now)))
+            (
+                *id,
+                before.map_or(Link::new(active, checks, now), |link| link.after(active, checks, now)).into(),
+            )
         };
         let links = known.chain(&metrics.active).chain(metrics.checks.keys()).map(link).collect();
         let first = before.map_or(now, |before| before.first);
@@ -149,13 +153,13 @@ impl Peers {
 
     /// The link to this peer. etcd has no metrics for a peer that was never active.
     pub fn to(&self, peer: MemberId) -> Link {
-        self.links.get(&peer).copied().unwrap_or(Link::new(false, 0, self.first))
+        self.links.get(&peer).map_or(Link::new(false, 0, self.first), |link| **link)
     }
 
     /// Whether a link has gone down, come up or become suspect between the two readings.
     pub fn differs(&self, later: &Peers) -> bool {
         let news = |link: Link| (link.is_down(), link.state == LinkState::Suspect);
-        later.links.iter().any(|(id, link)| news(self.to(*id)) != news(*link))
+        later.links.iter().any(|(id, link)| news(self.to(*id)) != news(**link))
     }
 }
 

@@ -1,7 +1,7 @@
 //! When drifted labels and annotations that nothing relies on are repaired. Another controller may undo every repair, so
 //! repairs back off: they must neither fill the log nor block other work.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use crate::{
     time::Time,
@@ -16,14 +16,15 @@ const MAX_DELAY: Duration = Duration::from_secs(3_600);
 /// After this many repairs of one entry, another controller is assumed to keep changing it.
 const CONTESTED_AFTER: u32 = 3;
 
-/// The entries that were repaired, how often, and when each may be repaired again.
+/// The entries that were repaired, how often, and when each may be repaired again. Not a map, because every member has
+/// one entry, and a map has room for eleven.
 #[derive(Debug, Clone, Default)]
-pub struct DriftRepairs(BTreeMap<MetadataDrift, (u32, Time)>);
+pub struct DriftRepairs(Vec<(MetadataDrift, u32, Time)>);
 
 impl DriftRepairs {
     /// Whether this entry may be repaired now.
     pub fn is_due(&self, entry: &MetadataDrift, now: Time) -> bool {
-        self.0.get(entry).is_none_or(|(_, not_before)| now >= *not_before)
+        self.0.iter().all(|(known, _, not_before)| known != entry || now >= *not_before)
     }
 
     /// Records the repair of these entries of `object`. Returns an entry that another controller keeps changing, but only
@@ -34,13 +35,14 @@ impl DriftRepairs {
         due: &'a [MetadataDrift],
         now: Time,
     ) -> Option<&'a MetadataDrift> {
-        self.0.retain(|_, (_, not_before)| now.since(*not_before) < MAX_DELAY);
+        self.0.retain(|(_, _, not_before)| now.since(*not_before) < MAX_DELAY);
         let mut contested = None;
         for entry in due.iter().filter(|entry| entry.object == object) {
-            let (times, not_before) = self.0.entry(entry.clone()).or_default();
-            *not_before = now + FIRST_DELAY.saturating_mul(2_u32.saturating_pow(*times)).min(MAX_DELAY);
-            *times += 1;
-            if *times == CONTESTED_AFTER {
+            let times =
+                self.0.extract_if(.., |(known, ..)| known == entry).next().map_or(0, |(_, times, _)| times);
+            let delay = FIRST_DELAY.saturating_mul(2_u32.saturating_pow(times)).min(MAX_DELAY);
+            self.0.push((entry.clone(), times + 1, now + delay));
+            if times + 1 == CONTESTED_AFTER {
                 contested = contested.or(Some(entry));
             }
         }
@@ -49,8 +51,8 @@ impl DriftRepairs {
 
     /// Takes back the count of the last repair of `object`, which an unrelated write or overload has kept from being applied.
     pub fn missed(&mut self, object: Owned) {
-        for (_, (times, _)) in
-            self.0.iter_mut().filter(|(entry, (times, _))| entry.object == object && *times < CONTESTED_AFTER)
+        for (_, times, _) in
+            self.0.iter_mut().filter(|(entry, times, _)| entry.object == object && *times < CONTESTED_AFTER)
         {
             *times = times.saturating_sub(1);
         }
