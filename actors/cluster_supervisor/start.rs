@@ -1,12 +1,11 @@
 //! When a cluster gets its first reconcile.
 //!
-//! Most of a fleet's start is TLS handshakes. So while clusters queue, one that looks settled only opens its standing
-//! connection, and queues again for the other members. A signal ends that wait, and so does no longer looking settled.
+//! Most of a fleet's start is TLS handshakes and GETs of Secrets. So while clusters queue, one that looks settled only opens its
+//! standing connection, and queues again for the rest. A signal ends that wait, and so does no longer looking settled.
 
 use std::time::Duration;
 
 use etcd_operator_core::{
-    endpoint::endpoint,
     etcd::Probe,
     ids::Uid,
     observed::{Endpoint, ObservedCluster},
@@ -84,15 +83,10 @@ impl SupervisorState {
     }
 
     fn probe_one(&mut self, myself: &ActorRef<SupervisorMsg>) {
-        self.context.reads.subscribe(&self.key);
-        let observed = self.context.reads.cluster(&self.key);
-        if matches!(observed.cluster, Presence::Unknown) {
-            return;
-        }
-        let id = observed.cluster.present().and_then(|cluster| cluster.recorded.cluster_id);
-        let one = observed.members.iter().find_map(|m| Some((m.member.uid.clone(), endpoint(m, id)?)));
-        let Some((member, target)) = one.filter(|_| self.context.reads.looks_settled(&self.key)) else {
-            return self.start_reconciling();
+        let (member, target) = match self.context.reads.one_endpoint(&self.key) {
+            Presence::Unknown => return,
+            Presence::Present(one) if self.context.reads.looks_settled(&self.key) => one,
+            _ => return self.start_reconciling(),
         };
         let reader = self.reader.clone();
         let probe = async move { Box::new((member, reader.probe(&target).await, target)) };

@@ -9,13 +9,13 @@ use etcd_operator_core::{
     kinds::defrag::{DefragQueue, Progress},
     login::{Password, StoredPasswords},
     nodes::NodesView,
-    observed::ObservedCluster,
+    observed::{Endpoint, ObservedCluster},
     reason::Reason,
     situation::MemberFacts,
     spec::Target,
     status::Report,
     time::Time,
-    view::ClusterView,
+    view::{ClusterView, Presence},
     window::MaintenanceWindow,
 };
 use futures::future::BoxFuture;
@@ -32,6 +32,10 @@ pub trait KubeReads: Send + Sync {
     /// Whether the cluster was Ready, and its spec, Pods and objects show no change since. It decides only the order in which
     /// clusters start.
     fn looks_settled(&self, key: &ClusterKey) -> bool;
+
+    /// The UID and the endpoint of one member. It subscribes only to the Secrets that a connection to it needs, and is unknown
+    /// until they are read.
+    fn one_endpoint(&self, key: &ClusterKey) -> Presence<(Uid, Endpoint)>;
 
     /// Starts the background GETs and watches for what the cluster needs beyond the cache, such as its Secrets, and stops
     /// those that it no longer needs. Never blocks, and is cheap if nothing has changed.

@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_core::{
     action::Basis,
+    endpoint::endpoint,
     former::{FormerMember, Ownership},
-    ids::MemberName,
+    ids::{MemberName, Uid},
     kinds::defrag::{DefragQueue, Phase},
-    observed::{ObservedCluster, ObservedMember},
+    observed::{Endpoint, ObservedCluster, ObservedMember},
     view::{MetadataDrift, ObjectState, Owned, PdbState, Presence, PvcView},
 };
 use etcd_operator_kubernetes::{
@@ -155,6 +156,13 @@ impl KubeReads for FakeApi {
 
     fn looks_settled(&self, key: &ClusterKey) -> bool {
         self.0.lock().stores.objects.budgets.contains_key(&key.uid)
+    }
+
+    fn one_endpoint(&self, key: &ClusterKey) -> Presence<(Uid, Endpoint)> {
+        let observed = self.cluster(key);
+        let id = observed.cluster.present().and_then(|cluster| cluster.recorded.cluster_id);
+        let one = observed.members.first().and_then(|m| Some((m.member.uid.clone(), endpoint(m, id)?)));
+        one.map_or(Presence::Absent, Presence::Present)
     }
 
     // This world caches every object.

@@ -84,6 +84,8 @@ struct Subscriber {
     names: Box<[Box<str>]>,
     /// When the cluster first subscribed. None once [`Secrets::is_loading`] has been false.
     loading_since: Option<Instant>,
+    /// See [`Secrets::preload`].
+    is_partial: bool,
 }
 
 #[derive(Default)]
@@ -174,8 +176,23 @@ impl Secrets {
     /// Sets the Secrets that this cluster references. New ones are fetched, and the cluster is woken when they arrive and
     /// whenever they change. A Secret that no cluster references any more is dropped.
     pub fn subscribe(&self, cluster: &ClusterKey, names: BTreeSet<String>) {
+        self.set_names(cluster, names, false);
+    }
+
+    /// Subscribes to some of its Secrets, unless the cluster has subscribed to all. When it does, it is loading once more.
+    pub(crate) fn preload(&self, cluster: &ClusterKey, names: BTreeSet<String>) {
+        self.set_names(cluster, names, true);
+    }
+
+    fn set_names(&self, cluster: &ClusterKey, names: BTreeSet<String>, is_partial: bool) {
         let mut state = self.shared.lock();
         let Some(subscribers) = state.subscribers.get_mut(&self.term) else { return };
+        if let Some(has) = subscribers.get_mut(&cluster.uid).filter(|has| has.is_partial != is_partial) {
+            if is_partial {
+                return;
+            }
+            (has.is_partial, has.loading_since) = (false, Some(Instant::now()));
+        }
         let is_same =
             |has: &Subscriber| has.names.iter().map(|name| &**name).eq(names.iter().map(|name| &**name));
         if subscribers.get(&cluster.uid).is_some_and(is_same) {
@@ -185,6 +202,7 @@ impl Secrets {
             cluster: Arc::new(cluster.clone()),
             names: Box::default(),
             loading_since: Some(Instant::now()),
+            is_partial,
         });
         let cluster = subscriber.cluster.clone();
         let before =

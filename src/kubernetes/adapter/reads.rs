@@ -6,10 +6,11 @@ use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, names};
 use etcd_operator_core::{
     action::Basis,
     certificates::{CertificateKind, Issuer, Port},
-    ids::MemberName,
+    endpoint::endpoint,
+    ids::{MemberName, Uid},
     kinds::defrag::DefragQueue,
     nodes::NodesView,
-    observed::{ObservedCluster, ObservedMember},
+    observed::{Endpoint, ObservedCluster, ObservedMember},
     reason::Reason,
     spec::SpecWarning,
     time::Time,
@@ -50,6 +51,17 @@ impl KubeReads for Kubernetes {
 
     fn looks_settled(&self, key: &ClusterKey) -> bool {
         self.is_ready_and_whole(key)
+    }
+
+    fn one_endpoint(&self, key: &ClusterKey) -> Presence<(Uid, Endpoint)> {
+        let member = self.0.stores.members_of(&key.uid).into_iter().next();
+        let Some((cluster, member)) = self.stored_cluster(key).zip(member) else { return Presence::Absent };
+        self.0.secrets.preload(key, secret_names::to_connect(&cluster, &member));
+        if self.0.secrets.is_loading(key) {
+            return Presence::Unknown;
+        }
+        let m = view_of_member(&self.cached_member(key, member), None, |_: &str| SecretState::Unknown);
+        present(endpoint(&m, observed::cluster(&cluster).recorded.cluster_id).map(|to| (m.member.uid, to)))
     }
 
     fn subscribe(&self, key: &ClusterKey) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_api::{EtcdCluster, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, names};
 use kube::ResourceExt as _;
 
 use crate::{
@@ -20,6 +20,13 @@ pub(crate) fn referenced(cluster: &EtcdCluster) -> BTreeSet<String> {
         .chain(passwords)
         .chain(of_clients)
         .collect()
+}
+
+/// The Secrets with which the operator connects and logs in to this member of a settled cluster.
+pub(crate) fn to_connect(cluster: &EtcdCluster, member: &EtcdMember) -> BTreeSet<String> {
+    let mounted =
+        member.spec.tls.as_ref().and_then(|tls| Some(tls.client_server_secret_ref.as_ref()?.name.clone()));
+    root_password::secret_names(cluster).chain(mounted).chain(tls::operator_secret(cluster)).collect()
 }
 
 /// The Secrets that the operator writes for this cluster.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer};
 use super::Shared;
 use crate::{
     cache::{Key, WATCH_BACKOFF, key_of, retry_delay},
-    client::{WATCH_SECONDS, decode::PAGE},
+    client::{WATCH_SECONDS, decode::LARGEST_PAGE},
 };
 
 // Released: users filter by it.
@@ -79,8 +79,10 @@ impl Resource for SecretVersion {
 /// Watches the Secrets in the namespace `scope`. None is all namespaces.
 pub(super) async fn run(shared: Weak<Shared>, api: Api<SecretVersion>, scope: Option<String>) {
     let Some(mut freed) = shared.upgrade().map(|shared| shared.stores.memory_limit().freed()) else { return };
-    let start =
-        || watcher(api.clone(), watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE)).boxed();
+    let start = || {
+        watcher(api.clone(), watcher::Config::default().timeout(WATCH_SECONDS).page_size(LARGEST_PAGE))
+            .boxed()
+    };
     let mut events = start();
     // The cached Secrets that the current list has not shown yet. They are noted when the first page has arrived: a Secret
     // that is subscribed to later is read after the list's snapshot, so the watch shows what happens to it.

@@ -53,3 +53,36 @@ async fn a_read_alone_makes_no_request_and_a_subscription_fetches_what_the_cache
     }
     assert!(matches!(read(), (Source::Usable(_), Presence::Absent)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_endpoint_takes_two_secrets_and_the_first_reconcile_waits_for_the_others() {
+    let api = FakeApi::default();
+    let client = json!({"serverSecretRef": {"name": "server"}, "operatorClientSecretRef": {"name": "own"}});
+    let spec = json!({"version": "3.6.16", "tls": {"client": client, "peer": {"secretRef": {"name": "s"}}}});
+    api.put(&format!("{GROUP}/etcdclusters/c"), object("EtcdCluster", "c", ["", ""], &spec));
+    let spec = json!({"clusterName": "c", "version": "3.6.16", "storage": {}, "initialCluster": "m=x", "clusterToken": "t",
+        "tls": {"clientServerSecretRef": {"name": "copy"}, "peerSecretRef": {"name": "s"}}});
+    api.put(&format!("{GROUP}/etcdmembers/m"), object("EtcdMember", "m", ["EtcdCluster", "c"], &spec));
+    api.put(SECRET, secret("c", "ns"));
+    let (kubernetes, key) = over(&api).await;
+    let secrets = async || -> std::collections::BTreeSet<String> {
+        requests(&api)
+            .await
+            .iter()
+            .filter_map(|path| Some(path.split_once("/secrets/")?.1.to_owned()))
+            .collect()
+    };
+
+    assert_eq!(kubernetes.one_endpoint(&key), Presence::Unknown);
+    assert_eq!(Vec::from_iter(secrets().await), ["copy", "own"]);
+    assert_eq!(kubernetes.one_endpoint(&key), Presence::Absent, "the member has no Pod");
+
+    kubernetes.subscribe(&key);
+    assert!(matches!(kubernetes.cluster(&key).cluster, Presence::Unknown));
+    let rest = secrets().await;
+    assert!(rest.contains("s") && !rest.contains("own"), "{rest:?}");
+
+    // As after a crash of the supervisor.
+    kubernetes.one_endpoint(&key);
+    assert!(kubernetes.0.secrets.get("ns", "s").present().is_some());
+}
