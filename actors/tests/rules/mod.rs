@@ -6,6 +6,7 @@ mod chaos;
 mod crash_loop;
 mod creations;
 mod defrag;
+mod idle_actors;
 mod intent_before_effect;
 mod isolation;
 mod level_triggered;
