@@ -286,6 +286,15 @@ impl SupervisorState {
     fn on_written(&mut self, result: Result<Outcome, ApiFailure>) {
         let Some(InFlight::Writing(action)) = self.in_flight.take() else { return };
         let now = self.context.clock.now();
+        // Once the cache shows a prepared member, the same action is about the next one.
+        let is_next = action == ClusterAction::PrepareMember
+            && self
+                .context
+                .reads
+                .cluster(&self.key)
+                .members
+                .iter()
+                .any(|m| Some(&m.member.name) == self.pending_name.as_ref());
         // A create that failed may still be applied. A retry under another name could create a second member.
         if matches!(action, ClusterAction::CreateMember { .. } | ClusterAction::PrepareMember)
             && result.is_ok()
@@ -300,7 +309,7 @@ impl SupervisorState {
                 if matches!(action, ClusterAction::RepairMetadata(_)) {
                     self.metadata_refusal.clear();
                 }
-                self.last_action.record(Some(action), now);
+                self.last_action.record((!is_next).then_some(action), now);
                 self.requeue.succeeded();
             }
             Ok(Outcome::Outdated) if action.is_non_blocking() => {}

@@ -34,6 +34,7 @@ use etcd_operator_kubernetes::{
     ports::{ActionFuture, MemberKey, Outcome},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     context::Context,
@@ -49,6 +50,10 @@ use crate::{
 const AWAITED_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// More frequent probes would show nothing new.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The first probe of a joining member waits this long for etcd to listen. The kubelet reports a start up to a second late.
+const START_WAIT: Duration = Duration::from_secs(2);
+const START_POLL: Duration = Duration::from_millis(40);
 
 /// While the guard says to wait, the delay doubles after this many requests, up to [`MAX_REQUEST_DELAY`].
 const REQUESTS_PER_DOUBLING: u32 = 20;
@@ -538,11 +543,17 @@ impl MemberState {
                 return every;
             }
         }
+        let is_joining = self.last_probe.is_none() && !mine.member.had_data() && !pod.has_run();
+        let wait_until = Instant::now() + if is_joining { START_WAIT } else { Duration::ZERO };
         self.last_probe = Some(LastProbe { pod: pod.uid.clone(), triggers, at: now });
         self.probing = true;
         let (reader, pod_uid) = (self.args.reader.clone(), pod.uid.clone());
         let probe = async move {
-            let probe = reader.probe(&endpoint).await;
+            let mut probe = reader.probe(&endpoint).await;
+            while probe.is_silent() && Instant::now() < wait_until {
+                sleep(START_POLL).await;
+                probe = reader.probe(&endpoint).await;
+            }
             if probe.status().is_none() {
                 return (probe, None);
             }

@@ -181,3 +181,9 @@ async fn when_every_member_is_dead_and_deleted_each_keeps_its_volume() {
     world.until_settled("c", 3, secs(600)).await;
     assert_eq!(world.at(|s| s.etcd.instances.len()), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn all_members_are_prepared_at_once() {
+    let world = World::with_cluster(5).await;
+    world.until("each has an EtcdMember", secs(1), |w| w.members("c").len() == 5).await;
+}
