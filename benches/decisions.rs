@@ -222,6 +222,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             clients: Vec::new(),
             client_service_differs: false,
             client_service_excludes: None,
+            client_service_is_local: false,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

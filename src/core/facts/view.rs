@@ -98,6 +98,8 @@ pub struct ClusterView {
     pub client_service_differs: bool,
     /// The member that the client Service leaves out for its defragmentation.
     pub client_service_excludes: Option<MemberName>,
+    /// Whether a traffic policy of the client Service is Local.
+    pub client_service_is_local: bool,
     /// Risky settings in the spec. They are reported and stop nothing.
     pub warnings: Vec<SpecWarning>,
     /// Seconds after which Progressing stops claiming progress.
@@ -369,6 +371,11 @@ pub enum Restore {
 }
 
 impl PodView {
+    /// Whether the client Service sends it new connections, and the PDB counts it as healthy.
+    pub fn is_ready_voter(&self) -> bool {
+        self.ready && self.voter_label && !self.deleting
+    }
+
     /// Whether etcd's container has been started in this Pod, as far as the kubelet has reported.
     pub fn has_run(&self) -> bool {
         self.started || self.running || self.trouble.as_ref().is_some_and(|trouble| !trouble.precedes_start())

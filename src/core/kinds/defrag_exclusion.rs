@@ -63,7 +63,9 @@ impl Exclusion {
 /// Whether all other voters are in the Service. The exclusion ends otherwise, because it would leave out a new Pod too.
 fn others_serve(s: &ClusterSituation, member: &MemberName) -> bool {
     let is_other = |m: &MemberFacts| m.member.name != *member;
-    let is_endpoint =
-        |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ready && pod.voter_label && !pod.deleting);
-    s.is_quorum(is_other) && s.voters().filter(|m| is_other(m)).all(is_endpoint)
+    let is_endpoint = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.is_ready_voter());
+    // With Local, the clients on the member's node would have no endpoint at all.
+    !s.cluster.client_service_is_local
+        && s.is_quorum(is_other)
+        && s.voters().filter(|m| is_other(m)).all(is_endpoint)
 }

@@ -14,18 +14,11 @@ use crate::{
     ports::{ActionResult, ClusterKey, Outcome},
 };
 
-/// With a traffic policy of Local, the clients on the member's node would have no endpoint at all.
-fn reaches_other_nodes(service: &Service) -> bool {
-    let policies =
-        service.spec.iter().flat_map(|spec| [&spec.internal_traffic_policy, &spec.external_traffic_policy]);
-    policies.flatten().all(|policy| policy != "Local")
-}
-
 impl Kubernetes {
     /// A Service's selector cannot negate, so the other Pods get a label first.
     pub(super) async fn select_all_but(self, key: ClusterKey, member: Option<MemberName>) -> ActionResult {
         let live = self.find::<Service>(&key.namespace, &names::client_service(&key.name));
-        let Some(live) = live.filter(|live| member.is_none() || reaches_other_nodes(live)) else {
+        let Some(live) = live else {
             return Ok(Outcome::Outdated);
         };
         let label = json!({ labels::SERVES_FOR: member.as_ref().map(MemberName::as_str) });

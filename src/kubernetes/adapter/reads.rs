@@ -40,7 +40,10 @@ use crate::{
         upgrade, users,
     },
     ports::{ClusterKey, KubeReads},
-    resources::{PodSettings, certificate, client_service, owners, service::excluded},
+    resources::{
+        PodSettings, certificate, client_service, owners,
+        service::{excluded, is_local},
+    },
 };
 
 impl KubeReads for Kubernetes {
@@ -270,6 +273,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             {
                 view.client_service_differs = client_service::patch(&service, cluster).is_some();
                 view.client_service_excludes = excluded(&service).map(Into::into);
+                view.client_service_is_local = is_local(&service);
                 let reason = Reason::ClientServiceFieldIgnored;
                 view.warnings
                     .extend(client_service::dropped(&service).map(|message| SpecWarning { reason, message }));

@@ -96,6 +96,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         clients: Vec::new(),
         client_service_differs: false,
         client_service_excludes: None,
+        client_service_is_local: false,
         warnings: warnings(object),
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),

@@ -313,6 +313,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             clients: Vec::new(),
             client_service_differs: false,
             client_service_excludes: None,
+            client_service_is_local: false,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

@@ -108,7 +108,7 @@ pub fn refuses_eviction(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.pdb_refuses
         && matches!(s.pdb, PdbState::Present { right: true, .. })
         && s.list.list().is_some_and(|list| !blocks_every_eviction(list.voters().count()))
-        && m.pod.present().is_some_and(|pod| pod.ready && pod.voter_label && !pod.deleting)
+        && m.pod.present().is_some_and(|pod| pod.is_ready_voter())
 }
 
 /// The member whose restart waits for nothing but the PDB's status.

@@ -94,7 +94,7 @@ async fn the_service_leaves_out_one_member_at_a_time_and_that_is_no_drift() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_with_a_local_traffic_policy_leaves_out_nobody() {
+async fn a_local_traffic_policy_is_observed() {
     for policy in ["internalTrafficPolicy", "externalTrafficPolicy"] {
         let (api, kubernetes, key) = world().await;
         after(&kubernetes, &key, ClusterAction::Create(Owned::Service(ServiceKind::Client))).await;
@@ -102,7 +102,6 @@ async fn a_service_with_a_local_traffic_policy_leaves_out_nobody() {
         live["spec"][policy] = json!("Local");
         api.put(SERVICE, live);
         let (kubernetes, key) = over(&api).await;
-        kubernetes.exclude_from_service(&key, Some("a".into())).await.unwrap();
-        assert!(selects_voters(&api));
+        assert!(observe(&kubernetes, &key).cluster.present().unwrap().client_service_is_local);
     }
 }
