@@ -251,7 +251,7 @@ impl Actor for ClusterSupervisor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Some(exit) = Exit::of(event) else { return Ok(()) };
-        let is_released = state.released && exit.fault.is_none();
+        let is_released = state.released && exit.fault.is_none() && !state.me.is_pending();
         let delay = state.children.on_exit(exit, state.context.clock.now());
         if is_released {
             // A last probe may have built the view again.
@@ -262,8 +262,10 @@ impl Actor for ClusterSupervisor {
             state.record_errors();
             myself.send_after(delay, || SupervisorMsg::Respawn);
         }
-        // The guard may have left a request unread.
-        state.list_requested_at.take_if(|_| !state.children.has_guard());
+        if !state.children.has_guard() {
+            // It may have left requests unread.
+            (state.list_requested_at, state.defrag.request_not_before) = (None, Time(0));
+        }
         let span = state.span.clone();
         Box::pin(state.reconcile(&myself).instrument(span)).await
     }
@@ -412,8 +414,10 @@ impl SupervisorState {
             memory.situation(&observed, now)
         });
         if situation.is_none() {
-            self.monitor.stop();
             self.set_idle(false);
+        }
+        if matches!(observed.cluster, Presence::Absent) {
+            self.monitor.stop();
         }
         let starts = self.start.observe(situation.as_deref(), &observed);
         let next = match self.with_turns(situation, &observed, now) {

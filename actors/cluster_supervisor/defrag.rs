@@ -42,7 +42,7 @@ const LONGEST_COMPARISON: Duration = corruption::COMPARE_INTERVAL.saturating_sub
 pub(super) struct DefragState {
     memory: DefragMemory,
     /// Set while an answer is pending, and when the guard has said to wait.
-    request_not_before: Time,
+    pub(super) request_not_before: Time,
     compare_not_before: Time,
     entry_not_before: Time,
     writing: bool,

@@ -57,7 +57,9 @@ impl SupervisorState {
     pub(super) fn on_admitted(&mut self, Admission { permit, has_queued }: Admission) {
         self.start.permit = permit.map(|permit| (permit, self.context.clock.now()));
         match self.start.phase {
-            Phase::Queued if has_queued => self.start.phase = Phase::ReadingSecrets,
+            Phase::Queued if has_queued && self.context.reads.looks_settled(&self.key) => {
+                self.start.phase = Phase::ReadingSecrets
+            }
             _ => self.start_reconciling(),
         }
     }
@@ -85,8 +87,8 @@ impl SupervisorState {
     fn probe_one(&mut self, myself: &ActorRef<SupervisorMsg>) {
         let (member, target) = match self.context.reads.one_endpoint(&self.key) {
             Presence::Unknown => return,
-            Presence::Present(one) if self.context.reads.looks_settled(&self.key) => one,
-            _ => return self.start_reconciling(),
+            Presence::Present(one) => one,
+            Presence::Absent => return self.start_reconciling(),
         };
         let reader = self.reader.clone();
         let probe = async move { Box::new((member, reader.probe(&target).await, target)) };

@@ -42,4 +42,6 @@ async fn an_hourly_probe_that_outlasts_the_release_still_counts() {
     });
     world.until("it is probed", secs(4_400), |w| w.at(|s| s.journal.looks.len()) > before).await;
     world.until("the metric shows it", secs(15), |w| w.metrics().contains("} 40960\n")).await;
+    world.run_for(secs(60)).await;
+    assert_eq!(world.at(|s| s.journal.looks.len()), before + 3);
 }
