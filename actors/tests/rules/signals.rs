@@ -3,7 +3,7 @@
 
 use etcd_operator_core::guard::Call;
 
-use crate::world::{World, secs};
+use crate::world::{Kind, World, secs};
 
 async fn idle(replicas: usize) -> World {
     let world = World::with_formed(replicas).await;
@@ -111,4 +111,17 @@ async fn a_cluster_without_a_standing_connection_is_polled() {
     let (probes, writes) = (count(&world).0 - before.0, count(&world).1 - before.1);
     assert!((3 * 100..3 * 300).contains(&probes), "{probes} probes in an hour");
     assert_eq!(writes, 0);
+}
+
+// As while the rest of its Secrets are read.
+#[tokio::test(start_paused = true)]
+async fn the_standing_connection_stays_while_the_cluster_is_unknown() {
+    let world = idle(3).await;
+    let before = world.at(|s| s.journal.monitors);
+    for is_known in [false, true] {
+        world.at(|s| s.stores.set_filled(Kind::Cluster, is_known));
+        world.touch("c");
+        world.run_for(secs(10)).await;
+    }
+    assert_eq!(world.at(|s| s.journal.monitors), before);
 }

@@ -167,6 +167,7 @@ impl Reads {
         target: &Endpoint,
         on_heartbeat: &(dyn Fn(Heartbeat) + Send + Sync),
     ) -> EtcdFailure {
+        self.0.lock().journal.monitors += 1;
         let (began, mut failing) = (self.0.now(), 0);
         for second in 1.. {
             tokio::time::sleep(Duration::from_secs(1)).await;

@@ -48,6 +48,8 @@ pub(crate) struct Journal {
     pub(crate) told: Vec<String>,
     /// The statuses of EtcdClusters that were written.
     pub(crate) statuses: Vec<Report>,
+    /// How many standing connections were opened.
+    pub(crate) monitors: usize,
     /// How often an actor read the stores.
     pub(crate) sights: usize,
     /// When an actor was made to panic.
