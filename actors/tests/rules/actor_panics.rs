@@ -79,6 +79,7 @@ async fn a_member_actor_that_outlived_a_guard_asks_the_next_one() {
     world.scale("c", 3);
     world.fault(&["GuardList"], 1, Fault::Panic);
     world.until("the guard fell", secs(60), |w| w.at(|s| s.journal.panics.len()) == 1).await;
+    let fallen = world.at(|s| s.guards);
     world.until_settled("c", 3, secs(60)).await;
-    assert_eq!(world.at(|s| s.guards), 2);
+    assert_eq!(world.at(|s| s.guards), fallen + 1);
 }

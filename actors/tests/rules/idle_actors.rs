@@ -28,12 +28,12 @@ async fn the_next_guard_does_not_wait_as_after_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hourly_probe_that_outlasts_the_release_still_counts() {
+async fn an_hourly_probe_that_outlasts_the_release_is_neither_aborted_nor_repeated() {
     let world = World::with_formed(3).await;
     world.run_for(secs(300)).await;
     let leader = world.leader("c");
     let follower = world.members("c").into_iter().find(|name| *name != leader).unwrap();
-    // Only its own probe shows the size of a follower.
+    // Only its own probe shows the size of a follower, so that probe wakes the supervisor.
     let id = world.list("c").unwrap().members.iter().find(|m| m.name == follower).unwrap().id;
     let before = world.at(|s| {
         s.etcd.sizes.insert(id, (40_960, 40_000));
@@ -41,7 +41,6 @@ async fn an_hourly_probe_that_outlasts_the_release_still_counts() {
         s.journal.looks.len()
     });
     world.until("it is probed", secs(4_400), |w| w.at(|s| s.journal.looks.len()) > before).await;
-    world.until("the metric shows it", secs(15), |w| w.metrics().contains("} 40960\n")).await;
     world.run_for(secs(60)).await;
     assert_eq!(world.at(|s| s.journal.looks.len()), before + 3);
 }

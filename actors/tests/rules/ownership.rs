@@ -31,13 +31,13 @@ async fn a_cluster_that_is_no_longer_selected_is_left_as_it_is_until_it_is_selec
     let is = selected.clone();
     world.own(move |_| is.load(Ordering::Relaxed));
     world.start_operator().await;
-    world.until("it grows", secs(60), |w| w.members("c").len() == 2).await;
+    world.until("it grows", secs(60), |w| w.standing("c").voters == 2).await;
     selected.store(false, Ordering::Relaxed);
     world.touch("c");
     world.run_for(secs(1)).await;
     let before = world.at(|s| s.journal.begun.len());
     world.run_for(secs(600)).await;
-    assert_eq!((world.at(|s| s.journal.begun.len()), world.members("c").len()), (before, 2));
+    assert_eq!((world.at(|s| s.journal.begun.len()), world.standing("c").voters), (before, 2));
     assert!(!world.metrics().contains("etcd_cluster="));
     selected.store(true, Ordering::Relaxed);
     world.touch("c");
