@@ -2,20 +2,15 @@
 //! [`etcd_operator_core::member::decide`] returns, one action at a time. It asks the guard for every membership change, and
 //! decides nothing for other members.
 
-use std::{
-    hash::{DefaultHasher, Hash as _, Hasher as _},
-    sync::Arc,
-    time::Duration,
-};
+mod probe;
+
+use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     action::{Basis, MemberAction, MemberDecision},
     cluster::RESYNC_INTERVAL,
-    endpoint::endpoint,
-    etcd::Probe,
     guard::Change,
     ids::Uid,
-    links::PeerMetrics,
     member::{Intent, decide},
     memory::{ClusterMemory, idle},
     observed::ObservedCluster,
@@ -34,7 +29,6 @@ use etcd_operator_kubernetes::{
     ports::{ActionFuture, MemberKey, Outcome},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::time::{Instant, sleep};
 
 use crate::{
     context::Context,
@@ -44,16 +38,13 @@ use crate::{
     tasks::{Tasks, bounded},
     wake::{Waker, WakerSlot},
 };
+pub(crate) use probe::LastProbe;
 
 /// Probe interval while a decision waits for the result. Otherwise a serving member is probed at each
 /// resync, because the watch already delivers the result of the Pod's readiness probe.
 const AWAITED_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// More frequent probes would show nothing new.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The first probe of a joining member waits this long for etcd to listen. The kubelet reports a start up to a second late.
-const START_WAIT: Duration = Duration::from_secs(2);
-const START_POLL: Duration = Duration::from_millis(40);
 
 /// While the guard says to wait, the delay doubles after this many requests, up to [`MAX_REQUEST_DELAY`].
 const REQUESTS_PER_DOUBLING: u32 = 20;
@@ -81,14 +72,6 @@ enum InFlight {
     Reporting,
 }
 
-/// The last probe that was started.
-pub(crate) struct LastProbe {
-    pod: Uid,
-    /// A hash of what calls for a new probe when it changes: see [`probe_triggers`].
-    triggers: u64,
-    at: Time,
-}
-
 /// Dropping it aborts the calls in flight.
 pub(crate) struct MemberState {
     args: MemberArgs,
@@ -96,7 +79,8 @@ pub(crate) struct MemberState {
     tasks: Tasks,
     in_flight: Option<InFlight>,
     last_action: LastSuccess<MemberAction>,
-    probing: bool,
+    /// The number of signals when the running probe began.
+    probing: Option<u64>,
     pub last_probe: Option<LastProbe>,
     /// See [`MemberMsg::Release`].
     released: bool,
@@ -139,7 +123,7 @@ impl Actor for MemberActor {
             tasks: Tasks::default(),
             in_flight: None,
             last_action: LastSuccess::default(),
-            probing: false,
+            probing: None,
             last_probe,
             released: false,
             settled: false,
@@ -201,7 +185,7 @@ impl MemberState {
 
     fn stop_if_released(&self, myself: &ActorRef<MemberMsg>) {
         // Only an idle member has no timer.
-        if self.released && !self.probing && !self.requeue.is_set() {
+        if self.released && self.probing.is_none() && !self.requeue.is_set() {
             myself.stop(Some(IDLE.into()));
         }
     }
@@ -282,23 +266,6 @@ impl MemberState {
             Ok(Some(s)) if intent.stands(&s, &decide(&s)) => self.execute(myself, intent.action, &s),
             Ok(_) => self.requeue.outdated(now),
             Err(failure) => self.requeue.failed(now, &failure),
-        }
-    }
-
-    fn on_probed(&mut self, pod_uid: Uid, probe: Probe, peers: Option<Box<PeerMetrics>>) {
-        self.probing = false;
-        if self.args.shared.with(|memory| memory.probed(&self.args.key.uid, pod_uid.clone(), probe)) {
-            self.requeue.changed();
-            self.args.supervisor.wake();
-        }
-        let mut changed = false;
-        if let Some(peers) = peers {
-            let now = self.now();
-            changed = self.args.shared.with(|memory| memory.read_peers(self.uid(), pod_uid, &peers, now));
-        }
-        // A decision that waits may depend on the age of an unchanged result.
-        if changed || self.awaited {
-            self.args.supervisor.wake();
         }
     }
 
@@ -517,67 +484,4 @@ impl MemberState {
             self.in_flight = Some(InFlight::Reporting);
         }
     }
-
-    /// Probes the member if the last probe is older than `every`, or if one of its triggers has changed. Returns the requeue
-    /// delay.
-    fn probe_if_due(
-        &mut self,
-        myself: &ActorRef<MemberMsg>,
-        observed: &ObservedCluster,
-        every: Duration,
-        now: Time,
-    ) -> Duration {
-        let Some(mine) = observed.members.iter().find(|m| m.member.uid == *self.uid()) else { return every };
-        let cluster_id = observed.cluster.present().and_then(|cluster| cluster.recorded.cluster_id);
-        let (Some(endpoint), Some(pod)) = (endpoint(mine, cluster_id), mine.pod.present()) else {
-            return every;
-        };
-        if self.probing {
-            return every;
-        }
-        let triggers = probe_triggers(observed, self.uid(), self.args.shared.with(|memory| memory.signals()));
-        if let Some(last) = self.last_probe.as_ref().filter(|last| last.pod == pod.uid) {
-            let every = if last.triggers == triggers { every } else { MIN_PROBE_INTERVAL };
-            // A timer may fire up to 20% early: see `Clock::jittered`.
-            if now.since(last.at) < every.mul_f64(0.75).max(MIN_PROBE_INTERVAL) {
-                return every;
-            }
-        }
-        let is_joining = self.last_probe.is_none() && !mine.member.had_data() && !pod.has_run();
-        let wait_until = Instant::now() + if is_joining { START_WAIT } else { Duration::ZERO };
-        self.last_probe = Some(LastProbe { pod: pod.uid.clone(), triggers, at: now });
-        self.probing = true;
-        let (reader, pod_uid) = (self.args.reader.clone(), pod.uid.clone());
-        let probe = async move {
-            let mut probe = reader.probe(&endpoint).await;
-            while probe.is_silent() && Instant::now() < wait_until {
-                sleep(START_POLL).await;
-                probe = reader.probe(&endpoint).await;
-            }
-            if probe.status().is_none() {
-                return (probe, None);
-            }
-            let peers = reader.peers(&endpoint).await.inspect_err(|failure| {
-                tracing::warn!(%failure, "cannot read the member's metrics, so its links to its peers are not checked");
-            });
-            (probe, peers.ok().map(Box::new))
-        };
-        let done = move |(probe, peers)| MemberMsg::Probed(pod_uid, probe, peers);
-        self.tasks.run(myself, probe, done, MemberMsg::Panicked);
-        every
-    }
-}
-
-/// A hash of the member's own Pod, of whether each other Pod is up, and of the number of signals. A Pod that goes may take
-/// the quorum with it.
-fn probe_triggers(observed: &ObservedCluster, member: &Uid, signals: u64) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    signals.hash(&mut hasher);
-    for m in &observed.members {
-        match m.member.uid == *member {
-            true => m.pod.hash(&mut hasher),
-            false => m.pod.present().map(|pod| (pod.ready, pod.deleting, pod.restarts)).hash(&mut hasher),
-        }
-    }
-    hasher.finish()
 }

@@ -189,6 +189,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
         rollout_held: false,
         pdb_refuses: false,
         pdb_awaited_since: None,
+        sizes_outdated: false,
         hashes: vec![],
         padding: 0,
         snapshot: None,

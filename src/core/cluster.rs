@@ -152,9 +152,9 @@ fn unexplained_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     halt::is_unexplained(s).then_some(ClusterDecision::ReadMembers)
 }
 
-/// No member may get the recorded quota. The next status records a higher one.
+/// No member may get the recorded quota. If the data does not fit, the next status records a higher one.
 fn quota_outgrown(s: &ClusterSituation) -> Option<ClusterDecision> {
-    budget::is_outgrown(s).then_some(ClusterDecision::Wait(Wait::InProgress))
+    budget::may_be_outgrown(s).then_some(ClusterDecision::Wait(Wait::InProgress))
 }
 
 /// Under the CORRUPT alarm a removed member may be the one with the right data. So membership changes only if a user has

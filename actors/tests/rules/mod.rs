@@ -20,6 +20,7 @@ mod network_partition;
 mod ownership;
 mod pdb;
 mod pod_backoff;
+mod quota;
 mod rate_limits;
 mod refused_writes;
 mod restore_in_place;

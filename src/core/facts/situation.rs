@@ -169,6 +169,8 @@ pub struct ClusterSituation {
     pub pdb_refuses: bool,
     /// Since when a restart has waited for nothing but the PDB's status.
     pub pdb_awaited_since: Option<Time>,
+    /// Whether a database's size is from before the last edit, or from before a lower quota became due. A probe will end that.
+    pub sizes_outdated: bool,
     /// Where the Services and the PDB differ from `additionalMetadata`, if a repair is due.
     pub metadata_drift: Vec<MetadataDrift>,
     /// The EtcdMembers with the cluster's UID as their owner, except those of the next three fields, sorted by name.

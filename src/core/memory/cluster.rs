@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{idle, member::MemberMemory};
+use super::{idle, member::MemberMemory, sizes::Sizes};
 use crate::{
     etcd::{Heartbeat, KvHash, Probe},
     evidence::volume_drift::size_for,
@@ -74,6 +74,7 @@ pub struct ClusterMemory {
     /// The oldest unfinished EtcdDefrag.
     defrag: Option<Box<DefragView>>,
     padding: Padding,
+    sizes: Sizes,
     /// The last observed state.
     observed: Option<Arc<ObservedCluster>>,
     /// The situation built from `observed`. Cleared when any of its inputs changes.
@@ -131,6 +132,7 @@ impl ClusterMemory {
             pdb: observed.pdb,
             pdb_refuses: observed.pdb_refuses,
             pdb_awaited_since: None,
+            sizes_outdated: false,
             metadata_drift: observed.metadata_drift.clone(),
             to_defragment: Vec::new(),
             members,
@@ -167,7 +169,11 @@ impl ClusterMemory {
             s.window = MaintenanceWindow::Open;
         }
         self.pdb_awaited_since = pdb::awaited_by(&s).map(|_| self.pdb_awaited_since.unwrap_or(now));
+        if self.sizes.expire(&s, self.signals + 1) {
+            self.signal();
+        }
         Some(ClusterSituation {
+            sizes_outdated: self.sizes.are_outdated(&s, observed),
             padding: self.padding.left(&s),
             to_defragment: defrag::pending(self.defrag.as_deref(), &s),
             pdb_awaited_since: self.pdb_awaited_since,
@@ -311,6 +317,14 @@ impl ClusterMemory {
     pub fn probed(&mut self, member: &Uid, pod: Uid, probe: Probe) -> bool {
         let knows = self.members.get(member).is_some_and(|m| m.knows(&pod, &probe));
         !knows && self.change(member).probed(pod, probe)
+    }
+
+    /// Records that the member's last probe began after so many [signals](Self::signals). Returns whether a decision may have
+    /// waited for that.
+    pub fn probed_after(&mut self, member: &Uid, signals: u64) -> bool {
+        let awaited = self.sizes.measured(member, signals);
+        self.last.take_if(|_| awaited);
+        awaited
     }
 
     /// Records the metrics of the member in this Pod. Returns whether a link or a transfer has changed.

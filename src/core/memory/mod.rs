@@ -7,5 +7,6 @@
 mod cluster;
 pub mod idle;
 mod member;
+mod sizes;
 
 pub use cluster::ClusterMemory;

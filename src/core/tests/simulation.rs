@@ -114,7 +114,7 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
         "PeerUnreachable",
         "OutsideMaintenanceWindow",
     ];
-    let edits = ["taken back", "a drain", "a dead link"];
+    let edits = ["taken back", "a drain", "a dead link", "after a burst"];
     let load = ["out of memory", "NOSPACE", "large values"];
     passes(
         EDITS.start,
@@ -133,6 +133,7 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
 fn planted_faults_that_harm_or_hold_back_the_cure_are_caught() {
     for (mutant, words) in [
         (Mutant::QuotaBelowData, "gets a quota"),
+        (Mutant::OutdatedSizes, "gets a quota"),
         (Mutant::OneReadProves, "takes no writes"),
         (Mutant::CureWaitsForAll, "not back after NOSPACE"),
         (Mutant::NoDryRun, "next Pod would be refused"),

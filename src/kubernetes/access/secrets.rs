@@ -230,7 +230,6 @@ impl Secrets {
     /// drop from the status what those Secrets show, and write it again a moment later.
     ///
     /// It holds for [`REPORT_FAILURE_AFTER`] at most, so that Secrets which cannot be read keep no cluster from being healed.
-    /// Once false, it stays false.
     pub(crate) fn is_loading(&self, cluster: &ClusterKey) -> bool {
         let mut state = self.shared.lock();
         let State { subscribers, secrets, .. } = &mut *state;

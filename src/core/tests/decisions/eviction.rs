@@ -5,7 +5,6 @@ use std::time::Duration;
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberDecision},
     cluster, member,
-    memory::ClusterMemory,
     reason::Reason,
     situation::*,
     spec::Permit,
@@ -21,15 +20,6 @@ fn refusing(voters: u64) -> ClusterSituation {
     s.members[1].member.permit =
         Some(Permit { reason: Reason::SpecChanged, pod_uid: Some("pod1".into()), generation: 0 });
     ClusterSituation { pdb_refuses: true, ..s }
-}
-
-fn remembered(s: &ClusterSituation) -> ClusterMemory {
-    let mut memory = ClusterMemory::new(NOW, None);
-    memory.listed(s.list.clone());
-    for m in &s.members {
-        memory.probed(&m.member.uid, m.pod.present().unwrap().uid.clone(), m.probe.clone());
-    }
-    memory
 }
 
 fn decided(s: &ClusterSituation) -> MemberDecision {

@@ -6,6 +6,7 @@ use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Probe, quorum},
     ids::{ClusterId, MemberId, PeerUrl},
     links::{PeerMetrics, Peers},
+    memory::ClusterMemory,
     observed::{ObservedCluster, ObservedMember},
     record::*,
     situation::*,
@@ -367,6 +368,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         rollout_held: false,
         pdb_refuses: false,
         pdb_awaited_since: None,
+        sizes_outdated: false,
         hashes: vec![],
         padding: 0,
         snapshot: None,
@@ -453,4 +455,14 @@ pub(crate) fn hold_all(s: &mut ClusterSituation) {
     while let Some(name) = due(s) {
         assert!(s.held.insert(name), "what is held is due again");
     }
+}
+
+/// A memory with the list and the probes of `s`.
+pub(crate) fn remembered(s: &ClusterSituation) -> ClusterMemory {
+    let mut memory = ClusterMemory::new(NOW, None);
+    memory.listed(s.list.clone());
+    for m in &s.members {
+        memory.probed(&m.member.uid, m.pod.present().unwrap().uid.clone(), m.probe.clone());
+    }
+    memory
 }

@@ -3,8 +3,17 @@
 use std::time::Duration;
 
 use etcd_operator_core::{
-    memory::idle::is_idle, reason::Reason, situation::ClusterSituation, spec::Blueprint, status::report,
-    topics::window::is_lifted, version::EtcdVersion, view::PodFailure, window::MaintenanceWindow,
+    action::{ClusterDecision, Wait},
+    cluster::decide,
+    memory::idle::is_idle,
+    reason::Reason,
+    situation::ClusterSituation,
+    spec::Blueprint,
+    status::report,
+    topics::window::is_lifted,
+    version::EtcdVersion,
+    view::PodFailure,
+    window::MaintenanceWindow,
 };
 
 use crate::{fixtures::*, steps::*};
@@ -56,4 +65,23 @@ fn cures_scaling_and_requested_restarts_do_not_wait() {
     s.cluster.has_quota = true;
     edit(&mut s, |b| b.quota *= 2);
     assert!(is_lifted(&s));
+}
+
+#[test]
+fn a_lower_quota_waits_for_probes_that_began_after_the_window_opened() {
+    let s = edited(|b| b.quota /= 2);
+    let (mut memory, objects) = (remembered(&s), observed(&s));
+    memory.set_window(s.window.clone());
+    assert!(!memory.situation(&objects, NOW).unwrap().sizes_outdated);
+    let before = memory.signals();
+    memory.set_window(MaintenanceWindow::Open);
+    for m in &s.members {
+        memory.probed_after(&m.member.uid, before);
+        assert_eq!(
+            decide(&memory.situation(&objects, NOW).unwrap()),
+            ClusterDecision::Wait(Wait::InProgress)
+        );
+        assert!(memory.probed_after(&m.member.uid, memory.signals()));
+    }
+    assert!(!memory.situation(&objects, NOW).unwrap().sizes_outdated);
 }

@@ -418,6 +418,9 @@ impl Operator {
 
     /// A look at one member's process, at the address that the store shows.
     pub(crate) fn probe_member(&mut self, w: &mut World, m: M) -> bool {
+        if w.load.as_ref().is_some_and(|load| load.probes_are_late) {
+            return false;
+        }
         let seen = self.seen();
         let Some(shown) = seen.members.iter().find(|s| s.member.name == name_of(m)) else { return false };
         let Some(endpoint) = endpoint(shown, None) else { return false };
@@ -425,6 +428,7 @@ impl Operator {
         let probe = process.map_or(Probe::Silent { at: w.now }, |p| w.probe(p));
         let uid = &shown.member.uid;
         let news = self.memory.probed(uid, endpoint.pod_uid.clone(), probe);
+        self.memory.probed_after(uid, self.memory.signals());
         let is_due =
             |actor: &&mut MemberActor| news || actor.awaited || w.now.since(actor.read) >= IDLE_INTERVAL;
         let Some((p, actor)) = process.zip(self.actors.get_mut(&m).filter(is_due)) else { return news };

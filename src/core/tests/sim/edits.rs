@@ -47,7 +47,7 @@ impl Server {
 }
 
 impl World {
-    pub(crate) fn begin_edits(&mut self, outages: bool) {
+    pub(crate) fn begin_edits(&mut self, outages: bool, bursts: bool) {
         let original = self.server.target().map(|target| (self.spec(), target));
         let (memory, links) = (USUAL_MEMORY, Default::default());
         self.load = Some(Load {
@@ -56,6 +56,8 @@ impl World {
             broken: None,
             closed: None,
             registry_is_down: false,
+            probes_are_late: false,
+            bursts,
             outages,
             original,
             padded: 0,
@@ -107,6 +109,7 @@ impl World {
                 let m = self.some_voter();
                 self.plan_maintenance(m, outages || self.is_at_rest());
             }
+            21..26 if self.load().bursts && self.is_at_rest() => self.lower_quota_after_burst(),
             17..30 => {}
             _ => self.run_for(2),
         }
@@ -181,6 +184,17 @@ impl World {
             op.actors().into_iter().for_each(|m| _ = op.probe_member(self, m));
             self.operator = Some(op);
         }
+    }
+
+    /// The data grows between the last probe and an edit.
+    fn lower_quota_after_burst(&mut self) {
+        let quota = self.quotas().min().unwrap_or(DEFAULT_QUOTA);
+        self.coverage.hit("edit", "after a burst");
+        self.set_data(quota / 4 * 3);
+        self.set_spec(Blueprint { quota: quota / 2, ..self.spec() }, true);
+        self.load().probes_are_late = true;
+        self.run_for(4);
+        self.load().probes_are_late = false;
     }
 
     fn some_voter(&mut self) -> M {

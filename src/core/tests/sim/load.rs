@@ -78,6 +78,10 @@ pub(crate) struct Load {
     pub(crate) closed: Option<Time>,
     /// Whether no new Pod gets its image, whatever its spec.
     pub(crate) registry_is_down: bool,
+    /// Whether the member actors' probes have yet to return.
+    pub(crate) probes_are_late: bool,
+    /// Whether the data may grow unnoticed just before an edit.
+    pub(crate) bursts: bool,
     /// Whether any fault may happen. Otherwise only those do that leave the cluster its writes.
     pub(crate) outages: bool,
     /// The spec and the target before the first edit. None once something has happened that cannot be undone.

@@ -32,8 +32,10 @@ pub(crate) enum Mutant {
     DefragAnyTime,
     /// The leader is defragmented without a transfer.
     DefragLeader,
-    /// A lower quota is taken without a look at the data. This and the next four have the schedules with edits.
+    /// A lower quota is taken without a look at the data. This and the next five have the schedules with edits.
     QuotaBelowData,
+    /// A quota falls on sizes from before the edit.
+    OutdatedSizes,
     /// A member that has served one read has proved its spec.
     OneReadProves,
     /// A step against the NOSPACE alarm waits for all voters.
@@ -301,6 +303,9 @@ pub(crate) fn decide_member(mutant: Option<Mutant>, s: &MemberSituation) -> Memb
 pub(crate) fn decide_cluster(mutant: Option<Mutant>, s: &ClusterSituation) -> ClusterDecision {
     match mutant {
         Some(Mutant::QuotaBelowData) => return cluster::decide(&without_data(s)),
+        Some(Mutant::OutdatedSizes) => {
+            return cluster::decide(&ClusterSituation { sizes_outdated: false, ..s.clone() });
+        }
         Some(Mutant::OneReadProves) => return cluster::decide(&proved_by_one_read(s)),
         Some(Mutant::SilenceIsDeath) => {
             let mut s = s.clone();

@@ -96,7 +96,7 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         }
         (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
         fair(&mut w);
-        w.begin_edits(outages);
+        w.begin_edits(outages, seed / 12 % 3 == 2);
         w.fair = false;
     }
     let all: Vec<u64> = (0..profile.steps).collect();

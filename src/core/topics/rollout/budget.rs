@@ -125,12 +125,16 @@ pub(crate) fn highest(s: &ClusterSituation) -> u64 {
     members.map(|m| m.member.blueprint.quota.max(m.quota())).max().unwrap_or(0)
 }
 
-/// Whether the data has outgrown the recorded quota, and members can still keep a higher one.
-pub(crate) fn is_outgrown(s: &ClusterSituation) -> bool {
-    let outgrows = |target: &Blueprint| {
-        target.quota < highest(s) && largest_database(s).is_some_and(|(_, data)| data > room(target.quota))
-    };
-    s.target().is_some_and(outgrows)
+/// The recorded quota, while some member still has a higher one.
+pub(crate) fn falls_to(s: &ClusterSituation) -> Option<u64> {
+    s.target().map(|target| target.quota).filter(|quota| *quota < highest(s))
+}
+
+/// Whether the quota falls, and the data has outgrown it or is being measured.
+pub(crate) fn may_be_outgrown(s: &ClusterSituation) -> bool {
+    falls_to(s).is_some_and(|quota| {
+        s.sizes_outdated || largest_database(s).is_some_and(|(_, data)| data > room(quota))
+    })
 }
 
 fn quota(s: &ClusterSituation, asked: u64) -> (u64, Option<ReasonMessage>) {

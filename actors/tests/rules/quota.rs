@@ -1,0 +1,34 @@
+//! A quota falls only on sizes that were read after the edit.
+
+use crate::world::{World, secs};
+
+/// The databases of an idle cluster grow to this size just before its quota falls to 100,000 bytes.
+async fn lowered_after_growth(size: u64) -> World {
+    let mut world = World::new(1);
+    world.create_cluster("c", 3);
+    world.edit_cluster("c", |c| (c.blueprint.quota, c.has_quota) = (1_000_000, true));
+    world.start_operator().await;
+    world.until_settled("c", 3, secs(120)).await;
+    world.run_for(secs(300)).await;
+    world.at(|s| s.etcd.sizes = s.etcd.instances[0].members.iter().map(|m| (m.id, (size, size))).collect());
+    world.edit_cluster("c", |c| (c.blueprint.quota, c.generation) = (100_000, 2));
+    world
+}
+
+fn has_updated(world: &World) -> bool {
+    world.done().iter().any(|done| done.verb == "UpdateMember")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quota_below_data_that_has_just_grown_reaches_no_member() {
+    let world = lowered_after_growth(200_000).await;
+    let is_refused = |w: &World| w.status("c").unwrap().progressing.reason.as_str() == "QuotaChangeRefused";
+    world.until("it is refused", secs(2), is_refused).await;
+    world.run_for(secs(60)).await;
+    assert!(!has_updated(&world));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lower_quota_that_fits_waits_for_no_timer() {
+    lowered_after_growth(30_000).await.until("a member gets it", secs(1), has_updated).await;
+}
