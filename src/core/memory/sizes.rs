@@ -10,8 +10,10 @@ use crate::{
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sizes {
-    /// The spec's generation, and the lower quota that is due.
-    wanted_for: Option<(u64, Option<u64>)>,
+    /// The highest generation of the spec so far. A live read may be ahead of the cache.
+    generation: u64,
+    /// The lower quota that is due.
+    quota: Option<u64>,
     /// The signal that asked for the sizes.
     signal: u64,
     /// The members without a probe that began after that signal.
@@ -21,8 +23,9 @@ pub(super) struct Sizes {
 impl Sizes {
     /// Returns whether the sizes have just become outdated. The caller must then give `next_signal`.
     pub(super) fn expire(&mut self, s: &ClusterSituation, next_signal: u64) -> bool {
-        let wanted_for = (s.cluster.generation, budget::falls_to(s).filter(|_| !s.is_outside_window()));
-        let expired = self.wanted_for.replace(wanted_for).is_some_and(|before| before != wanted_for);
+        let quota = budget::falls_to(s).filter(|_| !s.is_outside_window());
+        let expired = s.cluster.generation > self.generation || (quota.is_some() && quota != self.quota);
+        (self.generation, self.quota) = (self.generation.max(s.cluster.generation), quota);
         if expired {
             self.signal = next_signal;
             self.outdated = s.members.iter().map(|m| m.member.uid.clone()).collect();

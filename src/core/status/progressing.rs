@@ -42,6 +42,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, outside_window),
     (ConditionStatus::True, tls_changes),
     (ConditionStatus::Unknown, held_until_probed),
+    (ConditionStatus::True, measuring),
     (ConditionStatus::False, held),
     (ConditionStatus::False, tls_waits),
     (ConditionStatus::False, settled),
@@ -115,6 +116,11 @@ fn storage_waits_for_resume(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn held_until_probed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let is_refused = held_for(case, &[Reason::StorageChangeRefused, Reason::QuotaChangeRefused]).is_some();
     (!case.held.is_empty() && !is_refused && ready(case.s).is_none()).then(not_probed)
+}
+
+/// A script that waits for the edit must not take this moment for its end.
+fn measuring(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    held_for(case, &[Reason::InProgress]).map(|(_, message)| (Reason::SpecChanged, message))
 }
 
 fn held(case: &StatusInput<'_>) -> Option<ReasonMessage> {

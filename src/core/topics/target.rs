@@ -5,6 +5,7 @@
 
 use crate::{
     condition::ReasonMessage,
+    reason::Reason,
     record::{Derived, VolumeReplacement},
     situation::ClusterSituation,
     spec::{Blueprint, Target},
@@ -59,6 +60,18 @@ pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
     let derived =
         budget::derived(s, &next, volume_replacement::has_shrunk(s, &next, volume_replacement.as_ref()));
     let quota = budget::apply(s, derived, &mut next);
+    let recorded = &s.cluster.recorded;
+    // The whole edit waits for this one probe, or a member would restart for each half of it.
+    if let Some(old) =
+        recorded.target.as_ref().filter(|old| s.sizes_outdated && next.quota < old.blueprint.quota)
+    {
+        return Some(Resolution {
+            target: old.clone(),
+            derived: recorded.derived,
+            volume_replacement: recorded.volume_replacement.clone(),
+            held: vec![(Reason::InProgress, "the lower quota waits until the databases are measured".into())],
+        });
+    }
     let held = [rolled_back, version, storage, quota].into_iter().flatten().collect();
     Some(Resolution { volume_replacement, held, ..Resolution::new(s, next, derived) })
 }

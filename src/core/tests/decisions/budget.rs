@@ -404,3 +404,19 @@ fn a_history_that_nothing_compacts_gets_a_warning_with_the_time_that_is_left() {
     );
     assert_eq!([warning(200, true), warning(30, false), warning(0, false)], [None, None, None]);
 }
+
+#[test]
+fn an_edit_that_lowers_the_quota_is_recorded_whole_once_the_databases_are_measured() {
+    let mut s = ClusterSituation { sizes_outdated: true, ..created(sized(GIB)) };
+    let before = s.cluster.recorded.clone();
+    s.cluster.blueprint.pod = "new".into();
+    set_quota(&mut s, Some(100));
+    assert_eq!(s.cluster.recorded, before);
+    assert_eq!(report(&s).progressing.status, ConditionStatus::True);
+    s.sizes_outdated = false;
+    record(&mut s);
+    assert_eq!((quota(&s), target(&s).pod.as_str()), (100, "new"));
+    s.sizes_outdated = true;
+    set_quota(&mut s, Some(300));
+    assert_eq!(quota(&s), 300, "a higher quota does not wait");
+}

@@ -72,8 +72,9 @@ fn a_lower_quota_waits_for_probes_that_began_after_the_window_opened() {
     let s = edited(|b| b.quota /= 2);
     let (mut memory, objects) = (remembered(&s), observed(&s));
     memory.set_window(s.window.clone());
-    assert!(!memory.situation(&objects, NOW).unwrap().sizes_outdated);
+    memory.situation(&objects, NOW);
     let before = memory.signals();
+    assert!(s.members.iter().all(|m| memory.probed_after(&m.member.uid, before)));
     memory.set_window(MaintenanceWindow::Open);
     for m in &s.members {
         memory.probed_after(&m.member.uid, before);

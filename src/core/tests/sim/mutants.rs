@@ -398,6 +398,9 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
             status::report(&s)
         }
         Some(Mutant::QuotaBelowData) => status::report(&without_data(s)),
+        Some(Mutant::OutdatedSizes) => {
+            status::report(&ClusterSituation { sizes_outdated: false, ..s.clone() })
+        }
         Some(Mutant::OneReadProves) => status::report(&proved_by_one_read(s)),
         Some(Mutant::RetryTooLate) => {
             let mut s = s.clone();

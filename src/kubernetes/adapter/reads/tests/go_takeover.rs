@@ -203,6 +203,10 @@ impl World {
     fn turn(&mut self) -> Vec<&'static str> {
         let cached = self.cached_objects();
         let observed = Arc::new(view_of(&cached, &PodSettings::default()));
+        self.memory.situation(&observed, NOW);
+        for m in &observed.members {
+            self.memory.probed_after(&m.member.uid, self.memory.signals());
+        }
         let s = self.memory.situation(&observed, NOW).unwrap();
         let cluster = cached.cluster.clone().unwrap();
         let mut did = Vec::new();
