@@ -32,3 +32,16 @@ async fn a_quota_below_data_that_has_just_grown_reaches_no_member() {
 async fn a_lower_quota_that_fits_waits_for_no_timer() {
     lowered_after_growth(30_000).await.until("a member gets it", secs(1), has_updated).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_quota_goes_ahead_whichever_member_is_defragmented_last() {
+    for last in 0..3 {
+        let world = lowered_after_growth(200_000).await;
+        for n in 1..=3 {
+            world.run_for(secs(120)).await;
+            assert!(!has_updated(&world));
+            world.at(|s| s.etcd.sizes.remove(&s.etcd.instances[0].members[(last + n) % 3].id));
+        }
+        world.until("a member gets it", secs(60), has_updated).await;
+    }
+}

@@ -10,7 +10,10 @@ use crate::{
     health,
     situation::{ClusterSituation, MemberFacts},
     status::report,
-    topics::rollout::{downgrade, drift, rollback},
+    topics::{
+        rollout::{downgrade, drift, rollback},
+        target,
+    },
     view::ClusterView,
 };
 
@@ -37,6 +40,10 @@ pub fn is_idle(s: &ClusterSituation) -> bool {
     let serves =
         s.is_formed() && s.list.list().is_some() && s.members.iter().all(|m| is_up(m) && !is_awaited(s, m));
     if !serves || decide(s) != ClusterDecision::Settled {
+        return false;
+    }
+    // Heartbeats show only one member's size, and each member is defragmented on its own.
+    if target::resolve(s).is_some_and(|next| next.awaits_less_data()) {
         return false;
     }
     // Longer than the interval with its jitter.

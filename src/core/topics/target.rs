@@ -31,6 +31,13 @@ impl Resolution {
         let target = Target { replicas: s.cluster.replicas, blueprint };
         Self { target, derived, volume_replacement: None, held: Vec::new() }
     }
+
+    /// Whether a part is held back because a database is too large for it.
+    pub(crate) fn awaits_less_data(&self) -> bool {
+        self.held
+            .iter()
+            .any(|(reason, _)| matches!(reason, Reason::QuotaChangeRefused | Reason::StorageChangeRefused))
+    }
 }
 
 /// The next target. None if there are no certificates to create a member with.
@@ -60,20 +67,22 @@ pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
     let derived =
         budget::derived(s, &next, volume_replacement::has_shrunk(s, &next, volume_replacement.as_ref()));
     let quota = budget::apply(s, derived, &mut next);
-    let recorded = &s.cluster.recorded;
-    // The whole edit waits for this one probe, or a member would restart for each half of it.
-    if let Some(old) =
-        recorded.target.as_ref().filter(|old| s.sizes_outdated && next.quota < old.blueprint.quota)
-    {
-        return Some(Resolution {
-            target: old.clone(),
-            derived: recorded.derived,
-            volume_replacement: recorded.volume_replacement.clone(),
-            held: vec![(Reason::InProgress, "the lower quota waits until the databases are measured".into())],
-        });
-    }
     let held = [rolled_back, version, storage, quota].into_iter().flatten().collect();
-    Some(Resolution { volume_replacement, held, ..Resolution::new(s, next, derived) })
+    let next = Resolution { volume_replacement, held, ..Resolution::new(s, next, derived) };
+    Some(until_measured(s, &next).unwrap_or(next))
+}
+
+/// The recorded target, if `next` rests on outdated sizes. The whole edit waits for the probe, or a member would restart for
+/// each half of it.
+fn until_measured(s: &ClusterSituation, next: &Resolution) -> Option<Resolution> {
+    let recorded = &s.cluster.recorded;
+    let old = recorded.target.as_ref().filter(|_| s.sizes_outdated)?;
+    (next.awaits_less_data() || next.target.blueprint.quota < old.blueprint.quota).then(|| Resolution {
+        target: old.clone(),
+        derived: recorded.derived,
+        volume_replacement: recorded.volume_replacement.clone(),
+        held: vec![(Reason::InProgress, "the change waits until the databases are measured".into())],
+    })
 }
 
 /// The target when the staged member of a restore in place becomes the cluster. It has none of the old data, so nothing holds

@@ -420,3 +420,17 @@ fn an_edit_that_lowers_the_quota_is_recorded_whole_once_the_databases_are_measur
     set_quota(&mut s, Some(300));
     assert_eq!(quota(&s), 300, "a higher quota does not wait");
 }
+
+#[test]
+fn no_edit_is_refused_on_outdated_sizes() {
+    let mut s = created(sized(GIB));
+    fill(&mut s, 150);
+    let mut smaller = s.clone();
+    set_quota(&mut s, Some(100));
+    edit(&mut smaller, |b| b.size = Some(700 * MIB));
+    for (mut s, refused) in [(s, Reason::QuotaChangeRefused), (smaller, Reason::StorageChangeRefused)] {
+        assert_eq!(report(&s).progressing.reason, refused);
+        s.sizes_outdated = true;
+        assert_eq!(report(&s).progressing.reason, Reason::SpecChanged);
+    }
+}
