@@ -103,3 +103,22 @@ async fn the_cure_for_a_refused_pod_is_tried_at_once_and_is_not_blamed_for_the_r
     world.until_settled("c", 1, secs(60)).await;
     assert!(world.at(|s| s.journal.told.iter().all(|told| !told.starts_with("c: RolledBack"))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_higher_limit_waits_for_no_timer_when_all_are_out_of_memory() {
+    for outage in (0..20).map(|n| millis(500 + 37 * n * n * n)) {
+        let mut world = World::with_formed(3).await;
+        world.at(|s| s.truth.pods.values_mut().for_each(|pod| pod.settings = TOO_LITTLE_MEMORY.into()));
+        for member in world.members("c") {
+            world.hold(&member);
+            world.release(&member);
+        }
+        world.run_for(outage).await;
+        assert_eq!((world.standing("c").serving, restarted(&world).len()), (0, 0));
+        edit(&world, "more memory");
+        let has_it = |w: &World| w.at(|s| s.truth.pods.values().any(|pod| pod.settings == "more memory"));
+        world.until(&format!("a Pod has it after an outage of {outage:?}"), secs(1), has_it).await;
+        world.until("all serve", secs(60), |w| all_run_with(w, "more memory", 3)).await;
+        world.kill_operator().await;
+    }
+}
