@@ -153,6 +153,18 @@ fn a_correction_is_not_blamed_for_the_failure_before_it_and_keeps_the_last_good_
 }
 
 #[test]
+fn a_correction_that_waits_for_database_sizes_is_not_blamed_either() {
+    let mut s = ClusterSituation { sizes_outdated: true, ..tried(bad, Some(PodFailure::OutOfMemory)) };
+    s.cluster.has_quota = true;
+    fill(&mut s, 150);
+    edit(&mut s, |b| (b.pod, b.quota) = ("corrected".into(), 100 << 20));
+    assert_eq!((target(&s).pod.as_str(), s.rollback().is_some()), ("bad", false));
+    s.sizes_outdated = false;
+    record(&mut s);
+    assert_eq!((restart(&mut s), target(&s).pod.as_str()), (1, "corrected"));
+}
+
+#[test]
 fn the_quota_and_the_number_of_members_are_not_taken_back() {
     let mut s = tried(|b| (b.pod, b.quota) = ("bad".into(), 3 * GIB), Some(PodFailure::OutOfMemory));
     s.cluster.replicas = 5;
