@@ -430,6 +430,8 @@ pub enum MemberAction {
         pod_uid: Uid,
         /// Whether the Pod was Ready. If it was not and has become Ready since, it is not deleted.
         ready: bool,
+        /// Its grace period in seconds, if shorter than its own.
+        grace: Option<u32>,
         /// Why.
         why: Reason,
     },
@@ -533,8 +535,15 @@ impl MemberAction {
     }
 }
 
+/// A crashing etcd has no clients to finish with, and may thrash for the whole grace period while the cure waits. With 0 s,
+/// the next Pod could start beside it.
 pub(crate) fn delete_pod(pod: &PodView, why: Reason) -> MemberAction {
-    MemberAction::DeletePod { pod_uid: pod.uid.clone(), ready: pod.ready, why }
+    MemberAction::DeletePod {
+        pod_uid: pod.uid.clone(),
+        ready: pod.ready,
+        grace: pod.crashes().then_some(1),
+        why,
+    }
 }
 
 pub(crate) fn act(action: ClusterAction) -> ClusterDecision {

@@ -101,7 +101,13 @@ async fn a_higher_limit_reaches_a_member_at_once_when_all_are_out_of_memory() {
     scene.edit("db", json!({"spec": {"resources": limit("1Gi")}})).await;
     eventually("a Pod has the higher limit", AT_ONCE, async || {
         let has = |pod: &Pod| json!(pod.spec)["containers"][0]["resources"] == limit("1Gi");
-        if scene.pods().await.iter().any(has) { Ok(()) } else { Err(message(&scene.get("db").await)) }
+        let pods = scene.pods().await;
+        if pods.iter().any(has) {
+            return Ok(());
+        }
+        let grace: Vec<i64> =
+            pods.iter().filter_map(|pod| pod.metadata.deletion_grace_period_seconds).collect();
+        Err(format!("grace periods of terminating Pods: {grace:?}; {}", message(&scene.get("db").await)))
     })
     .await
     .unwrap();

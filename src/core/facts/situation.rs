@@ -75,9 +75,9 @@ impl MemberFacts {
         self.pod.present()?.trouble.as_ref()
     }
 
-    /// Whether etcd has exited or was killed, and has not started up since.
+    /// See [`PodView::crashes`].
     pub(crate) fn crashes(&self) -> bool {
-        matches!(self.trouble(), Some(PodFailure::OutOfMemory | PodFailure::CrashLooping(_)))
+        self.pod.present().is_some_and(PodView::crashes)
     }
 }
 

@@ -381,6 +381,11 @@ impl PodView {
         self.started || self.running || self.trouble.as_ref().is_some_and(|trouble| !trouble.precedes_start())
     }
 
+    /// Whether etcd has exited or was killed, and has not started up since.
+    pub(crate) fn crashes(&self) -> bool {
+        matches!(self.trouble, Some(PodFailure::OutOfMemory | PodFailure::CrashLooping(_)))
+    }
+
     /// Whether this Pod is the result of the restart that `permit` allows.
     pub fn fulfils(&self, permit: &Permit) -> bool {
         permit.pod_uid.as_ref() != Some(&self.uid) && self.made_from >= permit.generation

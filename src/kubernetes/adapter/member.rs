@@ -112,13 +112,13 @@ impl Kubernetes {
                 let change = pod_change(&pod.metadata, &member, &instruction, voter_label);
                 self.patch(Failpoint::PatchPod, &*pod, change).await
             }
-            MemberAction::DeletePod { pod_uid, ready, why } => {
+            MemberAction::DeletePod { pod_uid, ready, grace, why } => {
                 let unchanged = |pod: &Arc<Pod>| ready || !observed::pod(pod, &member).ready;
                 let pod = self.pod(key, &pod_uid).filter(unchanged);
-                self.delete_or_evict_pod(key, pod, why, false).await
+                self.delete_or_evict_pod(key, pod, why, false, grace).await
             }
             MemberAction::EvictPod { pod_uid, why } => {
-                self.delete_or_evict_pod(key, self.pod(key, &pod_uid), why, true).await
+                self.delete_or_evict_pod(key, self.pod(key, &pod_uid), why, true, None).await
             }
             MemberAction::ClearPermit => {
                 let change = json!({ "metadata": { "annotations": { labels::PERMIT: null } } });
@@ -307,13 +307,14 @@ impl Kubernetes {
         pod: Option<Arc<Pod>>,
         why: Reason,
         evict: bool,
+        grace: Option<u32>,
     ) -> ActionResult {
         let Some(pod) = pod else { return Ok(Outcome::Outdated) };
         let target = Target::of(&*pod)?;
         let deleted = if evict {
             self.0.writer.evict_pod(&target).await?
         } else {
-            self.0.writer.delete::<Pod>(Failpoint::DeletePod, &target).await?
+            self.0.writer.delete_within::<Pod>(Failpoint::DeletePod, &target, grace).await?
         };
         if deleted == Deleted::Requested {
             let message = format!("deleted Pod {}: {why}", key.name);

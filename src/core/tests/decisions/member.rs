@@ -93,7 +93,12 @@ fn members_of_a_cluster_that_is_gone_are_let_go_without_touching_etcd() {
     let first = act(&gone(leaving(voter(1))));
     assert_eq!(
         first,
-        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, why: Reason::ClusterGone }
+        MemberAction::DeletePod {
+            pod_uid: "pod1".into(),
+            ready: true,
+            grace: None,
+            why: Reason::ClusterGone
+        }
     );
     for pod in [Presence::Absent, Presence::Present(PodView { deleting: true, ..pod(1) })] {
         assert_eq!(act(&gone(MemberFacts { pod, ..leaving(voter(1)) })), MemberAction::Release);
@@ -243,13 +248,23 @@ fn a_pod_that_no_node_has_taken_does_not_wait_for_a_volume_that_is_not_there() {
     let taken_back = act(&pending(Presence::Absent, None));
     assert_eq!(
         taken_back,
-        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, why: Reason::VolumeMissing }
+        MemberAction::DeletePod {
+            pod_uid: "pod1".into(),
+            ready: true,
+            grace: None,
+            why: Reason::VolumeMissing
+        }
     );
     let other = Presence::Present(PvcView { uid: "another".into(), ..pvc(1) });
     let taken_back = act(&pending(other, None));
     assert_eq!(
         taken_back,
-        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, why: Reason::VolumeReplaced }
+        MemberAction::DeletePod {
+            pod_uid: "pod1".into(),
+            ready: true,
+            grace: None,
+            why: Reason::VolumeReplaced
+        }
     );
     assert_eq!(waits(&pending(Presence::Absent, Some("node".into()))), Reason::VolumeMissing);
 }
@@ -273,7 +288,7 @@ fn a_pod_that_has_ended_for_good_makes_room() {
     let s = situation(in_pod(voter(1), |p| p.ended = true));
     assert_eq!(
         act(&s),
-        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, why: Reason::PodEnded }
+        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, grace: None, why: Reason::PodEnded }
     );
 }
 
@@ -522,8 +537,12 @@ fn on_the_way_out_etcd_comes_first_then_the_pod_then_the_volume_then_the_finaliz
     let mut votes = out(true, there.clone(), kept.clone());
     votes.facts.member.recorded.is_voter = true;
     assert!(matches!(decide(&votes), MemberDecision::Record(record) if !record.is_voter), "on record first");
-    let delete_pod =
-        MemberAction::DeletePod { pod_uid: "pod2".into(), ready: true, why: Reason::MemberLeaving };
+    let delete_pod = MemberAction::DeletePod {
+        pod_uid: "pod2".into(),
+        ready: true,
+        grace: None,
+        why: Reason::MemberLeaving,
+    };
     assert_eq!(act(&out(true, there, kept.clone())), delete_pod);
     let delete_pvc = MemberAction::DeletePvc { pvc_uid: "pvc2".into() };
     assert_eq!(act(&out(true, Presence::Absent, kept.clone())), delete_pvc);

@@ -137,7 +137,8 @@ fn a_dormant_members_pod_goes_and_none_is_made() {
     s.facts.member.dormant = true;
     assert_eq!(decide_member(&s), MemberDecision::Settled, "set by hand while the cluster is wanted");
     s.scales_to_zero = true;
-    let delete = MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, why: Reason::Paused };
+    let delete =
+        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, grace: None, why: Reason::Paused };
     assert_eq!(decide_member(&s), MemberDecision::Act(delete));
     let mut s = situation(parked(1));
     s.scales_to_zero = true;

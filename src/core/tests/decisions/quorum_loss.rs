@@ -327,7 +327,8 @@ fn the_others_lose_their_pods_and_keep_their_volumes() {
         situation(MemberFacts { pod: Presence::Present(pod(1)), probe: silent(), ..leaving(voter(1)) });
     m.recovery = Some(RecoveryRole::Fenced);
     m.facts.member.recorded.ready = false;
-    let delete = MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, why: Reason::Recovering };
+    let delete =
+        MemberAction::DeletePod { pod_uid: "pod1".into(), ready: true, grace: None, why: Reason::Recovering };
     assert_eq!(decide_member(&m), MemberDecision::Act(delete));
     for pod in [Presence::Absent, Presence::Present(PodView { deleting: true, ..pod(1) }), Presence::Unknown]
     {
@@ -475,6 +476,7 @@ fn the_survivor_gives_up_its_pod_runs_once_with_the_flag_and_then_as_always() {
         MemberDecision::Act(MemberAction::DeletePod {
             pod_uid: uid.into(),
             ready: false,
+            grace: None,
             why: Reason::Recovering,
         })
     };

@@ -336,8 +336,24 @@ fn a_permitted_restart_is_asked_for_granted_and_then_an_eviction() {
     assert_eq!(restart(m.clone(), false), MemberDecision::Ask(ask));
     let evict = MemberAction::EvictPod { pod_uid: "pod1".into(), why: Reason::SpecChanged };
     assert_eq!(restart(m, true), MemberDecision::Act(evict));
-    let delete = MemberAction::DeletePod { pod_uid: "pod1".into(), ready: false, why: Reason::SpecChanged };
+    let delete = MemberAction::DeletePod {
+        pod_uid: "pod1".into(),
+        ready: false,
+        grace: None,
+        why: Reason::SpecChanged,
+    };
     assert_eq!(restart(permitted(dead(1), 1), false), MemberDecision::Act(delete));
+}
+
+#[test]
+fn a_crashing_pod_gets_the_shortest_grace_period_that_is_no_forced_deletion() {
+    let mut m = permitted(dead(1), 1);
+    crate::steps::pod_of(&mut m).trouble = Some(PodFailure::OutOfMemory);
+    let decision = restart(m, false);
+    assert!(
+        matches!(decision, MemberDecision::Act(MemberAction::DeletePod { grace: Some(1), .. })),
+        "{decision:?}"
+    );
 }
 
 #[test]
