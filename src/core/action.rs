@@ -430,7 +430,7 @@ pub enum MemberAction {
         pod_uid: Uid,
         /// Whether the Pod was Ready. If it was not and has become Ready since, it is not deleted.
         ready: bool,
-        /// Its grace period in seconds, if shorter than its own.
+        /// Overrides the Pod's grace period, in seconds.
         grace: Option<u32>,
         /// Why.
         why: Reason,

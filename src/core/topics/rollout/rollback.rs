@@ -51,9 +51,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     keep_cure(s, &mut good, target);
     let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since. `next` may lack the correction until the sizes are read.
-    let is_corrected = target.differs_reversibly(next)
-        || (s.sizes_outdated && target.differs_reversibly(&s.cluster.blueprint));
-    let failed = || failure(s, &good).filter(|_| !is_corrected);
+    let failed = || failure(s, &good).filter(|_| !s.sizes_outdated && !target.differs_reversibly(next));
     let rollback = stands.or_else(failed).filter(|rollback| !is_tried_again(s, &good, rollback));
     let version = upgrade::way_back(s, &good.blueprint, rollback.as_ref().map(|rollback| &rollback.member));
     let has_moved = std::mem::replace(&mut good.blueprint.version, version) != version;
