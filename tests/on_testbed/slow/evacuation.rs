@@ -1,4 +1,4 @@
-//! Members with local volumes leave drained nodes. These tests drain whole nodes, so they run in the serial testbed.
+//! Members with local volumes leave drained nodes. These tests drain whole nodes, so they have a nextest profile of their own.
 
 use std::time::Duration;
 
@@ -27,10 +27,10 @@ async fn start(scene: &Scene, after_seconds: i32) -> Vec<String> {
     nodes
 }
 
-/// With six nodes, the drained ones stay cordoned. With fewer, each comes back empty and plays a new node.
 #[tokio::test]
 async fn all_three_nodes_are_replaced_while_a_client_writes() {
     let scene = Scene::new("evacuate").await;
+    assert!(scene.testbed.nodes().len() >= 6, "successors need free nodes: run TESTBED_NODES=6 make testbed");
     let old = start(&scene, 10).await;
     let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
@@ -44,9 +44,6 @@ async fn all_three_nodes_are_replaced_while_a_client_writes() {
         .await
         .unwrap();
         converged(&scene, "db", 3, LIMIT).await;
-        if scene.testbed.nodes().len() < 6 {
-            retired.clear();
-        }
     }
     let after = identities(&scene).await;
     assert!(after.keys().all(|name| !before.contains_key(name)), "{before:?} {after:?}");
