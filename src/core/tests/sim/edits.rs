@@ -68,15 +68,15 @@ impl World {
         self.run_for(2);
     }
 
-    fn spec(&self) -> Blueprint {
+    pub(crate) fn spec(&self) -> Blueprint {
         self.server.cluster.as_ref().unwrap().view.blueprint.clone()
     }
 
-    fn load(&mut self) -> &mut Load {
+    pub(crate) fn load(&mut self) -> &mut Load {
         self.load.as_mut().unwrap()
     }
 
-    fn run_for(&mut self, rounds: u64) {
+    pub(crate) fn run_for(&mut self, rounds: u64) {
         for _ in 0..rounds {
             round(self);
             self.pass(1_500);
@@ -97,8 +97,7 @@ impl World {
             13 if outages || self.is_at_rest() => self.break_something(),
             14 if self.chance.percent(40) => self.mend(),
             15 if outages && self.chance.percent(40) => {
-                self.log(|| "clients: need more memory".into());
-                self.load().memory = USUAL_MEMORY + 1;
+                self.exceed_usual_memory();
             }
             16 if self.is_at_rest() && self.chance.percent(30) => {
                 let m = self.some_voter();
@@ -113,6 +112,11 @@ impl World {
             17..30 => {}
             _ => self.run_for(2),
         }
+    }
+
+    pub(crate) fn exceed_usual_memory(&mut self) {
+        self.log(|| "clients: need more memory".into());
+        self.load().memory = USUAL_MEMORY + 1;
     }
 
     fn edit_spec(&mut self) {
@@ -147,7 +151,7 @@ impl World {
         self.set_spec(spec, has_quota);
     }
 
-    fn set_spec(&mut self, spec: Blueprint, has_quota: bool) {
+    pub(crate) fn set_spec(&mut self, spec: Blueprint, has_quota: bool) {
         self.log(|| format!("user: {}", super::story::spec(&spec)));
         self.server.edit_cluster(|c| (c.view.blueprint, c.view.has_quota) = (spec, has_quota));
     }
@@ -204,7 +208,7 @@ impl World {
     }
 
     /// Whether all members work, and no change is under way.
-    fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         let target = self.server.target();
         let rests = |m: M| {
             let pod =
@@ -263,7 +267,7 @@ impl World {
     }
 
     /// The member's node goes down. Its Node may be deleted too.
-    fn send_away(&mut self, m: M) {
+    pub(crate) fn send_away(&mut self, m: M) {
         let Some(pod) = self.server.pod(m).map(|p| p.view.uid.clone()).filter(|_| !self.server.memory) else {
             return;
         };
@@ -276,7 +280,7 @@ impl World {
         }
     }
 
-    fn break_down(&mut self, m: M, how: Breakdown) {
+    pub(crate) fn break_down(&mut self, m: M, how: Breakdown) {
         self.log(|| format!("fault: m{m} does not start again: {how:?}"));
         self.load().broken = Some((m, how));
         self.server.edit_pod(m, |p| p.view.deleting = true);

@@ -16,6 +16,7 @@ use super::{
     etcd::Process,
     kube::{CRASHES, M, PodObj},
     links::Links,
+    observer::Event,
     world::World,
 };
 
@@ -180,6 +181,7 @@ impl World {
         for p in over {
             self.log(|| format!("world: m{} runs out of memory", p.m));
             self.coverage.hit("load", "out of memory");
+            self.observe(Event::OutOfMemory(p.m));
             self.kill(&p.pod);
             let now = self.now;
             self.server.edit_pod(p.m, |pod| {

@@ -7,6 +7,9 @@
 //! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`] and [`edits`] (schedules
 //! with invariants of their own; the last has [`load`] and [`links`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
+//!
+//! Tests: [`planted`] (every planted fault is caught), [`regressions`] (rare situations, from a seed or a [`script`], seen by the [`observer`]) and
+//! [`model`] (a small model of its own, explored exhaustively).
 
 pub(crate) mod actors;
 pub(crate) mod cache;
@@ -24,15 +27,20 @@ pub(crate) mod kube;
 mod links;
 mod load;
 mod maintenance;
+mod model;
 pub(crate) mod mutants;
+mod observer;
+pub(crate) mod planted;
 pub(crate) mod properties;
 mod raft;
 mod recovering;
+mod regressions;
 pub(crate) mod restores;
 pub(crate) mod rotations;
 pub(crate) mod run;
 pub(crate) mod scenarios;
 pub(crate) mod schedule;
+mod script;
 pub(crate) mod story;
 pub(crate) mod tls_transitions;
 pub(crate) mod world;

@@ -20,7 +20,7 @@ use etcd_operator_core::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutant {
-    /// Members listen with TLS before the others can dial so. Not in [`Mutant::ALL`]: it has schedules of its own.
+    /// Members listen with TLS before the others can dial so. It has schedules of its own.
     StageSkipped,
     /// A member that serves with a new certificate counts as connected. It has schedules of its own too.
     ServingIsProof,
@@ -114,44 +114,6 @@ pub(crate) enum Mutant {
     TidyFirst,
     /// New certificates go into the copy that members use.
     OneCopy,
-}
-
-impl Mutant {
-    pub(crate) const ALL: [Mutant; 33] = [
-        Mutant::QuorumOffByOne,
-        Mutant::StaleList,
-        Mutant::SecondAdd,
-        Mutant::NoSecondLook,
-        Mutant::RemoveWithoutQuorum,
-        Mutant::PvcBeforeRemoval,
-        Mutant::NewForEver,
-        Mutant::AnyVolume,
-        Mutant::AmbiguousCallIgnored,
-        Mutant::AmbiguityEndsWithSuccess,
-        Mutant::DoubtForgotten,
-        Mutant::GrantLost,
-        Mutant::ReadSkipped,
-        Mutant::PreviousProcessIgnored,
-        Mutant::AnyoneAnswers,
-        Mutant::SeedAgain,
-        Mutant::LastVoterRemoved,
-        Mutant::LabelTooEarly,
-        Mutant::FrozenJoinList,
-        Mutant::NeverPromoted,
-        Mutant::FloorOfTheTarget,
-        Mutant::ClockOfTheCall,
-        Mutant::RestartAnyTime,
-        Mutant::ParkTooEarly,
-        Mutant::FlagBesideOthers,
-        Mutant::FlagForEver,
-        Mutant::SilenceIsDeath,
-        Mutant::ForceBeatsReady,
-        Mutant::VolumesGoAtOnce,
-        Mutant::WholeLifeCounted,
-        Mutant::BesideFormerMembers,
-        Mutant::TidyFirst,
-        Mutant::OneCopy,
-    ];
 }
 
 /// The call that a change leads to if nothing stops it.

@@ -115,7 +115,7 @@ impl World {
         member_of(self.in_place()?.staged()?.as_str())
     }
 
-    fn cluster_id(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
         self.server.cluster.as_ref()?.view.recorded.cluster_id
     }
 
@@ -145,7 +145,7 @@ impl World {
     }
 
     /// `replaces` is None for a user who may mistype the ID or name a damaged file.
-    fn ask_restore(&mut self, replaces: Option<ClusterId>) {
+    pub(crate) fn ask_restore(&mut self, replaces: Option<ClusterId>) {
         let mut errs = |percent| replaces.is_none() && self.chance.percent(percent);
         let (mistyped, damaged) = (errs(10), errs(15));
         let Some(id) = self.cluster_id().map(|id| if mistyped { ClusterId(1) } else { id }) else { return };

@@ -10,6 +10,7 @@ use super::{
     kube::Server,
     maintenance::{Calendar, EVACUATE_AFTER},
     mutants::Mutant,
+    observer::{Event, Observer, Situation},
     restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
     story::Story,
@@ -26,6 +27,8 @@ pub(crate) struct Outcome {
     pub(crate) steps: Vec<u64>,
     /// It had to converge, and the rounds that it took.
     pub(crate) converged: Option<u64>,
+    /// How many conditions of the observed situation were met.
+    pub(crate) met: usize,
 }
 
 /// Fair rounds within which everything must be done. A member takes about ten; what only time cures is waited for with the
@@ -37,10 +40,20 @@ pub(crate) fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
     replay(seed, mutant, None, false)
 }
 
+/// The whole schedule of a seed, with an observer.
+pub(crate) fn observed(seed: u64, situation: Situation) -> Outcome {
+    let mut w = World::new(seed, None, false);
+    w.observer = Some(Observer::new(situation, &w));
+    play(w, seed, None)
+}
+
 /// The schedule of a seed, perhaps only some of its steps. Each step has chance of its own, so that it stays what it is when
 /// others are left out.
 fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool) -> Outcome {
-    let mut w = World::new(seed, mutant, traced);
+    play(World::new(seed, mutant, traced), seed, only)
+}
+
+fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
     let mut profile = Profile::draw(&mut w);
     if DISASTERS.contains(&seed) {
         w.server = Server::new([1, 3, 3, 3, 3, 5][seed as usize % 6], seed % 11 == 5);
@@ -127,7 +140,8 @@ fn replay(seed: u64, mutant: Option<Mutant>, only: Option<&[u64]>, traced: bool)
         converged = fair(&mut w);
     }
     let story = w.story.map(Story::text).unwrap_or_default();
-    Outcome { violation: w.violation, coverage: w.coverage, story, steps, converged }
+    let met = w.observer.map_or(0, |observer| observer.met());
+    Outcome { violation: w.violation, coverage: w.coverage, story, steps, converged, met }
 }
 
 /// The schedule of a seed, told to a person. Of one that breaks a property, only the steps that it takes to break one.
@@ -200,6 +214,7 @@ fn step(w: &mut World, profile: &Profile) {
 fn with<T>(w: &mut World, f: impl FnOnce(&mut Operator, &mut World) -> T) -> T {
     let mut operator = w.operator.take().unwrap_or_else(|| {
         w.log(|| "operator: starts".into());
+        w.observe(Event::OperatorStarted);
         Operator::new(w.now, w.lost_node_after)
     });
     let result = f(&mut operator, w);
@@ -373,7 +388,7 @@ pub(crate) fn round(w: &mut World) -> bool {
 
 /// Faults have stopped. Everything that the injected faults themselves did not make impossible
 /// must come true, and then nothing may be written any more.
-fn fair(w: &mut World) -> Option<u64> {
+pub(crate) fn fair(w: &mut World) -> Option<u64> {
     w.fair = true;
     w.end_edits();
     w.let_the_switch_end();

@@ -29,6 +29,7 @@ use super::{
     load::Load,
     maintenance::Calendar,
     mutants::Mutant,
+    observer::{Event, Observer},
     properties::Ledger,
     restores::Restores,
     rotations::Rotations,
@@ -152,6 +153,10 @@ pub(crate) struct World {
     pub(crate) fair: bool,
     /// What happens, for a person, if one asked.
     pub(crate) story: Option<Story>,
+    /// Whether deleted Pods stay after their process has ended. Only scripts set this.
+    pub(crate) pods_linger: bool,
+    /// In the schedules of regression tests.
+    pub(crate) observer: Option<Box<Observer>>,
     pub(crate) violation: Option<String>,
 }
 
@@ -203,6 +208,8 @@ impl World {
             calendar: None,
             fair: false,
             story: traced.then(Story::default),
+            pods_linger: false,
+            observer: None,
             violation: None,
         }
     }
@@ -244,6 +251,7 @@ impl World {
 
     /// A write reaches the API server now.
     pub(crate) fn write(&mut self, call: &ApiCall) -> bool {
+        self.observe(Event::Other);
         self.check_adoption(call);
         self.before_write(call);
         if let ApiCall::Update { m, .. } = call {
@@ -269,6 +277,7 @@ impl World {
             self.check_rollback(cluster.as_deref());
             self.note_recovery(recovery);
             self.check_restore(call, cluster.as_deref());
+            self.observe(Event::Wrote(call));
         }
         done
     }
@@ -411,6 +420,7 @@ impl World {
         self.enforce_limits();
         self.resize_volumes();
         self.relink();
+        self.observe(Event::Other);
     }
 
     pub(crate) fn free_ip(&mut self) -> IpAddr {
@@ -434,6 +444,7 @@ impl World {
 
     /// The kubelet looks after one member's Pod. Returns whether anything changed.
     pub(crate) fn kubelet(&mut self, m: M) -> bool {
+        self.observe(Event::Other);
         let Some(pod) = self.server.pod(m).cloned() else { return false };
         if pod.node_lost {
             // Kubernetes notices after a while that nobody reports any more.
@@ -445,7 +456,7 @@ impl World {
         }
         if pod.view.deleting {
             self.kill(&pod.view.uid);
-            if self.load.is_some() && self.chance.percent(50) {
+            if self.pods_linger || (self.load.is_some() && self.chance.percent(50)) {
                 return true;
             }
             self.log(|| format!("kubelet: Pod m{m} is gone"));

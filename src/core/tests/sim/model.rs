@@ -5,13 +5,6 @@
 //! Time is one bit: whether the guard's ambiguous call may have expired. It expires only when no call can be applied any
 //! more, which the timeout of eight seconds guarantees.
 
-#![allow(
-    clippy::panic,
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "a test fails by panicking, its helpers too"
-)]
-
 use std::collections::BTreeMap;
 
 use etcd_operator_core::{
