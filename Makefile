@@ -4,13 +4,13 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down test test-fast test-slow test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-disruption bench-life bench-data bench-fleet
+.PHONY: docs help setup simulate demo demo-draw demo-down check test test-fast test-slow shards test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-disruption bench-life bench-data bench-fleet
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
 	  printf '  make %-13s %s\n' "$$verb" "$$what"; done
 
-setup: ## Install what the build and the fast tests need, and check that everything compiles
+setup: ## Install what the build and make check need, and check that everything compiles
 	@hack/setup
 
 demo: ## Start a local Kubernetes and watch a three-member etcd form (root). CLUSTER=current uses your kubectl context
@@ -22,19 +22,24 @@ demo-draw: ## Draw docs/demo.svg from the recording of the last make demo
 demo-down: ## Remove the demo
 	@hack/demo down
 
-test: ## Run everything that CI runs. Without root, Go, Node.js or conda, it runs test-fast and says so
+check: ## Run format, lints, plain tests and a short simulation. Needs only Rust
+	@hack/test check
+
+test: ## Run what CI runs: check, real servers, and each feature once on Kubernetes. Without root, Go, Node.js or conda, it runs check and says so
 	@hack/test all
 
-test-fast: ## Run lints, unit tests, a short simulation and the check of generated files. Needs no Kubernetes
-	@hack/test fast
+test-fast: check ## The same as check
 
-test-slow: ## Run the slow end-to-end tests, the main ones again with mTLS and auth, every field, and 100,000 simulated schedules (root)
-	@hack/test slow
+test-slow: ## Run all other tests, for hours. SHARD=name runs one shard (root)
+	@hack/test slow $(SHARD)
+
+shards: ## List the shards of test-slow
+	@hack/tiers shards
 
 test-release: ## Build a release, push it to a local registry, and use it. ARCHES=amd64 leaves out arm64 (root)
 	@hack/rehearse
 
-test-testbed: ## Run only the end-to-end tests (root)
+test-testbed: ## Run only the end-to-end tests of make test (root)
 	@hack/test testbed
 
 testbed: ## Start a Kubernetes for on-testbed and keep it running (root)
@@ -55,11 +60,11 @@ chaos: ## Inject random faults into three clusters for MINUTES minutes (10). SEE
 fuzz: ## Fuzz the readers of backups and certificates for MINUTES minutes each (10). Needs cargo-fuzz
 	@MINUTES="$(MINUTES)" hack/fuzz
 
-lint: ## Run rustfmt, clippy, shellcheck and, where installed, go vet and cargo-deny
+lint: ## Run rustfmt, clippy and, where installed, shellcheck, go vet, actionlint and cargo-deny
 	@hack/test lint
 
 docs: crds ## Regenerate the reference pages, manifests and simulation stories
-	UPDATE_DOCS=1 cargo test --quiet --locked --test docs --test texts
+	UPDATE_DOCS=1 cargo test --quiet --locked -p etcd-operator --test plain -- docs:: texts::
 	UPDATE_DOCS=1 cargo test --quiet --locked -p etcd-operator-core --test simulation the_stories
 
 crds: ## Regenerate deploy/crds and deploy/examples from the Rust types, and copy them into the chart
@@ -73,7 +78,7 @@ plugin: ## Build kubectl-etcd for this machine, with its krew manifest
 	@hack/plugin
 
 bench: ## Benchmark the decision code (criterion; results in target/criterion)
-	cargo bench --locked --bench decisions
+	cargo bench --locked -p etcd-operator --bench decisions
 
 bench-bringup: ## Benchmark cluster creation: time, requests, CPU, memory (root, 20 min)
 	@hack/bench bringup

@@ -5,17 +5,14 @@
 //! compares clusters with and without TLS (3 of each). `BENCH_ONLY=statefulset` only compares with a StatefulSet (3 of
 //! each), with volumes at once and with volumes that take 10 s.
 
-mod support;
-
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::support::process::load;
+use crate::support::report::{Table, Unit, list, median, worst};
+use crate::support::{Clusters, LIMIT, Stage, VERSION, number, say};
 use etcd_operator_api::EtcdClusterSpec;
 use etcd_operator_testbed::{Context as _, Result, object};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use support::process::load;
-use support::report::{Table, Unit, list, median, worst};
-use support::{Clusters, LIMIT, Stage, VERSION, number, say};
 
 /// Clusters that come up at the same time.
 const FLEET: u32 = 12;
@@ -26,15 +23,7 @@ const AFTER: Duration = Duration::from_secs(2);
 /// etcd takes no change before every voter has been connected for 5 s.
 const SETTLE: Duration = Duration::from_secs(5);
 
-fn main() -> ExitCode {
-    // `cargo test --benches` only wants to see that it builds.
-    if !std::env::args().any(|arg| arg == "--bench") {
-        return ExitCode::SUCCESS;
-    }
-    support::run(bench())
-}
-
-async fn bench() -> Result<Table> {
+pub(crate) async fn bench() -> Result<Table> {
     let mut table = Table::default();
     let stage = Stage::open().await?;
     let before = load();

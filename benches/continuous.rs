@@ -4,26 +4,23 @@
 //! Part of `make bench-data`. `SCALE=10` makes the snapshot and the number of revisions ten times as large. Any `SCALE`, also
 //! 1, leaves out the comparisons.
 
-mod support;
-
 use std::{
     collections::VecDeque,
     fs,
-    process::ExitCode,
     time::{Duration, Instant},
 };
 
-use etcd_client::{Client, CompactionOptions, Txn, TxnOp};
-use etcd_operator_testbed::{Context as _, Error, Result};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use rand::Rng as _;
-use support::{
+use crate::support::{
     number,
     process::Process,
     report::{Table, Unit, median},
     rig::{Rig, VALUE, pin},
     say,
 };
+use etcd_client::{Client, CompactionOptions, Txn, TxnOp};
+use etcd_operator_testbed::{Context as _, Error, Result};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use rand::Rng as _;
 use tokio::{
     process::{Child, Command},
     time::sleep_until,
@@ -36,14 +33,6 @@ const REVISIONS: u64 = 130_000;
 const CLIENTS: usize = 32;
 /// The median counts.
 const RESTORES: usize = 3;
-
-fn main() -> ExitCode {
-    // `cargo test --benches` only wants to see that it builds.
-    if !std::env::args().any(|arg| arg == "--bench") {
-        return ExitCode::SUCCESS;
-    }
-    support::run(bench())
-}
 
 fn pair(n: u64) -> (String, Vec<u8>) {
     let mut value = vec![b'x'; VALUE];
@@ -130,7 +119,7 @@ async fn catch_up(megabytes: usize, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-async fn bench() -> Result<Table> {
+pub(crate) async fn bench() -> Result<Table> {
     let (mut table, scale) = (Table::default(), u64::from(number("SCALE", 1).max(1)));
     let compares = std::env::var_os("SCALE").is_none();
     let (keys, revisions) = (KEYS * scale, REVISIONS * scale);

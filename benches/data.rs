@@ -2,26 +2,24 @@
 //!
 //! Run as `make bench-data GIB=8`. Each copy is deleted as soon as it has served, so the disk holds three at most.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::support::process::{Process, load};
+use crate::support::report::{Table, Unit};
+use crate::support::{Clusters, LIMIT, Stage, VERSION, number, say};
 use etcd_client::{Client, CompactionOptions, DeleteOptions, GetOptions};
 use etcd_operator_api::{
     DefragPhase, EtcdCluster, EtcdDefrag, EtcdSnapshot, SnapshotPhase, conditions, labels,
 };
+use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result, eventually, object};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::serde::{Serialize, de::DeserializeOwned};
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use serde_json::{Value, json};
-use support::process::{Process, load};
-use support::report::{Table, Unit};
-use support::{Clusters, LIMIT, Stage, VERSION, number, say};
 
 /// Bytes of a value. etcd keeps the last 5,000 writes in memory, and 10,000 keys while it defragments, so larger values would
 /// take gigabytes.
@@ -37,18 +35,10 @@ const AGENT: f64 = 67.1;
 const SOURCE: &str = "large-source";
 const COPY: &str = "large-copy";
 
-fn main() -> ExitCode {
-    // `cargo test --benches` only wants to see that it builds.
-    if !std::env::args().any(|arg| arg == "--bench") {
-        return ExitCode::SUCCESS;
-    }
-    support::run(bench())
-}
-
-async fn bench() -> Result<Table> {
+pub(crate) async fn bench() -> Result<Table> {
     let gib = i64::from(number("GIB", 8).max(1));
     let (mut table, stage) = (Table::default(), Stage::open().await?);
-    let built = || Path::new(env!("CARGO_MANIFEST_DIR")).join("target/image/etcd-operator.tar");
+    let built = || Path::new(ROOT).join("target/image/etcd-operator.tar");
     let image = std::env::var_os("ETCD_OPERATOR_IMAGE_ARCHIVE").map_or_else(built, PathBuf::from);
     stage.testbed.load_image(&image).await?;
     let clusters = Clusters::none(&stage, "data").await?;

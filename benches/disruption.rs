@@ -4,12 +4,13 @@
 //! one kind of cluster, `BENCH_RUNS` the runs of each row (5), and `BENCH_DEFRAG_MB` the data to defragment (100).
 //! `CLIENTS` is the program of `tests/testbed/go/etcd-3.6/clients`.
 
-mod support;
-
 use std::collections::BTreeMap;
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use crate::support::process::load;
+use crate::support::report::{Table, Unit};
+use crate::support::{Clusters, LIMIT, Stage, VERSION, number, say};
 use etcd_operator_api::names::{self, Scheme};
 use etcd_operator_api::{DefragPhase, EtcdClusterSpec, EtcdDefrag, EtcdMember, labels};
 use etcd_operator_testbed::{Context as _, Error, Result, Testbed, eventually, object};
@@ -19,9 +20,6 @@ use kube::ResourceExt as _;
 use kube::api::{DeleteParams, EvictParams, ListParams, PostParams};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use support::process::load;
-use support::report::{Table, Unit};
-use support::{Clusters, LIMIT, Stage, VERSION, number, say};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
@@ -86,15 +84,7 @@ struct Run {
     elections: u32,
 }
 
-fn main() -> ExitCode {
-    // `cargo test --benches` only wants to see that it builds.
-    if !std::env::args().any(|arg| arg == "--bench") {
-        return ExitCode::SUCCESS;
-    }
-    support::run(bench())
-}
-
-async fn bench() -> Result<Table> {
+pub(crate) async fn bench() -> Result<Table> {
     let only = std::env::var("BENCH_ONLY").unwrap_or_default();
     let known = ROWS.map(|row| row.0);
     if let Some(word) = only.split(',').find(|word| !known.iter().any(|name| name.starts_with(*word))) {

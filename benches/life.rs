@@ -4,12 +4,13 @@
 //! Run as `make bench-life`. `BENCH_REST_MINUTES` sets how long the clusters are left alone (10), `BENCH_RUNS`
 //! how often one grows and shrinks (3). `BENCH_ONLY=outages` measures only how soon the status reports an outage.
 
-mod support;
-
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::support::client::Writer;
+use crate::support::process::load;
+use crate::support::report::{Table, Unit, list, median};
+use crate::support::{Clusters, Stage, VERSION, data_dir, number, say};
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, EtcdMember, StorageMedium, StorageSpec, labels};
 use etcd_operator_testbed::{Context as _, Error, Result, object};
 use k8s_openapi::api::core::v1::Pod;
@@ -17,10 +18,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
-use support::client::Writer;
-use support::process::load;
-use support::report::{Table, Unit, list, median};
-use support::{Clusters, Stage, VERSION, data_dir, number, say};
 
 /// Clusters that are left alone.
 const FLEET: u32 = 12;
@@ -28,15 +25,7 @@ const FLEET: u32 = 12;
 /// etcd takes no change before every voter has been connected for 5 s; who has just grown waits for that.
 const SETTLE: Duration = Duration::from_secs(10);
 
-fn main() -> ExitCode {
-    // `cargo test --benches` only wants to see that it builds.
-    if !std::env::args().any(|arg| arg == "--bench") {
-        return ExitCode::SUCCESS;
-    }
-    support::run(bench())
-}
-
-async fn bench() -> Result<Table> {
+pub(crate) async fn bench() -> Result<Table> {
     let mut table = Table::default();
     let stage = Stage::open().await?;
     let before = load();
@@ -45,7 +34,7 @@ async fn bench() -> Result<Table> {
         through_life(&stage, &mut table).await?;
         rest(&stage, &mut table).await?;
     }
-    support::outages::measure(&stage, &mut table).await?;
+    crate::support::outages::measure(&stage, &mut table).await?;
     table.note(format!("the machine's load was {before} at the start, {} at the end", load()));
     stage.close().await?;
     Ok(table)

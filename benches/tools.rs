@@ -2,29 +2,19 @@
 //!
 //! Part of `make bench-data`. `GIB` sets the size of the database (4).
 
-mod support;
-
 use std::{
-    process::{ExitCode, Stdio},
+    process::Stdio,
     time::{Duration, Instant},
 };
 
-use etcd_operator_testbed::{Context as _, Error, Result};
-use support::{
+use crate::support::{
     number,
     report::Table,
     rig::{Rig, tool},
     say,
 };
+use etcd_operator_testbed::{Context as _, Error, Result};
 use tokio::process::Command;
-
-fn main() -> ExitCode {
-    // `cargo test --benches` only wants to see that it builds.
-    if !std::env::args().any(|arg| arg == "--bench") {
-        return ExitCode::SUCCESS;
-    }
-    support::run(bench())
-}
 
 async fn timed(command: &mut Command) -> Result<Duration> {
     let since = Instant::now();
@@ -36,7 +26,7 @@ async fn timed(command: &mut Command) -> Result<Duration> {
         .ok_or_else(|| Error::new(String::from_utf8_lossy(&output.stderr)))
 }
 
-async fn bench() -> Result<Table> {
+pub(crate) async fn bench() -> Result<Table> {
     let (mut table, rig) = (Table::default(), Rig::open().await?);
     let (mut etcd, mut client) = rig.etcd("source").await?;
     say("filling …");

@@ -1,4 +1,4 @@
-# When each alert fires and when it does not. Run by tests/chart.rs; by hand: promtool test rules tests/alerts.yaml
+# When each alert fires and when it does not. Run by tests/e2e/servers/chart/mod.rs; by hand: promtool test rules tests/alerts.yaml
 rule_files: [../deploy/helm/etcd-operator/files/alerts.yaml]
 evaluation_interval: 1m
 tests:

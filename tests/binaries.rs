@@ -1,7 +1,5 @@
 //! Each binary alone: what it needs of the process is in place before it needs it. Needs no cluster.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::io::Read;
 use std::net::TcpListener;
 use std::path::Path;
@@ -9,7 +7,6 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-#[path = "binaries/settings.rs"]
 mod settings;
 
 fn message(output: &Output) -> String {

@@ -1,7 +1,5 @@
 //! Every command in a page can be run: its verb, flags, values and files exist. Nothing is run here.
 
-#![allow(clippy::expect_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

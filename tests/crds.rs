@@ -1,13 +1,6 @@
 //! What is committed in `deploy/` is what the types say, and the CRDs are what users and `kubectl` rely on.
 //! No Kubernetes needed.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test ends at its first surprise; clippy knows that only of the #[test] functions themselves"
-)]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,8 +2,6 @@
 //!
 //! The tables here are the arrows of `ARCHITECTURE.md`. A new arrow is a decision: change both.
 
-#![allow(clippy::expect_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
@@ -23,9 +21,29 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("kubectl", &["access", "backup", "core", "api", "etcd"]),
     ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),
     ("testbed", &[]),
+    ("test-support", &[]),
+    ("workspace-hack", &[]),
+    (
+        "e2e",
+        &[
+            "access",
+            "actors",
+            "api",
+            "backup",
+            "core",
+            "etcd",
+            "failpoints",
+            "kubectl",
+            "kubernetes",
+            "migrate",
+            "pki",
+            "test-support",
+            "testbed",
+        ],
+    ),
     ("demo", &["api"]),
     ("fleet", &["api", "testbed"]),
-    // The root package: binaries, integration tests and benches.
+    // The root package: the operator, and the tests of the whole checkout.
     ("", &["core", "api", "pki", "etcd", "kubernetes", "actors", "failpoints", "kubectl", "migrate"]),
 ];
 
@@ -164,8 +182,8 @@ fn every_layer_uses_only_the_layers_below_it() {
         };
         for dep in metadata.direct(short, true) {
             let Some(dep) = dep.strip_prefix("etcd-operator-") else { continue };
-            // Tests, benches and the demo may stand on a testbed; nothing that users run may.
-            let test_only = dep == "testbed" && !metadata.tree(short).contains("etcd-operator-testbed");
+            let test_only = ["test-support", "workspace-hack"].contains(&dep)
+                && !metadata.tree(short).contains(&*format!("etcd-operator-{dep}"));
             if !allowed.contains(&dep) && !test_only && dep != short {
                 wrong.push(format!("{short:?} uses {dep}"));
             }
@@ -179,14 +197,19 @@ fn a_crate_that_belongs_to_one_layer_is_used_by_no_other() {
     let metadata = Metadata::read();
     let mut wrong = Vec::new();
     for (name, layers, why) in ONLY {
-        for short in metadata.ours.keys() {
+        for short in metadata.ours.keys().filter(|short| !["e2e", "workspace-hack"].contains(&short.as_str()))
+        {
             if metadata.direct(short, false).contains(name) && !layers.contains(&short.as_str()) {
                 wrong.push(format!("{short:?} uses {name}: {why}"));
             }
         }
     }
     for (name, why) in NEVER_OURS {
-        for short in metadata.ours.keys().filter(|short| metadata.direct(short, true).contains(name)) {
+        for short in metadata
+            .ours
+            .keys()
+            .filter(|short| *short != "workspace-hack" && metadata.direct(short, true).contains(name))
+        {
             wrong.push(format!("{short:?} uses {name}: {why}"));
         }
     }
@@ -206,6 +229,7 @@ fn no_banned_crate_is_anywhere_in_the_build() {
 /// The script asks the C compiler for the version of glibc, so it runs only where there is one.
 #[cfg(target_env = "gnu")]
 #[test]
+#[ignore = "needs jq"]
 fn the_sbom_names_what_the_image_is_built_from_and_nothing_that_only_tests_use() {
     let text = stdout(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hack/sbom")).env_remove("ARCH"));
     let sbom: Value = serde_json::from_str(&text).expect("the SBOM is JSON");
@@ -232,6 +256,36 @@ fn the_sbom_names_what_the_image_is_built_from_and_nothing_that_only_tests_use()
     let (operator, agent) = (metadata.tree(""), metadata.tree("backup"));
     names.retain(|name| !operator.contains(name) && !agent.contains(name));
     assert!(names.is_empty(), "no program of the image is built from {names:?}");
+}
+
+/// The dependencies that cargo builds for a selection, each with its version and features.
+fn built_for(selection: &str) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo
+        .args(["tree", "--locked", "--color=never", "--prefix=none", "--format={p} [{f}]"])
+        .args(selection.split(' '));
+    let text = stdout(cargo.current_dir(env!("CARGO_MANIFEST_DIR")));
+    let others = text.lines().filter(|line| !line.is_empty() && !line.starts_with("etcd-operator"));
+    others.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "other systems have other dependencies")]
+fn every_everyday_command_builds_each_dependency_with_the_same_features() {
+    let (metadata, all) = (Metadata::read(), built_for("--workspace"));
+    let tests = metadata.ours.values().map(|id| format!("--package={}", metadata.names[id]));
+    let image = ["etcd-operator", "etcd-operator-backup"]
+        .map(|name| format!("--edges=no-dev --package={name} --features=etcd-operator-workspace-hack"));
+    for selection in tests.chain(image).chain(["--edges=no-dev".to_owned()]) {
+        let twice = &built_for(&selection) - &all;
+        let is_twice =
+            |line: &&String| twice.iter().any(|own| own.split('[').next() == line.split('[').next());
+        let wanted = Vec::from_iter(all.iter().filter(is_twice));
+        assert!(
+            twice.is_empty(),
+            "{selection} builds {twice:#?}. Add to hack/workspace-hack/Cargo.toml: {wanted:#?}"
+        );
+    }
 }
 
 #[test]

@@ -2,8 +2,6 @@
 //!
 //! RBAC rules are defined in one place and none is unused, and removing the operator removes no cluster.
 
-#![allow(clippy::expect_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -14,11 +12,8 @@ use k8s_openapi::serde::Deserialize as _;
 use k8s_openapi::serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-#[path = "support/built.rs"]
 mod built;
-#[path = "support/manifest.rs"]
-mod manifest;
-#[path = "deploy/network.rs"]
+use etcd_operator_test_support::manifest;
 mod network;
 use manifest::typed;
 

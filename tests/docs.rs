@@ -1,7 +1,5 @@
 //! Generates the reference pages (`make docs`), and checks the manual: links, paths, commands and length.
 
-#![allow(clippy::expect_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
@@ -429,13 +427,12 @@ fn the_pages_and_messages_are_in_plain_words() {
 }
 
 #[test]
+#[ignore = "needs git, and a clone"]
 fn the_architecture_names_every_top_level_entry() {
     let listed = Command::new("git").args(["ls-files"]).current_dir(root()).output();
-    let listed = match listed {
-        Ok(out) if out.status.success() => String::from_utf8(out.stdout).expect("names are text"),
-        // An archive of the sources has no list of what belongs to them.
-        _ => return,
-    };
+    let listed = listed.expect("git starts");
+    assert!(listed.status.success(), "{listed:?}");
+    let listed = String::from_utf8(listed.stdout).expect("names are text");
     let map = read("ARCHITECTURE.md");
     let entries: BTreeSet<String> = listed
         .lines()
@@ -471,7 +468,12 @@ fn the_makefile_explains_each_of_its_verbs_and_the_readme_names_the_two_that_mat
 fn every_step_of_ci_is_in_the_table_that_says_how_to_repeat_it() {
     let table = read("docs/development.md");
     for line in read("hack/test").lines().map(str::trim) {
-        let Some(step) = line.split("step ").nth(1).and_then(|rest| rest.split_whitespace().next()) else {
+        let Some(step) = line
+            .split("step ")
+            .nth(1)
+            .or(line.strip_prefix("linter "))
+            .and_then(|rest| rest.split_whitespace().next())
+        else {
             continue;
         };
         let fixed = step.bytes().all(|b| b.is_ascii_lowercase() || b == b'-');

@@ -3,8 +3,6 @@
 //! The children of a module, each with its submodules, must not use each other in a cycle. The crate root counts as one
 //! of its own children. Any other module may use its submodules and be used by them. Test code is left out.
 
-#![allow(clippy::panic, clippy::expect_used, reason = "a helper of a test fails the test")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};

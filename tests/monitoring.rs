@@ -1,21 +1,13 @@
 //! The alerts and dashboards that are shipped: they ask for metrics, labels and reasons that exist, and each alert is
 //! explained and tested.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a helper of a test fails the test"
-)]
-
 use std::{collections::BTreeSet, fs, path::Path};
 
 use etcd_operator_actors::Metric;
 use etcd_operator_api::Reason;
 use serde_json::Value;
 
-#[path = "support/queries.rs"]
-mod queries;
+use etcd_operator_test_support::queries;
 use queries::{OF_OTHERS, alerts, dashboards, read, shipped};
 
 /// Every word of a query that names a metric, with the labels that it is selected by: name, operator and value.

@@ -1,16 +1,10 @@
 //! Unit tests for the Pod log collector of the end-to-end tests.
 
-#![allow(
-    dead_code,
-    unreachable_pub,
-    clippy::unwrap_used,
-    reason = "a part of the module is used; a test ends at its first surprise"
-)]
+#[path = "e2e/support/pod_logs.rs"]
+#[allow(dead_code, unreachable_pub, reason = "only its `Log` is tested here")]
+mod collector;
 
-#[path = "support/pod_logs.rs"]
-mod pod_logs;
-
-use pod_logs::Log;
+use collector::Log;
 
 // After a restart the follower may have read the next container's log as the former one's, to its end or not.
 #[test]

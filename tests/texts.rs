@@ -1,7 +1,5 @@
 //! Keeps a snapshot of the operator's messages in `tests/texts.md`, so that a review shows each change of wording.
 
-#![allow(clippy::expect_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::{env, fmt::Write as _, fs, path::Path};
 
 const PAGE: &str = "tests/texts.md";

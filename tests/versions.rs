@@ -1,12 +1,14 @@
 //! The versions of Kubernetes and etcd that we name are those in `tests/testbed/versions.env`, on which the tests run.
 
-#![allow(clippy::unwrap_used, reason = "a helper of a test fails the test")]
-
 use std::fs;
 use std::path::Path;
 
 use etcd_operator_api::EtcdClusterSpec;
-use etcd_operator_testbed::layout::version;
+
+fn version(key: &str) -> &'static str {
+    let mut lines = include_str!("testbed/versions.env").lines();
+    lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap().trim_matches('"')
+}
 
 fn read(path: impl AsRef<Path>) -> String {
     let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
@@ -31,7 +33,7 @@ fn the_oldest_supported_patch_of_each_etcd_minor_is_tested() {
 
 #[test]
 fn the_manual_and_the_chart_name_the_tested_versions() {
-    let (oldest, newest) = (version("OLDEST_KUBERNETES"), version("KUBERNETES"));
+    let (oldest, newest) = (version("OLDEST_KUBERNETES"), version("NEWEST_KUBERNETES"));
     let (mut first, mut last) = (version("OLDEST_ETCD").split(' '), version("ETCD").split(' '));
     let range = format!("etcd {} to {}", first.next().unwrap(), minor(last.next_back().unwrap()));
     let listed = |key| version(key).replace(' ', ", ");
@@ -41,6 +43,7 @@ fn the_manual_and_the_chart_name_the_tested_versions() {
         ("docs/install.md", format!("Kubernetes {} or newer", minor(oldest))),
         ("docs/versions.md", format!("| oldest | {oldest} | {} |", listed("OLDEST_ETCD"))),
         ("docs/versions.md", format!("| newest | {newest} | {} |", listed("ETCD"))),
+        ("docs/versions.md", format!("| every change | {} |", version("KUBERNETES"))),
         ("deploy/helm/etcd-operator/Chart.yaml", format!("kubeVersion: \">={}.0-0\"", minor(oldest))),
         ("hack/demo", format!("needs {} or newer", minor(oldest))),
     ] {

@@ -13,14 +13,10 @@ env:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
-        with: {go-version: "1.26", cache: false}
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      # The testbed needs root.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+    uses: ./.github/workflows/test.yaml
+
+  slow:
+    uses: ./.github/workflows/nightly.yaml
 
   # The plugin and etcd-migrate, each built and started once on its own platform.
   tools:
@@ -33,6 +29,8 @@ jobs:
           - {runner: macos-15, prepare: brew install protobuf}
           - {runner: windows-2025, prepare: choco install -y protoc}
     runs-on: ${{ matrix.runner }}
+    # Windows cannot run hack/protoc.
+    env: {PROTOC: protoc}
     defaults:
       run: {shell: bash}
     steps:
@@ -46,7 +44,7 @@ jobs:
         with: {name: "tools-${{ matrix.runner }}", path: target/plugin/*.tar.gz, if-no-files-found: error}
 
   publish:
-    needs: [test, tools]
+    needs: [test, slow, tools]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -2,33 +2,9 @@
 //!
 //! A time never fails a bench: another machine is slower, and a slow run is not a wrong one.
 
-#![allow(dead_code, unreachable_pub, reason = "each bench uses a part of it")]
+#![allow(unreachable_pub, reason = "the modules are private to one program")]
 
-#[allow(clippy::unwrap_used, reason = "the tests' own: what cannot be done ends the run")]
-#[path = "../../tests/support/certificates.rs"]
-pub mod certificates;
 pub mod client;
-#[allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "the tests' own: what cannot be done ends the run"
-)]
-#[path = "../../tests/support/data_dir.rs"]
-pub mod data_dir;
-#[allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "the tests' own: what cannot be done ends the run"
-)]
-#[path = "../../tests/support/frozen.rs"]
-pub mod frozen;
-#[allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "the tests' own: what cannot be done ends the run"
-)]
-#[path = "../../tests/support/history.rs"]
-pub mod history;
 pub mod outages;
 pub mod process;
 pub mod report;
@@ -39,6 +15,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, conditions, crds, names};
+pub use etcd_operator_e2e::{certificates, data_dir, frozen};
+use etcd_operator_test_support::program;
 use etcd_operator_testbed::{
     Context as _, Error, Namespace, OperatorProcess, Requests, Result, Testbed, eventually, object,
 };
@@ -75,7 +53,7 @@ impl Stage {
             testbed.apply(&serde_json::to_string(&crd).context("writing a CRD")?).await?;
         }
         let shipped = std::env::var_os("ETCD_OPERATOR_BINARY");
-        let binary = shipped.map_or_else(|| env!("CARGO_BIN_EXE_etcd-operator").into(), PathBuf::from);
+        let binary = shipped.map_or_else(|| program("etcd-operator"), PathBuf::from);
         let args =
             ["--leader-elect-namespace=default", "--metrics-bind-address=0", "--health-probe-bind-address=0"];
         let operator =

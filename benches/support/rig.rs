@@ -9,6 +9,7 @@ use std::{
 };
 
 use etcd_client::Client;
+use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result, eventually, layout, reserve_port};
 use serde_json::Value;
 use tokio::{
@@ -22,7 +23,7 @@ use super::{LIMIT, VERSION, process::Process};
 
 /// Bytes of a value. A quarter is random, so it compresses about as well as Kubernetes objects.
 pub const VALUE: usize = 1_700;
-const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/age/old.txt");
+const KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/age/old.txt");
 
 /// The processes of a run, and their folder.
 pub struct Rig {
@@ -46,10 +47,7 @@ impl Rig {
     }
 
     pub fn agent(&self, command: &str) -> Result<Command> {
-        let built = || {
-            Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("target/image/etcd-operator.rootfs/etcd-operator-agent")
-        };
+        let built = || Path::new(ROOT).join("target/image/etcd-operator.rootfs/etcd-operator-agent");
         let mut agent = Command::new(std::env::var_os("AGENT").map_or_else(built, PathBuf::from));
         let key = fs::read_to_string(KEY).context("reading the key")?;
         let [client, peer, status] = self.ports;

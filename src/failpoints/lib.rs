@@ -1,6 +1,7 @@
 //! Failpoints: named points around every effect, at which a test can crash the process or drop a reply.
 //!
-//! Without the feature `enabled`, every call is empty. With it, `ETCD_OPERATOR_FAILPOINTS` holds one or more of
+//! In an optimized build without the feature `enabled`, every call is empty. In other builds,
+//! `ETCD_OPERATOR_FAILPOINTS` holds one or more of
 //! `effect:moment` or `effect:moment@n` (the n-th time, from 1), separated by commas: `create-pod:before`,
 //! `member-add:after@2`, `member-promote:lost`.
 //!
@@ -165,7 +166,7 @@ pub fn check_environment() -> Result<(), String> {
     armed::check()
 }
 
-#[cfg(not(feature = "enabled"))]
+#[cfg(not(any(debug_assertions, feature = "enabled")))]
 mod armed {
     use super::{Failpoint, InFlight, Moment};
 
@@ -185,7 +186,7 @@ mod armed {
     }
 }
 
-#[cfg(feature = "enabled")]
+#[cfg(any(debug_assertions, feature = "enabled"))]
 mod armed {
     use super::{Failpoint, InFlight, Moment};
     use std::{

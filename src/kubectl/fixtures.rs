@@ -1,4 +1,4 @@
-//! A healthy cluster of three voters, which each test then breaks. `tests/chaos_doctor.rs` includes this file too.
+//! A healthy cluster of three voters, which each test then breaks. `tests/chaos/doctor.rs` includes this file too.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use etcd_operator_core::{
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     connect::{MemberProbe, Observation},
     doctor::{Environment, OperatorState},
 };

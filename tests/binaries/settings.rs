@@ -87,7 +87,7 @@ fn a_name_is_resolved_and_every_wildcard_means_both_families() {
 #[test]
 fn on_a_kernel_without_ipv6_the_operator_listens_on_ipv4() {
     let launcher = concat!(env!("CARGO_TARGET_TMPDIR"), "/without_ipv6");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/without_ipv6.c");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binaries/without_ipv6.c");
     assert!(Command::new("cc").args(["-o", launcher, source]).status().unwrap().success());
     assert_eq!(Running::start(command(launcher).arg(OPERATOR), [":0", "[::]:0"]).serves(), ["0.0.0.0"; 2]);
 }

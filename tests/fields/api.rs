@@ -13,7 +13,7 @@ use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::Instant};
 
-use crate::{actors_world::shared::Shared, apiserver::ApiServer, fake_api::FakeApi, outcome::entries};
+use super::{actors_world::shared::Shared, apiserver::ApiServer, fake_api::FakeApi, outcome::entries};
 
 pub(crate) const NAMESPACE: &str = "tenant";
 

@@ -19,7 +19,7 @@ use http::Method;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     actors_world::shared::Shared,
     api::{Api, Failure, NAMESPACE},
     edits::NAME,

@@ -28,7 +28,7 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::{runtime::Runtime, time::Instant};
 
-use crate::{
+use super::{
     actors_world::{etcd_ports::FakeEtcd, shared::Shared},
     api::{Api, NAMESPACE},
     edits::{NAME, manifest},

@@ -3,8 +3,6 @@
 //!
 //! Go never uses a proxy for 127.0.0.1 or `localhost`. It does for 0.0.0.0 and `LOCALHOST`, which reach the same listener.
 
-#![allow(dead_code, reason = "several test binaries have it as a module")]
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
@@ -33,18 +31,18 @@ use crate::certificates::{Ca, Pair};
 
 const GROUP: &str = "etcd-operator.cozystack.io";
 
-pub(crate) fn base64(text: &str) -> String {
+pub fn base64(text: &str) -> String {
     json!(ByteString(text.into())).as_str().unwrap().to_owned()
 }
 
 /// An ID token that expires at this second.
-pub(crate) fn id_token(name: &str, expires: u64) -> String {
+pub fn id_token(name: &str, expires: u64) -> String {
     let claims = base64(&json!({"exp": expires}).to_string());
     format!("{name}.{}.signature", claims.trim_end_matches('=').replace('+', "-").replace('/', "_"))
 }
 
 /// A kubeconfig with these fields in its cluster and its user.
-pub(crate) fn kubeconfig(cluster: &str, user: &str) -> String {
+pub fn kubeconfig(cluster: &str, user: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{{name: k, cluster: {{{cluster}}}}}]\n\
          users: [{{name: 'no', user: {{{user}}}}}]\ncontexts: [{{name: c, context: {{cluster: k, user: 'no', namespace: ns}}}}]\n"
@@ -52,38 +50,38 @@ pub(crate) fn kubeconfig(cluster: &str, user: &str) -> String {
 }
 
 #[derive(Default)]
-pub(crate) struct Log {
+pub struct Log {
     /// For each request for a list of clusters: namespace and credentials.
-    pub(crate) lists: Vec<String>,
+    pub lists: Vec<String>,
     /// What the proxy was asked for, without ports.
-    pub(crate) proxied: BTreeSet<String>,
+    pub proxied: BTreeSet<String>,
     /// How often the issuer has granted tokens. It takes only the newest refresh token, `r<this number>`.
-    pub(crate) refreshes: u32,
+    pub refreshes: u32,
 }
 
-pub(crate) struct World {
-    pub(crate) ca: Ca,
-    pub(crate) log: watch::Sender<Log>,
+pub struct World {
+    pub ca: Ca,
+    pub log: watch::Sender<Log>,
     /// The names of client certificates, by their bytes.
-    pub(crate) clients: Mutex<BTreeMap<Vec<u8>, String>>,
+    pub clients: Mutex<BTreeMap<Vec<u8>, String>>,
     home: tempfile::TempDir,
     tls: TlsAcceptor,
     port: u16,
-    pub(crate) proxy_port: u16,
+    pub proxy_port: u16,
 }
 
 impl World {
-    pub(crate) async fn new() -> Arc<Self> {
+    pub async fn new() -> Arc<Self> {
         Self::start(None, None).await
     }
 
     /// With a proxy that leads to this port of loopback, whatever it is asked for.
-    pub(crate) async fn before(upstream: u16) -> Arc<Self> {
+    pub async fn before(upstream: u16) -> Arc<Self> {
         Self::start(Some(upstream), None).await
     }
 
     /// With a server certificate that is not from [`World::ca`].
-    pub(crate) async fn serving(pair: Pair) -> Arc<Self> {
+    pub async fn serving(pair: Pair) -> Arc<Self> {
         Self::start(None, Some(pair)).await
     }
 
@@ -117,25 +115,25 @@ impl World {
         world
     }
 
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }
 
     /// Replaces $PORT, $PROXY, $CA and $HOME.
-    pub(crate) fn fill(&self, text: &str) -> String {
+    pub fn fill(&self, text: &str) -> String {
         text.replace("$PORT", &self.port.to_string())
             .replace("$PROXY", &format!("127.0.0.1:{}", self.proxy_port))
             .replace("$CA", &base64(&self.ca.pem()))
             .replace("$HOME", self.home.path().to_str().unwrap())
     }
 
-    pub(crate) fn write(&self, name: &str, text: impl AsRef<str>) {
+    pub fn write(&self, name: &str, text: impl AsRef<str>) {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
         fs::write(self.path(name), self.fill(text.as_ref())).unwrap();
     }
 
     /// The program with this home and only these variables, which are `NAME=value` with `;` between them.
-    pub(crate) fn command(&self, program: impl AsRef<Path>, variables: &str) -> Command {
+    pub fn command(&self, program: impl AsRef<Path>, variables: &str) -> Command {
         let mut command = Command::new(program.as_ref());
         command.env_clear().env("HOME", self.home.path()).env("PATH", "/usr/bin:/bin");
         command.envs(self.fill(variables).split(';').filter_map(|pair| pair.split_once('=')));
@@ -144,7 +142,7 @@ impl World {
     }
 
     /// Who asked for the clusters, and by which way. Empties the log.
-    pub(crate) fn outcome(&self) -> String {
+    pub fn outcome(&self) -> String {
         let log = self.log.send_replace(Log::default());
         let who = log.lists.into_iter().next().unwrap_or_else(|| "nothing".to_owned());
         log.proxied.into_iter().fold(who, |text, way| format!("{text}, by {way}"))

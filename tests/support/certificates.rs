@@ -1,7 +1,5 @@
 //! CAs like those of users, and the certificates that they sign.
 
-#![allow(dead_code, unreachable_pub, reason = "several test binaries have it as a module")]
-
 use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};

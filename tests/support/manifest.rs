@@ -1,13 +1,11 @@
 //! Reads a manifest as the type that the API has for its kind.
 
-#![allow(clippy::expect_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use k8s_openapi::serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 /// As the API's type. Proves that it has no field that the API does not know: what was read must come back when it is
 /// written.
-pub(crate) fn typed<T: DeserializeOwned + Serialize>(what: &str, raw: &Value) -> T {
+pub fn typed<T: DeserializeOwned + Serialize>(what: &str, raw: &Value) -> T {
     let typed: T = serde_json::from_value(raw.clone()).unwrap_or_else(|e| panic!("{what}: {e}"));
     let again = serde_json::to_value(&typed).expect("an API type is JSON");
     assert!(contains(&again, raw), "{what} has a field that the API does not know:\n{raw:#}\n{again:#}");

@@ -1,17 +1,14 @@
 //! The alerts and dashboards that the chart ships, and every query in them.
 
-#![allow(dead_code, reason = "each test binary uses a part of it")]
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a helper of a test fails the test")]
-
 use std::{fs, path::Path};
 
 use serde_json::Value;
 
-pub(crate) const ALERTS: &str = "deploy/helm/etcd-operator/files/alerts.yaml";
-pub(crate) const DASHBOARDS: &str = "deploy/helm/etcd-operator/files/dashboards";
+pub const ALERTS: &str = "deploy/helm/etcd-operator/files/alerts.yaml";
+pub const DASHBOARDS: &str = "deploy/helm/etcd-operator/files/dashboards";
 
 /// What the queries ask of others than the operator.
-pub(crate) const OF_OTHERS: &[&str] = &[
+pub const OF_OTHERS: &[&str] = &[
     "etcd_disk_backend_commit_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_bucket",
     "etcd_mvcc_db_total_size_in_bytes",
@@ -29,21 +26,21 @@ pub(crate) const OF_OTHERS: &[&str] = &[
     "process_resident_memory_bytes",
 ];
 
-pub(crate) fn read(path: impl AsRef<Path>) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+pub fn read(path: impl AsRef<Path>) -> String {
+    let path = Path::new(crate::ROOT).join(path);
     fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
 /// Every alert.
-pub(crate) fn alerts() -> Vec<Value> {
+pub fn alerts() -> Vec<Value> {
     let file: Value = serde_yaml_ng::from_str(&read(ALERTS)).unwrap();
     let groups = file["groups"].as_array().unwrap().iter();
     groups.flat_map(|group| group["rules"].as_array().unwrap().clone()).collect()
 }
 
 /// Every dashboard, with the name of its file.
-pub(crate) fn dashboards() -> Vec<(String, Value)> {
-    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(DASHBOARDS)).unwrap();
+pub fn dashboards() -> Vec<(String, Value)> {
+    let files = fs::read_dir(Path::new(crate::ROOT).join(DASHBOARDS)).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names
         .map(|name| (name.clone(), serde_json::from_str(&read(format!("{DASHBOARDS}/{name}"))).unwrap()))
@@ -51,7 +48,7 @@ pub(crate) fn dashboards() -> Vec<(String, Value)> {
 }
 
 /// Every query, and where it stands.
-pub(crate) fn shipped() -> Vec<(String, String)> {
+pub fn shipped() -> Vec<(String, String)> {
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let mut all: Vec<_> =
         alerts().iter().map(|alert| (text(&alert["alert"]), text(&alert["expr"]))).collect();

@@ -34,3 +34,15 @@ async fn one_crash_of_an_old_pod_replaces_nobody_and_many_in_a_row_do() {
     ended(&world, 18);
     world.until("it is replaced", secs(120), |w| !w.members("c").contains(&victim)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_data_is_damaged_is_rebuilt_within_a_minute() {
+    let world = World::with_formed(3).await;
+    let (leader, now) = (world.leader("c"), world.now());
+    world.hold(&leader);
+    let trouble =
+        PodFailure::CrashLooping("failed to read WAL, cannot be repaired: wal: crc mismatch".into());
+    world.at(|s| s.edit_pod(now, &leader, |p| (p.view.restarts, p.view.trouble) = (1, Some(trouble))));
+    let is_rebuilt = |w: &World| !w.members("c").contains(&leader) && w.is_settled("c", 3);
+    world.until("it is rebuilt", secs(60), is_rebuilt).await;
+}

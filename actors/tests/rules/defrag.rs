@@ -287,6 +287,22 @@ async fn free_space_is_given_back_and_the_alarm_ended_whenever_the_databases_hav
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_full_cluster_with_a_member_down_takes_writes_within_a_minute_of_a_compaction() {
+    let world = World::with_formed(3).await;
+    limit(&world);
+    let absent = world.members("c").into_iter().find(|name| *name != world.leader("c")).unwrap();
+    let refusal = etcd_operator_kubernetes::client::error::ApiFailure::Forbidden("exceeded quota".into());
+    world.fault(&["CreatePod"], u32::MAX, Fault::Api(refusal));
+    world.delete_pod(&absent);
+    fill(&world, 10_000, 9_500);
+    world.at(|s| s.etcd.no_space = true);
+    world.until("the alarm is reported", secs(120), |w| w.degraded("c") == "NoSpaceAlarm").await;
+    fill(&world, 10_000, 4_000);
+    world.until("the alarm is over", secs(60), |w| !w.at(|s| s.etcd.no_space)).await;
+    assert_eq!(world.standing("c").serving, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_gives_way_to_the_cure_of_a_full_database() {
     let world = World::with_formed(3).await;
     limit(&world);

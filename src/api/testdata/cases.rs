@@ -71,8 +71,8 @@ fn missing(wanted: &Value, actual: &Value, path: &str) -> Option<String> {
 
 fn testdata() -> PathBuf {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    [root.join("testdata"), root.join("src/api/testdata")]
-        .into_iter()
+    root.ancestors()
+        .map(|folder| folder.join("src/api/testdata"))
         .find(|path| path.is_dir())
         .expect("testdata is in the crate of the API")
 }

@@ -1,12 +1,5 @@
 //! The policies in `deploy/policies`: Kubernetes knows every field of them, and they let through what they say.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test ends at its first surprise; clippy knows that only of the #[test] functions themselves"
-)]
-
 use std::{collections::BTreeMap, path::Path};
 
 use etcd_operator_api::{examples, labels};
@@ -89,7 +82,7 @@ fn refusals(group: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     let mut refusals = Vec::new();
     for spec in policies.map(|(_, policy)| typed::<ValidatingAdmissionPolicy>(policy).spec.unwrap()) {
         let of_changes = json!(spec.match_constraints)["resourceRules"][0]["operations"][0] != "DELETE";
-        // Those with variables need the CEL of a real API server, and meet it in tests/chart.
+        // Those with variables need the CEL of a real API server, and meet it in tests/e2e/servers/chart.
         if of_changes
             && spec.variables.is_none()
             && spec.match_conditions.unwrap_or_default().iter().all(|c| holds(&c.expression))

@@ -1,22 +1,14 @@
 //! The CRDs' rules, proved without an API server: every case in `testdata/cases` goes through what the API server
 //! does to an object (pruning, defaults, schema, CEL), and must end as the case says.
 //!
-//! `tests/on_testbed/crds.rs` sends the same cases to a real API server.
+//! `tests/e2e/on_testbed/crds.rs` sends the same cases to a real API server.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test ends at its first surprise; clippy knows that only of the #[test] functions themselves"
-)]
-
-mod apiserver;
 #[path = "../testdata/cases.rs"]
 mod cases;
 
 use std::collections::BTreeSet;
 
-use apiserver::{ApiServer, rules_of};
+use crate::apiserver::{self, ApiServer, rules_of};
 use cases::{cases, golden};
 use etcd_operator_api::{
     EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,

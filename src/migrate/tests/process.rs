@@ -1,12 +1,6 @@
 //! `etcd-migrate` as a process. The plugin's tests compare every form of kubeconfig and proxy with kubectl.
 
-// `cfg(test)` tells clippy that helpers of tests may unwrap as tests may.
-#[cfg(test)]
-#[path = "../../../tests/support/access.rs"]
-mod access;
-#[cfg(test)]
-#[path = "../../../tests/support/certificates.rs"]
-mod certificates;
+use etcd_operator_test_support::access;
 
 #[tokio::test]
 async fn it_refreshes_an_oidc_token_and_reaches_the_api_server_through_a_proxy() {

@@ -1,7 +1,5 @@
 //! What is found in certificates, made by the same rules as those of users.
 
-#![allow(clippy::unwrap_used, reason = "a helper of a test fails the test")]
-
 use etcd_operator_pki::{Ca, Leaf, Purpose, Request, Signer, issue, issue_ca, parse_ca_bundle, parse_leaf};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose as Usage, IsCa,

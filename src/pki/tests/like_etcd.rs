@@ -1,8 +1,4 @@
-//! Certificates that openssl has made. `tests/etcd_servers/certificate_table.rs` shows that etcd agrees with the table.
-
-#![allow(clippy::unwrap_used, reason = "a helper of a test fails the test")]
-
-mod rows;
+//! Certificates that openssl has made. `tests/e2e/servers/etcd/certificate_table.rs` shows that etcd agrees with the table.
 
 use std::{path::Path, sync::Arc};
 
@@ -18,7 +14,10 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
+use crate::rows;
+
 #[test]
+#[ignore = "needs openssl"]
 fn each_row_is_accepted_or_refused_with_its_cause() {
     let table = rows::Table::new(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/table.sh"));
     let wrong: Vec<String> = table.rows.iter().filter_map(|row| row.differs(&row.verdict(), 0)).collect();

@@ -1,5 +1,5 @@
 //! `make demo CLUSTER=current` in a cluster that is somebody's own: what it does without a yes, and what it never touches.
-//! A script answers in place of kubectl, and notes each call. `tests/on_testbed/serial/demo.rs` has the real thing.
+//! A script answers in place of kubectl, and notes each call. `tests/e2e/on_testbed/serial/demo.rs` has the real thing.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 

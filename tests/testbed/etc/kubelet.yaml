@@ -14,12 +14,12 @@ authorization: {mode: Webhook}
 containerRuntimeEndpoint: unix:///run/testbed/node@N@/containerd.sock
 cgroupDriver: cgroupfs
 cgroupRoot: /@CGROUP@/node@N@
-failCgroupV1: false # newest only
+failCgroupV1: false # not in the oldest
 failSwapOn: false
 clusterDomain: @DOMAIN@
 clusterDNS: ["10.99.0.1"]
 resolvConf: ""
-podLogsDir: @NODE@/pod-logs # newest only
+podLogsDir: @NODE@/pod-logs # not in the oldest
 volumePluginDir: @NODE@/volume-plugins
 oomScoreAdj: 0
 maxPods: 110
@@ -30,6 +30,6 @@ evictionHard: {memory.available: 100Mi, nodefs.available: 1%, imagefs.available:
 enforceNodeAllocatable: [pods]
 nodeStatusUpdateFrequency: 5s
 # A container that ends again and again is what some tests wait for; by default the pause grows to five minutes.
-featureGates: {KubeletCrashLoopBackOffMax: true} # newest only
-crashLoopBackOff: {maxContainerRestartPeriod: 10s} # newest only
+featureGates: {KubeletCrashLoopBackOffMax: true} # not in the oldest
+crashLoopBackOff: {maxContainerRestartPeriod: 10s} # not in the oldest
 serializeImagePulls: false

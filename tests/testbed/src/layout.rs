@@ -40,8 +40,8 @@ pub fn running() -> Result<Info> {
     let text = fs::read(INFO).map_err(|_| {
         Error::new(
             "this process is not inside a testbed. Start one with \
-             `cargo run -p etcd-operator-testbed -- up` and run this again with \
-             `cargo run -p etcd-operator-testbed -- exec -- COMMAND`",
+             `make testbed` and run this again with \
+             `make on-testbed TEST=name`",
         )
     })?;
     serde_json::from_slice(&text).context(format_args!("reading {INFO}"))
@@ -194,7 +194,11 @@ pub fn version(key: &str) -> &'static str {
 
 /// Whether `$ETCD_OPERATOR_TESTBED_OLDEST` asks for the oldest supported versions of Kubernetes and etcd.
 pub fn oldest() -> bool {
-    env::var_os("ETCD_OPERATOR_TESTBED_OLDEST").is_some_and(|value| !value.is_empty())
+    is_set("ETCD_OPERATOR_TESTBED_OLDEST")
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
 /// The etcd versions of which the testbed has binaries and images. The first of a minor is its oldest supported one, and
@@ -216,11 +220,13 @@ pub fn cache_dir() -> PathBuf {
         let home = env::var_os("HOME").map_or_else(|| PathBuf::from("/root"), PathBuf::from);
         home.join(".cache/etcd-operator")
     });
+    let newest = is_set("ETCD_OPERATOR_TESTBED_NEWEST");
+    let downloaded = if oldest() { "OLDEST_KUBERNETES" } else { "KUBERNETES" };
     base.join(format!(
         "testbed-k8s{}-etcd{}-coredns{}-r{}",
-        version(if oldest() { "OLDEST_KUBERNETES" } else { "KUBERNETES" }),
+        version(if newest { "NEWEST_KUBERNETES" } else { downloaded }),
         Vec::from_iter(etcd_versions()).join("_"),
-        version("COREDNS"),
+        version(if newest { "NEWEST_COREDNS" } else { "COREDNS" }),
         version("RECIPE")
     ))
 }

@@ -35,11 +35,6 @@ impl ObjectStore {
     /// The secret of that account.
     pub const SECRET: &str = "secret";
 
-    /// Whether `tests/testbed/build` has made the program.
-    pub fn is_built() -> bool {
-        program().exists()
-    }
-
     /// Starts one on a free port of `ip`, over `folder`. With a certificate and a key, which are PEM files, it speaks TLS.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
 # What the API server must accept and refuse for an EtcdCluster. Read by the client-side test (src/api/tests/rules.rs)
-# and by the one on a real API server (tests/on_testbed/crds.rs). Specs are raw on purpose: typed values hide mistakes.
+# and by the one on a real API server (tests/e2e/on_testbed/crds.rs). Specs are raw on purpose: typed values hide mistakes.
 #
 #   case     what must hold
 #   name     metadata.name; "db" when absent

@@ -6,7 +6,7 @@
 //!
 //! No new member can join while a downgrade is enabled, so the downgrade is cancelled for a learner that has not started.
 //! The cluster version stays low: etcd raises it only when all listed members report the newer minor. If that happens after
-//! all, the downgrade is enabled again. `tests/etcd_servers/downgrade.rs` shows all this with real servers.
+//! all, the downgrade is enabled again. `tests/e2e/servers/etcd/downgrade.rs` shows all this with real servers.
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},

@@ -8,7 +8,7 @@
 //!
 //! A lower `--snapshot-count` brings snapshots into the replay just as the lower default of 3.6 does.
 //!
-//! No call makes etcd take a snapshot, but more entries than `--snapshot-count` do. `tests/etcd_servers/padding.rs` shows
+//! No call makes etcd take a snapshot, but more entries than `--snapshot-count` do. `tests/e2e/servers/etcd/padding.rs` shows
 //! both faults and the fix with real servers.
 
 use crate::{

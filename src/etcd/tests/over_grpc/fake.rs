@@ -441,6 +441,19 @@ pub(crate) fn short() -> Deadlines {
     }
 }
 
+/// Switches to a virtual clock that advances only while the test is idle, so a busy machine adds nothing to a measured time.
+///
+/// Tokio would jump to the next deadline while packets are in flight. So the clock moves in steps, with a real wait in each.
+pub(crate) fn use_virtual_clock() {
+    const STEP: Duration = Duration::from_millis(5);
+    tokio::time::pause();
+    tokio::spawn(async {
+        while tokio::task::spawn_blocking(|| std::thread::park_timeout(STEP)).await.is_ok() {
+            tokio::time::sleep(STEP).await;
+        }
+    });
+}
+
 /// The adapter with the operator's own deadlines.
 pub(crate) fn etcd(tls: Option<TlsConfig>) -> Etcd {
     with(Deadlines::default(), tls)

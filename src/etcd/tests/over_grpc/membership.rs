@@ -1,14 +1,15 @@
 //! Membership changes: to the right process, once, and never again while the outcome is open.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_operator_core::{
     etcd::{EtcdFailure, Refusal},
     ids::{ClusterId, MemberId, PeerUrl},
 };
+use tokio::time::Instant;
 use tonic::Code;
 
-use crate::fake::{Answer, Fake, Log, etcd, short, with};
+use crate::fake::{Answer, Fake, Log, etcd, short, use_virtual_clock, with};
 
 fn joiner() -> PeerUrl {
     "http://m-255.c.ns.svc:2380".into()
@@ -75,6 +76,7 @@ async fn a_refusal_is_the_clusters_and_is_not_put_to_another_voter() {
 
 #[tokio::test]
 async fn a_change_that_is_never_answered_is_ambiguous_at_its_deadline() {
+    use_virtual_clock();
     let (first, second) = (Fake::voter(1).await, Fake::voter(2).await);
     first.answer("MemberPromote", Answer::Hang);
     let (_, mut writer) = with(short(), None).into_ports();
@@ -146,6 +148,7 @@ async fn a_learner_is_never_sent_a_change_and_the_next_voter_is() {
 
 #[tokio::test]
 async fn a_voter_that_is_gone_or_silent_before_the_change_passes_it_on() {
+    use_virtual_clock();
     let (mut gone, frozen, voter) = (Fake::voter(1).await, Fake::voter(2).await, Fake::voter(3).await);
     gone.stop().await;
     frozen.freeze(true);

@@ -1,6 +1,6 @@
 //! Reads: spread over members, bounded in time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_operator_core::observed::Endpoint;
 use etcd_operator_core::{
@@ -8,9 +8,10 @@ use etcd_operator_core::{
     ids::{ClusterId, MemberId},
     time::Time,
 };
+use tokio::time::Instant;
 use tonic::Code;
 
-use crate::fake::{Answer, CLUSTER, Fake, etcd, short, with};
+use crate::fake::{Answer, CLUSTER, Fake, etcd, short, use_virtual_clock, with};
 
 fn targets(fakes: &[Fake]) -> Vec<Endpoint> {
     fakes.iter().map(Fake::target).collect()
@@ -56,6 +57,7 @@ async fn a_member_list_that_nobody_needs_is_not_read_and_named_as_such() {
 
 #[tokio::test]
 async fn with_each_of_three_members_down_in_turn_no_list_fails_and_none_is_slow() {
+    use_virtual_clock();
     let mut fakes = three().await;
     let reader = etcd(None).into_reader();
     let mut took = Vec::new();
@@ -77,6 +79,7 @@ async fn with_each_of_three_members_down_in_turn_no_list_fails_and_none_is_slow(
 
 #[tokio::test]
 async fn a_silent_member_costs_a_list_the_hedge_delay_and_not_its_deadline() {
+    use_virtual_clock();
     let fakes = three().await;
     fakes[0].freeze(true);
     let start = Instant::now();
@@ -86,6 +89,7 @@ async fn a_silent_member_costs_a_list_the_hedge_delay_and_not_its_deadline() {
 
 #[tokio::test]
 async fn when_nobody_answers_a_list_ends_at_its_deadline_and_says_unknown() {
+    use_virtual_clock();
     let fakes = three().await;
     fakes.iter().for_each(|f| f.answer("MemberList", Answer::Hang));
     let start = Instant::now();
@@ -116,6 +120,7 @@ async fn the_list_of_another_cluster_or_another_member_is_not_taken() {
 
 #[tokio::test]
 async fn a_member_that_accepts_and_never_answers_is_silent_at_the_deadline_and_found_again_after() {
+    use_virtual_clock();
     let fake = Fake::voter(1).await;
     let reader = with(short(), None).into_reader();
     assert!(reader.probe(&fake.target()).await.serves());
@@ -165,6 +170,7 @@ async fn a_member_that_is_promoted_between_the_read_and_status_serves() {
 
 #[tokio::test]
 async fn a_member_without_quorum_answers_and_does_not_serve() {
+    use_virtual_clock();
     let fake = Fake::voter(1).await;
     fake.answer("Range", Answer::Hang);
     let start = Instant::now();
@@ -175,6 +181,7 @@ async fn a_member_without_quorum_answers_and_does_not_serve() {
 
 #[tokio::test]
 async fn a_probe_does_not_wait_until_its_deadline_for_a_member_without_a_leader() {
+    use_virtual_clock();
     let fake = Fake::voter(1).await;
     *fake.state.leader.lock().unwrap() = 0;
     fake.answer("Range", Answer::Hang);

@@ -16,7 +16,8 @@ impl Supervisor {
     /// copied as hard links, since the runtime replaces files of a store and never writes into them,
     /// except for its databases.
     pub(crate) async fn image_store(&self) -> Result<()> {
-        let store = self.plan.binaries.join(images::STORE);
+        // A demo has fewer images than the tests.
+        let store = self.plan.binaries.join(format!("{}-of-{}", images::STORE, self.plan.images.len()));
         if !store.exists() {
             self.start_containerd(1)?;
             self.runtime_ready(1).await?;

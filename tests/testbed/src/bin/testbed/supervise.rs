@@ -88,14 +88,7 @@ impl Supervisor {
         }
         self.configure("audit-policy.yaml", include_str!("../../../etc/audit-policy.yaml"), 0)?;
         self.configure("kube-proxy.yaml", include_str!("../../../etc/kube-proxy.yaml"), 0)?;
-        // The CoreDNS that a demo downloads cannot exempt a zone from its cache.
-        let is_demo = std::env::var_os("DEMO_ETCD").is_some();
-        let lines = include_str!("../../../etc/Corefile").split_inclusive('\n');
-        self.configure(
-            "Corefile",
-            &String::from_iter(lines.filter(|line| !(is_demo && line.contains("# tests only")))),
-            0,
-        )?;
+        self.configure("Corefile", include_str!("../../../etc/Corefile"), 0)?;
 
         self.start_etcd()?;
         self.start_api_server()?;
@@ -148,7 +141,7 @@ impl Supervisor {
         let folder = if n == 0 { self.state.run() } else { self.state.node(n) };
         let path = folder.join(file);
         let lines =
-            template.split_inclusive('\n').filter(|line| !(oldest() && line.contains("# newest only")));
+            template.split_inclusive('\n').filter(|line| !(oldest() && line.contains("# not in the oldest")));
         let text = in_family(&String::from_iter(lines))
             .replace("@PKI@", &self.state.pki().to_string_lossy())
             .replace("@RUN@", &self.state.run().to_string_lossy())

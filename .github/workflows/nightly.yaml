@@ -1,0 +1,33 @@
+# Every shard of `make test-slow`, each on its own runner. The release workflow calls this one.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      shards: ${{ steps.list.outputs.shards }}
+    steps:
+      - uses: actions/checkout@v4
+        with: {fetch-depth: 0, persist-credentials: false}
+      - id: list
+        shell: bash
+        run: hack/tiers shards | jq -Rnr '"shards=\([inputs])"' >>"$GITHUB_OUTPUT"
+
+  shard:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: ${{ fromJSON(needs.list.outputs.shards) }}
+    uses: ./.github/workflows/test.yaml
+    with:
+      shard: ${{ matrix.shard }}

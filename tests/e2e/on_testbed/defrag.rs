@@ -1,0 +1,163 @@
+//! Defragmentation: on request, by policy, and after a NOSPACE alarm.
+
+use std::collections::BTreeMap;
+
+use etcd_operator_api::{
+    DefragOutcome, DefragPhase, EtcdDefrag, EtcdDefragPolicy, EtcdDefragStatus, MemberRole, conditions,
+};
+use etcd_operator_testbed::{eventually, object};
+use kube::ResourceExt as _;
+use kube::api::{ListParams, PostParams};
+use serde_json::json;
+
+use crate::support::converged::{converged, wait_condition, wait_status};
+use crate::support::{LIMIT, Scene, etcd, spec};
+
+const QUOTA: i64 = 4 << 20;
+
+/// Writes up to so many keys of 100 kB. Returns how many etcd took.
+async fn fill(scene: &Scene, keys: usize) -> usize {
+    let value = "x".repeat(100_000);
+    for n in 0..keys {
+        if let Err(said) = etcd::ask(scene, "db", &["put", &format!("key-{n:03}"), &value]).await {
+            assert!(said.contains("database space exceeded"), "{said}");
+            return n;
+        }
+    }
+    keys
+}
+
+/// Deletes all keys and their history. Their space is then free and still in the files.
+async fn empty(scene: &Scene) {
+    let deleted = etcd::ask(scene, "db", &["del", "--prefix", "key"]).await.unwrap();
+    let revision = deleted["header"]["revision"].to_string();
+    let voters = etcd::endpoints(scene, "db", true).await;
+    let voter = voters.values().next().expect("a voter");
+    // It prints no JSON.
+    let said = etcd::etcdctl(scene, voter, &["compaction", "--physical", &revision]).await.unwrap_err();
+    assert!(said.contains("compacted revision"), "{said}");
+}
+
+/// Waits until every member knows that its database is empty.
+async fn counted(scene: &Scene) {
+    let voters = etcd::endpoints(scene, "db", true).await;
+    eventually("no history is left", LIMIT, async || {
+        // A member counts its free pages when something is written.
+        etcd::ask(scene, "db", &["put", "a", "1"]).await?;
+        for voter in voters.values() {
+            let said = etcd::etcdctl(scene, voter, &["endpoint", "status"]).await?;
+            let in_use = said[0]["Status"]["dbSizeInUse"].as_i64();
+            if in_use.is_none_or(|bytes| bytes > 1 << 18) {
+                return Err(said.to_string());
+            }
+        }
+        Ok(())
+    })
+    .await
+    .unwrap();
+}
+
+async fn complete(scene: &Scene, name: &str) -> EtcdDefragStatus {
+    let manifest = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdDefrag",
+        "metadata": {"name": name}, "spec": {"clusterRef": {"name": "db"}, "rule": {"freeSpaceAbove": "1Mi"}}});
+    let defrag: EtcdDefrag = serde_json::from_value(manifest).unwrap();
+    scene.api::<EtcdDefrag>().create(&PostParams::default(), &defrag).await.unwrap();
+    let done = |defrag: Option<&EtcdDefrag>| {
+        let status = defrag.and_then(|d| d.status.clone()).unwrap_or_default();
+        assert_ne!(status.phase, Some(DefragPhase::Failed), "{status:?}");
+        if status.phase == Some(DefragPhase::Complete) { Ok(status) } else { Err(format!("{status:?}")) }
+    };
+    object(scene.api::<EtcdDefrag>(), name, "the defragmentation is complete", LIMIT, done).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_is_given_back_leader_last() {
+    let scene = Scene::new("defrag").await;
+    let options = serde_json::from_value(json!({"quotaBackendBytes": QUOTA})).unwrap();
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.options = Some(options))).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    let pods = async || scene.pods().await.iter().map(|pod| pod.uid()).collect::<Vec<_>>();
+    let before = pods().await;
+
+    assert!(fill(&scene, 100).await < 100);
+    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"]).await;
+    wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "NoSpaceAlarm", "delete keys"]).await;
+    empty(&scene).await;
+    eventually("etcd takes writes again", LIMIT, async || {
+        etcd::ask(&scene, "db", &["put", "again", "1"]).await.map(drop)
+    })
+    .await
+    .unwrap();
+    let alarms = etcd::ask(&scene, "db", &["alarm", "list"]).await.unwrap();
+    assert_eq!(alarms["alarms"].as_array().map_or(0, Vec::len), 0, "{alarms}");
+    converged(&scene, "db", 3, LIMIT).await;
+
+    // Enough to give back 1Mi. A file can take twice what it holds.
+    assert_eq!(fill(&scene, 13).await, 13);
+    empty(&scene).await;
+    counted(&scene).await;
+    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+    let status = complete(&scene, "by-hand").await;
+    assert_eq!((status.defragmented, status.members.len()), (3, 3), "{status:?}");
+    let mut ended = BTreeMap::new();
+    for member in &status.members {
+        assert_eq!(member.outcome, Some(DefragOutcome::Defragmented), "{member:?}");
+        assert!(member.db_size_after < member.db_size_before.map(|size| size / 2), "{member:?}");
+        assert_eq!(member.role == Some(MemberRole::Leader), member.name == leader, "{member:?}");
+        ended.insert(member.name.clone(), member.finished_at.clone());
+    }
+    assert_eq!(ended.get(&leader), ended.values().max(), "{ended:?}");
+    // Nothing is left to give back.
+    let again = complete(&scene, "again").await;
+    assert_eq!(again.defragmented, 0, "{again:?}");
+    assert!(again.members.iter().all(|m| m.outcome == Some(DefragOutcome::Skipped)), "{again:?}");
+    assert_eq!(pods().await, before, "no member was restarted or replaced");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_policy_defragments_the_clusters_that_it_chooses_and_no_others() {
+    let scene = Scene::new("policy").await;
+    for name in ["db", "other"] {
+        scene.cluster(name, 1).await;
+        converged(&scene, name, 1, LIMIT).await;
+    }
+    scene.edit("db", json!({"metadata": {"labels": {"team": "blue"}}})).await;
+    // A window each minute.
+    let manifest = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdDefragPolicy",
+        "metadata": {"name": "always"}, "spec": {"clusterSelector": {"matchLabels": {"team": "blue"}},
+            "schedule": "* * * * *", "windowMinutes": 1, "rule": {"all": true}}});
+    let policy: EtcdDefragPolicy = serde_json::from_value(manifest).unwrap();
+    let api = scene.api::<EtcdDefragPolicy>();
+    api.create(&PostParams::default(), &policy).await.unwrap();
+    let done = |policy: Option<&EtcdDefragPolicy>| {
+        let status = policy.and_then(|policy| policy.status.clone()).unwrap_or_default();
+        let run = status.last_run.clone().filter(|run| run.defragmented == 1);
+        run.map(drop).ok_or_else(|| format!("{status:?}"))
+    };
+    object(api, "always", "a cluster is defragmented", LIMIT, done).await.unwrap();
+    let all = scene.api::<EtcdDefrag>().list(&ListParams::default()).await.unwrap().items;
+    assert!(all.iter().all(|defrag| defrag.spec.cluster_ref.name == "db"), "{all:?}");
+
+    // The Go operator's form, for the other cluster, whose version gets the v of its tag meanwhile.
+    let pods = scene.pods().await;
+    scene.edit("other", json!({"spec": {"version": format!("v{}", crate::support::VERSION)}})).await;
+    let manifest = json!({"metadata": {"name": "go"}, "spec": {"clusterRef": {"name": "other"},
+        "schedule": {"cron": "@every 2s", "timezone": "Asia/Tokyo"}, "historyLimit": 1, "rule": {"all": true}}});
+    let api = scene.api::<EtcdDefragPolicy>();
+    api.create(&PostParams::default(), &serde_json::from_value(manifest).unwrap()).await.unwrap();
+    let done = |policy: Option<&EtcdDefragPolicy>| {
+        let status = policy.and_then(|policy| policy.status.clone()).unwrap_or_default();
+        status.last_successful_time.as_ref().map(drop).ok_or_else(|| format!("{status:?}"))
+    };
+    object(api, "go", "a run has completed", LIMIT, done).await.unwrap();
+    // No Pod was replaced, and the default size has a quota that it holds.
+    let now = scene.pods().await;
+    assert!(
+        now.len() == 2 && now.iter().all(|pod| pods.iter().any(|old| old.metadata.uid == pod.metadata.uid))
+    );
+    assert!(now.iter().all(|pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504")));
+    let status = wait_status(&scene, "other", "the edit is seen", LIMIT, |_| true).await;
+    assert_eq!(conditions::find(&status.conditions, conditions::SPEC_WARNINGS), None);
+    scene.finish().await;
+}

@@ -1,0 +1,82 @@
+//! What delivery tools see: the real helm waits for a cluster, and kstatus and Argo CD judge what the operator has written.
+
+use std::fs;
+
+use etcd_operator_api::{API_VERSION, conditions};
+use serde_json::{Value, json};
+
+use crate::support::{
+    LIMIT, Scene, VERSION,
+    converged::{settled, wait_condition_within},
+    health::health,
+    shell::sh,
+};
+
+/// Installs or upgrades a release of the cluster `db`, and waits for it. Returns what helm printed.
+async fn release(scene: &Scene, spec: Value, with_schedule: bool) -> String {
+    let namespace = scene.namespace.name();
+    let chart = format!("{}/{namespace}", env!("CARGO_TARGET_TMPDIR"));
+    fs::create_dir_all(format!("{chart}/templates")).unwrap();
+    fs::write(format!("{chart}/Chart.yaml"), "{apiVersion: v2, name: db, version: 0.0.1}").unwrap();
+    let schedule = json!({"clusterRef": {"name": "db"}, "schedule": "@yearly", "destination": {"pvc": {"claimName": "c"}}});
+    let schedule = with_schedule.then_some(("EtcdSnapshotSchedule", schedule));
+    for (kind, spec) in [("EtcdCluster", spec)].into_iter().chain(schedule) {
+        let object =
+            json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": "db"}, "spec": spec});
+        fs::write(format!("{chart}/templates/{kind}.yaml"), object.to_string()).unwrap();
+    }
+    let wait = format!("--wait --timeout={}s", LIMIT.as_secs());
+    sh(scene, &format!("helm upgrade --install db {chart} -n {namespace} {wait} 2>&1 || true")).await
+}
+
+#[tokio::test]
+async fn helm_waits_for_a_cluster_and_fails_on_one_that_is_stuck() {
+    let mut scene = Scene::without_operator("gitops").await;
+    // 64Mi take etcd's first log file and nothing else.
+    let small = json!({"metadata": {"name": "small"},
+        "spec": {"version": VERSION, "replicas": 1, "storage": {"medium": "Memory", "size": "64Mi"}}});
+    let unseen = scene.create(&serde_json::from_value(small).unwrap()).await;
+    assert_eq!(health(&json!(unseen)), "InProgress Progressing");
+    scene.start(&[]).await;
+    let judged = async || health(&json!(scene.get("db").await));
+
+    let mut spec = json!({"version": VERSION, "replicas": 1, "progressDeadlineSeconds": 10, "nodeSelector": {"no": "such"}});
+    // A schedule would wait for its cluster to form, and helm for the schedule.
+    let said = release(&scene, spec.clone(), false).await;
+    assert!(said.contains("status: Failed"), "{said}");
+    wait_condition_within(
+        &scene,
+        "db",
+        [conditions::STALLED, "True", "BootstrapFailed", "didn't match"],
+        LIMIT,
+    )
+    .await;
+    assert_eq!(judged().await, "Failed Degraded");
+
+    // The failure of the former spec must not fail its correction.
+    spec = json!({"version": VERSION, "replicas": 1});
+    let said = release(&scene, spec.clone(), true).await;
+    assert!(said.contains("STATUS: deployed"), "{said}");
+    settled(&scene.get("db").await, 1).unwrap();
+    assert_eq!(judged().await, "Current Healthy");
+    for member in scene.members().await.iter().filter(|member| member.spec.cluster_name == "db") {
+        assert_eq!(health(&json!(member)), "Current Healthy");
+    }
+
+    spec["progressDeadlineSeconds"] = json!(10);
+    spec["nodeSelector"] = json!({"no": "such"});
+    let said = release(&scene, spec, true).await;
+    assert!(said.contains("status: Failed"), "{said}");
+    wait_condition_within(&scene, "db", [conditions::STALLED, "True", "DeadlineExceeded", ""], LIMIT).await;
+
+    // The reason depends on whether etcd crashes again or runs without a leader.
+    let cause = etcd_operator_testbed::object(scene.api(), "small", "the full volume", LIMIT, |small| {
+        let small: &etcd_operator_api::EtcdCluster = small.ok_or("it is gone")?;
+        let all = small.status_or_default().conditions;
+        let degraded = conditions::find(&all, conditions::DEGRADED).ok_or("no conditions")?;
+        let named = degraded.status == "True" && degraded.message.contains("no space left on device");
+        named.then(|| degraded.clone()).ok_or_else(|| format!("{degraded:?}"))
+    });
+    println!("{:?}", cause.await.unwrap());
+    scene.finish().await;
+}

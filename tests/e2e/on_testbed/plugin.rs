@@ -1,0 +1,179 @@
+//! The plugin against a real cluster: every command of its page, in the page's order.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Parser as _;
+use etcd_operator_api::labels::CLUSTER;
+use etcd_operator_kubectl::{Arguments, Failure, Screen, run};
+use etcd_operator_testbed::eventually;
+use kube::ResourceExt as _;
+
+use crate::auth;
+use crate::support::converged::converged;
+use crate::support::identity::gone;
+use crate::support::rollout::Rollout;
+use crate::support::shell::sh;
+use crate::support::{LIMIT, Scene, VERSION, spec, tls};
+
+/// The commands in the page's blocks of shell code, without comments and redirections.
+fn commands() -> Vec<String> {
+    let page = include_str!("../../../docs/plugin.md");
+    let lines = page.lines().filter_map(|line| line.strip_prefix("kubectl etcd "));
+    lines.map(|line| line.split(['#', '>']).next().unwrap_or_default().trim().to_owned()).collect()
+}
+
+/// One command line in the scene's namespace: its exit code and what it prints.
+pub(crate) async fn plugin(scene: &Scene, words: &[String]) -> (Result<u8, Failure>, String) {
+    let place = ["kubectl-etcd", "--namespace", scene.namespace.name(), "--kubeconfig"].map(OsString::from);
+    let kubeconfig = scene.testbed.kubeconfig().into_os_string();
+    let arguments = place.into_iter().chain([kubeconfig]).chain(words.iter().map(Into::into));
+    let arguments = Arguments::try_parse_from(arguments).unwrap_or_else(|e| panic!("{words:?}: {e}"));
+    let mut out = Vec::new();
+    // On the heap: a debug build copies the future into the frame of each caller, which overflows the stack.
+    let result = Box::pin(run(arguments, &mut Screen::plain(&mut out))).await;
+    (result, String::from_utf8(out).unwrap())
+}
+
+/// The words of a command of the page, with what this scene has in the place of what the page makes up.
+fn words(command: &str, member: &str, file: &Path, etcdctl: &Path) -> Vec<String> {
+    let place = |word: &str| match word {
+        "db-x7k2p" => member.to_owned(),
+        "backup.db" => file.display().to_string(),
+        "etcdctl" => etcdctl.display().to_string(),
+        other => other.to_owned(),
+    };
+    command.split_whitespace().map(place).collect()
+}
+
+/// Where this scene saves a snapshot, and the etcdctl that it runs.
+fn tools(scene: &Scene) -> (PathBuf, PathBuf) {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}.db", scene.namespace.name()));
+    (file, scene.testbed.etcd_tool("etcdctl", VERSION).unwrap())
+}
+
+#[tokio::test]
+async fn every_command_of_the_plugins_page_works() {
+    let scene = Scene::new("plugin").await;
+    scene.cluster("db", 3).await;
+    every_command(scene).await;
+}
+
+/// The same behind TLS.
+pub(crate) async fn every_command_with_tls(mutual: bool, password: bool) {
+    tls::on();
+    let scene = Scene::new("plugin").await;
+    auth::wish(&scene, "s3cret-passw0rd").await;
+    let mut cluster =
+        tls::spoken_by(&spec::cluster_with("db", 3, |spec| spec.auth = password.then(auth::with_root)));
+    let client = cluster.spec.tls.as_mut().unwrap().client.as_mut().unwrap();
+    client.operator_client_secret_ref.take_if(|_| !mutual);
+    scene.create(&cluster).await;
+    assert!(!every_command(scene).await.contains("s3cret"));
+}
+
+/// Runs them against the cluster `db`. Returns what a terminal would show.
+async fn every_command(scene: Scene) -> String {
+    let mut session = String::new();
+    converged(&scene, "db", 3, LIMIT).await;
+    let member = scene.members().await[1].name_any();
+    let (file, etcdctl) = tools(&scene);
+    let commands = commands();
+    assert!(commands.len() > 20, "{commands:?}");
+    for command in commands {
+        let words = words(&command, &member, &file, &etcdctl);
+        let restarts = command.starts_with("restart");
+        let roll = if restarts { Some(Rollout::watch(&scene).await) } else { None };
+        let done = tokio::time::timeout(Duration::from_secs(120), plugin(&scene, &words));
+        if command.ends_with("--watch") {
+            // It ends with the person's patience.
+            assert!(tokio::time::timeout(Duration::from_secs(3), done).await.is_err(), "{command}");
+            continue;
+        }
+        let (result, text) = done.await.unwrap_or_else(|_| panic!("{command} does not end"));
+        println!("$ kubectl etcd {command}\n{text}");
+        // Other programs print past the plugin.
+        if !["run", "shell", "completion"].contains(&words[0].as_str()) {
+            let error = result.as_ref().err().map(|error| format!("error: {error}\n")).unwrap_or_default();
+            session += &format!("$ kubectl etcd {}\n{text}{error}\n", command.replace("db-x7k2p", &member));
+        }
+        if command.starts_with("recover") {
+            assert!(result.unwrap_err().to_string().contains("has a quorum"));
+            continue;
+        }
+        // Where the scheduler puts two members on one node, the doctor warns, and it is right.
+        let allowed = if command.starts_with("doctor") { 2 } else { 0 };
+        assert!(result.unwrap() <= allowed, "{command}: {text}");
+        if command.starts_with("replace-member") {
+            // The cluster's generation does not change, so its former status would pass for settled.
+            gone(&scene, &member).await;
+            converged(&scene, "db", 3, LIMIT).await;
+        }
+        if let Some(roll) = roll {
+            eventually("all on the way out", LIMIT, async || match roll.restarted() {
+                all if all.len() == 3 => Ok(()),
+                some => Err(format!("{some:?}")),
+            })
+            .await
+            .unwrap();
+            converged(&scene, "db", 3, LIMIT).await;
+        }
+    }
+    std::fs::remove_file(file).unwrap();
+    scene.finish().await;
+    session
+}
+
+/// Without an operator, nothing repairs a fault before the doctor has seen it.
+pub(crate) async fn doctor_after_edits() {
+    let mut scene = Scene::new("doctor").await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    scene.stop().await;
+    let kubectl = format!("kubectl -n {}", scene.namespace.name());
+    sh(
+        &scene,
+        &format!("{kubectl} label pods,pvc,services --all {CLUSTER}-; {kubectl} delete service db-client"),
+    )
+    .await;
+    let (code, text) = plugin(&scene, &["doctor".to_owned()]).await;
+    assert!(
+        text.contains("has lost the label") && text.contains("Service db-client does not exist"),
+        "{text}"
+    );
+    assert!(!text.contains("is gone") && !text.contains("Service db does"), "{text}");
+    assert_eq!(code.unwrap(), 3);
+    scene.start(&[]).await;
+    scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    // Nothing tells it where certificates and password are. None of the certificates is good for `localhost`.
+    #[tokio::test]
+    async fn the_plugin_finds_certificates_and_password_by_itself() {
+        tls::on();
+        let scene = Scene::new("secrets").await;
+        auth::wish(&scene, "s3cret-passw0rd").await;
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(auth::with_root()))).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let member = scene.members().await[1].name_any();
+        let (file, etcdctl) = tools(&scene);
+        let alone = ["pause", "resume", "restart", "replace-member", "recover", "completion", "shell"];
+        let asks = |command: &String| {
+            !command.ends_with("--watch") && !alone.iter().any(|other| command.starts_with(other))
+        };
+        for command in commands().into_iter().filter(asks) {
+            let words = words(&command, &member, &file, &etcdctl);
+            let (result, text) = plugin(&scene, &words).await;
+            println!("$ kubectl etcd {command}\n{text}");
+            let allowed = if command.starts_with("doctor") { 2 } else { 0 };
+            assert!(result.unwrap() <= allowed, "{command}: {text}");
+            assert!(!text.contains("s3cret"), "{command}: {text}");
+        }
+        std::fs::remove_file(file).unwrap();
+        scene.finish().await;
+    }
+}

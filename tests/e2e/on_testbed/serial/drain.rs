@@ -1,0 +1,75 @@
+//! Drains of whole nodes, with the real kubectl.
+
+use std::process::Stdio;
+
+use etcd_operator_testbed::{Node, eventually};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+
+use crate::support::converged::converged;
+use crate::support::identity::{identities, pod};
+use crate::support::writer::Writer;
+use crate::support::{LIMIT, Scene, membership_log, spec};
+
+/// A node that takes no Pods. It does again when this is dropped, so that a test that fails leaves the others a testbed.
+pub(crate) struct Drained(String);
+
+impl Drop for Drained {
+    fn drop(&mut self) {
+        // The test has failed already if there was anything to do.
+        let _ =
+            std::process::Command::new("kubectl").args(["uncordon", &self.0]).stdout(Stdio::null()).status();
+    }
+}
+
+/// Drains a node as a person does, and fails if that does not end.
+pub(crate) async fn drain(node: &Node) -> Drained {
+    let drained = Drained(node.name());
+    let limit = format!("--timeout={}s", LIMIT.as_secs());
+    let out = tokio::process::Command::new("kubectl")
+        .args(["drain", &drained.0, "--ignore-daemonsets", "--delete-emptydir-data", "--force", &limit])
+        .stdin(Stdio::null())
+        .output()
+        .await
+        .unwrap();
+    assert!(
+        out.status.success(),
+        "{} {}",
+        String::from_utf8_lossy(&out.stdout),
+        String::from_utf8_lossy(&out.stderr)
+    );
+    drained
+}
+
+#[tokio::test]
+async fn every_node_in_turn_is_drained_while_a_client_writes() {
+    let scene = Scene::new("drain").await;
+    let apart = spec::one_on_a_node("db");
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.affinity = Some(apart))).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    let before = identities(&scene).await;
+    let writer = Writer::start(&scene, "db").await;
+    for node in scene.testbed.nodes() {
+        let there = scene.pods().await;
+        let on_it = |p: &&Pod| p.spec.as_ref().and_then(|s| s.node_name.as_deref()) == Some(&*node.name());
+        let evicted = there.iter().find(on_it).expect("one on each node");
+        // The last one may still be on its way back: the budget makes this drain wait for it.
+        let drained = drain(&node).await;
+        assert_ne!(pod(&scene, &evicted.name_any()).await, evicted.uid(), "its Pod was not evicted");
+        drop(drained);
+        eventually("it has a node again", LIMIT, async || {
+            let pod = scene.api::<Pod>().get(&evicted.name_any()).await.map_err(|e| e.to_string())?;
+            pod.spec.and_then(|s| s.node_name).map(drop).ok_or_else(|| "none".to_owned())
+        })
+        .await
+        .unwrap();
+    }
+    converged(&scene, "db", 3, LIMIT).await;
+    assert_eq!(identities(&scene).await, before, "everybody is back on its volume");
+    let gap = writer.finish(&scene).await;
+    // `make bench-disruption` measures this on an idle machine.
+    println!("the longest time without an acknowledged write was {gap:?}");
+    let counts = membership_log::check(&scene, &[]);
+    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+    scene.finish().await;
+}

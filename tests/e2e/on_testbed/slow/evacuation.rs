@@ -1,0 +1,75 @@
+//! Members with local volumes leave drained nodes. These tests drain whole nodes, so they have a nextest profile of their own.
+
+use std::time::Duration;
+
+use etcd_operator_api::Evacuation;
+use etcd_operator_testbed::eventually;
+
+use crate::serial::drain::drain;
+use crate::support::converged::converged;
+use crate::support::identity::identities;
+use crate::support::writer::Writer;
+use crate::support::{LIMIT, Scene, membership_log, spec};
+
+/// The recorded node of each member.
+async fn nodes(scene: &Scene) -> Vec<String> {
+    scene.members().await.into_iter().filter_map(|member| member.status?.node_name).collect()
+}
+
+/// Creates the cluster, and returns its nodes.
+async fn start(scene: &Scene, after_seconds: i32) -> Vec<String> {
+    scene
+        .create(&spec::cluster_with("db", 3, |spec| spec.evacuation = Some(Evacuation { after_seconds })))
+        .await;
+    converged(scene, "db", 3, LIMIT).await;
+    let nodes = nodes(scene).await;
+    assert_eq!(nodes.len(), 3, "{nodes:?}");
+    nodes
+}
+
+#[tokio::test]
+async fn all_three_nodes_are_replaced_while_a_client_writes() {
+    let scene = Scene::new("evacuate").await;
+    assert!(scene.testbed.nodes().len() >= 6, "successors need free nodes: run TESTBED_NODES=6 make testbed");
+    let old = start(&scene, 10).await;
+    let before = identities(&scene).await;
+    let writer = Writer::start(&scene, "db").await;
+    let mut retired = Vec::new();
+    for name in &old {
+        retired.push(drain(&scene.testbed.node(name).unwrap()).await);
+        eventually(&format!("no member on {name}"), LIMIT, async || {
+            let now = nodes(&scene).await;
+            if now.len() == 3 && !now.contains(name) { Ok(()) } else { Err(format!("{now:?}")) }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+    }
+    let after = identities(&scene).await;
+    assert!(after.keys().all(|name| !before.contains_key(name)), "{before:?} {after:?}");
+    let gap = writer.finish(&scene).await;
+    // `make bench-disruption` measures this on an idle machine.
+    println!("the longest time without an acknowledged write was {gap:?}");
+    membership_log::check(&scene, &[]);
+    drop(retired);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_uncordoned_in_time_loses_nothing() {
+    let scene = Scene::new("uncordon").await;
+    let old = start(&scene, 90).await;
+    let before = identities(&scene).await;
+    let writer = Writer::start(&scene, "db").await;
+    let drained = drain(&scene.testbed.node(&old[0]).unwrap()).await;
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    drop(drained);
+    // Until after the time at which the member would have been replaced.
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    assert_eq!(identities(&scene).await, before);
+    writer.finish(&scene).await;
+    let counts = membership_log::check(&scene, &[]);
+    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+    scene.finish().await;
+}

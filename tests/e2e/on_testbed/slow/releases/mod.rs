@@ -1,0 +1,118 @@
+//! Upgrades from every release: its operator works under its own CRDs, and today's operator takes over. `hack/releases` builds
+//! the releases. These tests replace the CRDs, so each has a testbed to itself.
+
+mod at_rest;
+mod backups;
+mod in_progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::Command;
+
+use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
+use etcd_operator_testbed::object;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+
+use super::operation_failpoints::ask;
+use crate::support::converged::settled;
+use crate::support::failpoint_chain::IDENTITY;
+use crate::support::history::History;
+use crate::support::{LIMIT, Scene, replace_crds, tls};
+
+struct Release {
+    name: String,
+    folder: PathBuf,
+}
+
+impl Release {
+    /// Every release that can run this test's clusters.
+    fn all() -> Vec<Self> {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hack/releases");
+        let folders = Command::new(script).arg("--print-dirs").output().unwrap().stdout;
+        let release = |folder: &str| Self {
+            name: folder.rsplit('/').next().unwrap().to_owned(),
+            folder: folder.into(),
+        };
+        let mut all: Vec<_> = String::from_utf8(folders).unwrap().lines().map(release).collect();
+        assert!(all.iter().all(|release| release.folder.is_dir()), "a release is missing: run hack/releases");
+        all.retain(|release| !tls::with_auth() || !release.is_first());
+        assert!(!all.is_empty(), "hack/releases names no release");
+        all
+    }
+
+    /// The first release had no TLS, authentication, backups or defragmentation.
+    fn is_first(&self) -> bool {
+        self.name == "54000c1"
+    }
+
+    /// Namespaces without an operator, in a Kubernetes that has the CRDs of this release.
+    async fn scenes(&self, names: &[&str]) -> Vec<Scene> {
+        let mut scenes = Vec::new();
+        for name in names {
+            scenes.push(Scene::without_operator(&format!("{name}-{}", self.name.replace('.', "-"))).await);
+        }
+        replace_crds(&scenes[0].testbed, &self.folder.join("crds")).await;
+        scenes
+    }
+
+    fn image(&self) -> String {
+        format!("etcd-operator:{}", self.name)
+    }
+
+    /// Starts the operator of this release, instead of one that runs.
+    async fn start(&self, scene: &mut Scene, failpoint: &str) {
+        if let Some(running) = &mut scene.operator {
+            running.kill().await.unwrap();
+        }
+        let env = [("OPERATOR_IMAGE", &*self.image()), ("ETCD_OPERATOR_FAILPOINTS", failpoint), IDENTITY];
+        scene.operator = Some(scene.another_build(&self.folder.join("etcd-operator"), &env));
+    }
+}
+
+/// Waits until the status reports `n` members and nothing to do. `converged` also expects the objects of today's operator.
+async fn rests(scene: &Scene, name: &str, n: usize) {
+    let rests = |cluster: Option<&EtcdCluster>| settled(cluster.ok_or("it is absent")?, n).map(drop);
+    let what = format!("{name} in {} rests with {n} members", scene.namespace.name());
+    object(scene.api::<EtcdCluster>(), name, &what, LIMIT, rests).await.unwrap();
+}
+
+/// Records the Pods of a namespace, to tell how often each member was restarted.
+struct Restarts(History<Pod>);
+
+impl Restarts {
+    async fn watch(scene: &Scene) -> Self {
+        Self(History::start(scene.api()).await)
+    }
+
+    /// Checks that each present member of the cluster got so many new Pods, that no container restarted once it was ready, and
+    /// that so many members have left. A replacement would otherwise pass as no restart.
+    async fn check(&self, scene: &Scene, cluster: &str, wanted: usize, left: usize) {
+        let of_cluster = |member: &EtcdMember| member.spec.cluster_name == cluster;
+        let present =
+            BTreeSet::from_iter(scene.members().await.into_iter().filter(of_cluster).map(|m| m.name_any()));
+        let is_member = |pod: &Pod| {
+            pod.labels().get(labels::CLUSTER).is_some_and(|name| name == cluster)
+                && pod.owner_references().iter().any(|owner| owner.kind == "EtcdMember")
+        };
+        let ever = BTreeSet::from_iter(
+            self.0.all().iter().map(|seen| &seen.object).filter(|pod| is_member(pod)).map(Pod::name_any),
+        );
+        assert_eq!(
+            (&ever - &present).len(),
+            left,
+            "in {}, {ever:?} became {present:?}",
+            scene.namespace.name()
+        );
+        for name in present {
+            let mut pods = BTreeMap::<_, BTreeSet<i32>>::new();
+            for seen in self.0.of(&name) {
+                let counts = pods.entry(seen.object.uid()).or_default();
+                let containers = seen.object.status.and_then(|status| status.container_statuses);
+                counts.extend(containers.iter().flatten().filter(|c| c.ready).map(|c| c.restart_count));
+            }
+            let right = pods.len() == wanted + 1 && pods.values().all(|counts| counts.len() <= 1);
+            assert!(right, "{name} in {}: not {wanted} restarts: {pods:?}", scene.namespace.name());
+        }
+    }
+}

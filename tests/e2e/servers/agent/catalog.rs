@@ -1,0 +1,79 @@
+//! Restores of the newest snapshot in a folder.
+
+use std::fs;
+
+use super::{
+    bucket::Store,
+    server::{Server, version},
+    support::{Env, Folder, fill, restore, restores, save, save_prefix, shell, volume, with},
+};
+
+/// What the restore says, and whether it has left data.
+fn latest(place: &Env) -> Result<(String, bool), String> {
+    let member = Server::new(version("3.6"), "b", &[]);
+    let place = with(with(place.clone(), "RESTORE_TARGET", "latest"), "RESTORE_ALLOW_EMPTY", "true");
+    restore(&member, version("3.6"), &place).map(|said| (said, member.data().join("member").exists()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    let (place, of) = (volume(&folder.0, ""), |name| with(volume(&folder.0, ""), "CLUSTER_NAME", name));
+    let chooses = |place: &Env, file: &str| {
+        let (said, has_data) = latest(place).unwrap();
+        assert!(has_data && said.contains(&format!("/{file} (")), "{said}");
+    };
+    fill(&server, 3).await;
+    // As an earlier release has stored it, beside the keys of a prefix.
+    save(&server, &place, "z-plain", "uid-1").unwrap();
+    save_prefix(&server, &place, "keys", "uid-2").unwrap();
+    chooses(&place, "z-plain.db");
+    fs::remove_dir_all(folder.0.join("catalog")).unwrap();
+    chooses(&place, "z-plain.db");
+
+    save(&server, &of("ns/db"), "b", "uid-3").unwrap();
+    save(&server, &of("ns/db"), "a", "uid-4").unwrap();
+    // As after a copy to another store.
+    shell(&folder.0, "touch -d '1 hour' b.db");
+    chooses(&place, "a.db");
+    save(&server, &of("ns/other"), "c", "uid-5").unwrap();
+    assert!(latest(&place).unwrap_err().contains("several clusters: ns/db, ns/other"));
+    chooses(&with(place.clone(), "RESTORE_CLUSTER", "db"), "a.db");
+    shell(&folder.0, "rm c.db; mv z-plain.db nightly-20260101-0300.db; touch -d '1 hour' nightly-*");
+    chooses(&place, "a.db");
+
+    let by_time = with(place.clone(), "RESTORE_TARGET", "2026-01-01T03:00:00Z");
+    let said = restores(&by_time).unwrap();
+    assert!(said.contains("/nightly-20260101-0300.db ("), "{said}");
+
+    // An older snapshot, or one of another cluster, is never taken in silence.
+    let third = with(place.clone(), "RESTORE_CLUSTER", "third");
+    assert!(latest(&third).unwrap_err().contains("its cluster is not sure"));
+    shell(&folder.0, "mv nightly-* copied.db");
+    assert!(latest(&place).unwrap_err().contains("seems to end with copied.db"));
+    shell(&folder.0, "rm copied.db; truncate -s 5000 a.db");
+    assert!(latest(&place).unwrap_err().contains("cut short or replaced"));
+    shell(&folder.0, "rm a.db keys.db");
+    assert!(latest(&third).unwrap_err().contains("no snapshot to choose for that cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_folder_that_was_read_and_has_nothing_is_empty() {
+    let mut store = Store::start(false).await;
+    let (said, has_data) = latest(&store.at("prod")).unwrap();
+    assert!(said.contains("starts empty") && !has_data, "{said}");
+    let strict = with(store.at("prod"), "RESTORE_TARGET", "latest");
+    let refused = restores(&strict).unwrap_err();
+    assert!(refused.contains("s3://backups/prod/ has no snapshot"), "{refused}");
+    for (name, value) in [("S3_BUCKET", "missing"), ("AWS_SECRET_ACCESS_KEY", "guessed")] {
+        let refused = latest(&with(store.at("prod"), name, value)).unwrap_err();
+        assert!(refused.contains("cannot list s3://"), "{refused}");
+    }
+    fs::create_dir(store.store.file("k3s")).unwrap();
+    fs::write(store.store.file("k3s/etcd-snapshot-1.zip"), "PK").unwrap();
+    assert!(latest(&store.at("k3s")).unwrap_err().contains("but it has etcd-snapshot-1.zip"));
+    assert!(latest(&store.at("")).unwrap_err().contains("but it has k3s/"));
+    assert!(latest(&store.at("k3s/etcd-snapshot-1.zip")).unwrap_err().contains("is a file, not a folder"));
+    store.store.kill().await.unwrap();
+    assert!(latest(&store.at("prod")).unwrap_err().contains("cannot list s3://"));
+}

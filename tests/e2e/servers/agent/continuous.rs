@@ -1,0 +1,164 @@
+//! Continuous backups of a real etcd, and restores to a point in them.
+
+mod age;
+mod buckets;
+mod damage;
+mod interruptions;
+mod load;
+mod random;
+mod samples;
+mod targets;
+
+use std::{
+    net::SocketAddr,
+    process::Stdio,
+    time::{Duration, SystemTime},
+};
+
+use etcd_client::{Client, GetOptions};
+use etcd_operator_core::etcd::Probe;
+use etcd_operator_test_support::program;
+use etcd_operator_testbed::{eventually, reserve_port};
+use serde_json::Value;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    process::{Child, Command},
+};
+
+use super::{
+    server::{Server, version},
+    support::{Env, Folder, key, restore, save, with},
+};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The agent as a recorder, with a segment each second. Its spool outlasts its process.
+pub(crate) struct Recorder {
+    command: Command,
+    process: Child,
+    address: SocketAddr,
+    spool: Folder,
+}
+
+impl Recorder {
+    pub(crate) fn start(servers: &[&Server], place: &Env) -> Self {
+        let (address, spool) = (reserve_port([127, 0, 0, 1]).unwrap(), Folder::new());
+        let urls: Vec<String> = servers.iter().map(|server| format!("http://{}", server.client)).collect();
+        let mut command = Command::new(program("etcd-operator-agent"));
+        command.arg("record").env_clear().stdout(Stdio::null()).kill_on_drop(true);
+        command.envs([
+            ("CLUSTER_NAME", "ns/db"),
+            ("TIMELINE", "t"),
+            ("SEGMENT_SECONDS", "1"),
+            ("STATUS_IP", "127.0.0.1"),
+        ]);
+        command.env("STATUS_PORT", address.port().to_string()).env("SPOOL_DIR", &spool.0);
+        command.env("ETCD_ENDPOINTS", urls.join(",")).envs(place.iter().cloned());
+        Self { process: command.spawn().unwrap(), command, address, spool }
+    }
+
+    async fn kill(&mut self) {
+        let _ = self.process.kill().await;
+    }
+
+    /// As the kubelet does.
+    fn restart_if_ended(&mut self) {
+        if self.process.try_wait().unwrap().is_some() {
+            self.process = self.command.spawn().unwrap();
+        }
+    }
+
+    async fn report(&mut self) -> Result<Value, String> {
+        self.restart_if_ended();
+        let mut answer = String::new();
+        let asked = async {
+            let mut stream = TcpStream::connect(self.address).await?;
+            stream.write_all(b"GET /status HTTP/1.1\r\n\r\n").await?;
+            stream.read_to_string(&mut answer).await
+        };
+        asked.await.map_err(|error| error.to_string())?;
+        serde_json::from_str(answer.split("\r\n\r\n").last().unwrap()).map_err(|error| error.to_string())
+    }
+
+    async fn until(&mut self, what: &str, test: impl Fn(&Value) -> bool) -> Value {
+        let reported =
+            async || self.report().await.and_then(|r| if test(&r) { Ok(r) } else { Err(r.to_string()) });
+        eventually(what, PATIENCE, reported).await.unwrap()
+    }
+
+    /// Waits until the store has this revision.
+    pub(crate) async fn reaches(&mut self, revision: i64) -> Value {
+        self.until("the revision is stored", |report| stored(report) >= revision).await
+    }
+}
+
+/// The last revision in the store, or 0.
+fn stored(report: &Value) -> i64 {
+    report["recorded"].as_array().and_then(|spans| spans.last()?["toRevision"].as_i64()).unwrap_or_default()
+}
+
+/// A new etcd, with a recorder and the snapshot `0`.
+async fn begin(place: &Env) -> (Server, Recorder) {
+    let server = Server::seed(version("3.6"), &[]).await;
+    let mut recorder = Recorder::start(&[&server], place);
+    recorder.reaches(1).await;
+    save_base(&server, place, "0");
+    (server, recorder)
+}
+
+/// Takes a snapshot as a schedule with a continuous backup and sample restores does.
+pub(crate) fn save_base(server: &Server, place: &Env, name: &str) {
+    let place = with(with(place.clone(), "CONTINUOUS", "verified"), "CLUSTER_NAME", "ns/db");
+    save(server, &place, name, name).unwrap();
+}
+
+pub(crate) async fn put(server: &Server, key: &str, value: &str) -> i64 {
+    server.raw().await.put(key, value, None).await.unwrap().header().unwrap().revision()
+}
+
+/// Key, value, creation revision, modification revision, version and lease.
+pub(crate) type Pair = (Vec<u8>, Vec<u8>, i64, i64, i64, i64);
+
+/// All keys at `revision`, or now if that is 0.
+pub(crate) async fn read(client: &Client, revision: i64) -> Result<Vec<Pair>, etcd_client::Error> {
+    let all = GetOptions::new().with_all_keys().with_revision(revision);
+    let all = client.kv_client().max_decoding_message_size(usize::MAX).get("", Some(all)).await?;
+    let fields = |kv: &etcd_client::KeyValue| {
+        (
+            kv.key().to_vec(),
+            kv.value().to_vec(),
+            kv.create_revision(),
+            kv.mod_revision(),
+            kv.version(),
+            kv.lease(),
+        )
+    };
+    Ok(all.kvs().iter().map(fields).collect())
+}
+
+/// A running etcd of `version` with the state at `target`.
+pub(crate) async fn restored(version: &str, place: &Env, target: &str) -> Result<Server, String> {
+    let mut server = Server::new(version, "b", &["--heartbeat-interval=20", "--election-timeout=200"]);
+    let mut place = with(place.clone(), "RESTORE_TARGET", target);
+    place.insert(0, ("AGE_IDENTITIES", key("old")));
+    restore(&server, version, &place)?;
+    server.spawn("new", &server.itself());
+    server.until("serves", Probe::serves).await;
+    Ok(server)
+}
+
+/// The keys at `target`, as text.
+async fn keys_at(place: &Env, target: &str) -> Result<String, String> {
+    let server = restored(version("3.6"), place, target).await?;
+    let keys = read(&server.raw().await, 0)
+        .await
+        .unwrap()
+        .into_iter()
+        .map(|pair| String::from_utf8(pair.0).unwrap());
+    Ok(keys.collect::<Vec<_>>().join(" "))
+}
+
+fn now() -> String {
+    chrono::DateTime::<chrono::Utc>::from(SystemTime::now()).to_rfc3339()
+}

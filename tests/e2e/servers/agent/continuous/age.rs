@@ -1,0 +1,95 @@
+//! The requests that a long chain costs. A server in front of the store makes up its listing and its segments.
+
+use std::fs;
+
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::*;
+use crate::agent::{
+    bucket::Store,
+    front::Front,
+    support::{changed, delete, restores, shell},
+};
+
+const CHAIN: &str = "20200101T000000.000Z-t";
+
+/// The end of this segment.
+fn time(number: u64) -> chrono::DateTime<chrono::Utc> {
+    chrono::DateTime::from_timestamp(1_577_836_800 + 5 * number.cast_signed(), 0).unwrap()
+}
+
+/// The answer for a chain of an idle cluster, as the first release with segments wrote it.
+fn answer(head: &str, id: &Value, segments: u64) -> Option<(u16, Vec<u8>)> {
+    let url = head.strip_prefix("GET ")?.split(' ').next()?.replace("%2F", "/");
+    let folder = format!("prod/segments/{CHAIN}/");
+    let after = |text: &str| {
+        url.split_once(&format!("{text}{folder}")).map(|(_, rest)| rest[..12].parse::<u64>().unwrap())
+    };
+    if url.contains(&format!("prefix={folder}")) {
+        let from = after("continuation-token=").or(after("start-after=")).map_or(0, |last| last + 1);
+        let object = |n| {
+            format!(
+                "<Contents><Key>{folder}{n:012}</Key><Size>1</Size><LastModified>{}</LastModified></Contents>",
+                time(n).to_rfc3339()
+            )
+        };
+        let mut listing: String = (from..segments).take(1_000).map(object).collect();
+        listing.extend(
+            (from + 1_000 < segments).then(|| {
+                format!("<NextContinuationToken>{folder}{:012}</NextContinuationToken>", from + 999)
+            }),
+        );
+        return Some((200, format!("<ListBucketResult>{listing}</ListBucketResult>").into()));
+    }
+    let number = after("/backups/").filter(|number| *number < segments)?;
+    let marks = [number.saturating_sub(1), number].map(|n| (time(n).timestamp_millis(), 1));
+    let header = json!({"chain": CHAIN, "number": number, "previous": "", "cluster": "ns/db", "clusterID": id, "recovery": 0,
+        "after": 1, "last": 1, "marks": marks, "bytes": 0, "encrypted": false});
+    let file = format!("etcd-segment v1\n{header}\n");
+    Some((200, [file.as_bytes(), &Sha256::digest(&file)].concat()))
+}
+
+/// The requests until the first recorder records, the second does, a restore reads data, and retention deletes a segment.
+async fn requests(segments: u64) -> [usize; 4] {
+    let (store, server) = (Store::start(false).await, Server::seed(version("3.6"), &[]).await);
+    let folder = store.store.file("prod");
+    save_base(&server, &store.at("prod"), "0");
+    let mut entry: Value = serde_json::from_str(&shell(&folder, "cat catalog/0.db.json")).unwrap();
+    entry["takenAt"] = json!(time(0));
+    fs::write(folder.join("catalog/0.db.json"), entry.to_string()).unwrap();
+    shell(&folder, &format!("mkdir -p segments/{CHAIN}; touch segments/{CHAIN}/x"));
+    let front =
+        Front::start(store.store.address(), move |head| answer(head, &entry["clusterID"], segments)).await;
+    let place = with(store.at("prod"), "S3_ENDPOINT", &front.url);
+    let until = |request: &str| 1 + front.seen().iter().position(|head| head.starts_with(request)).unwrap();
+    let record = async || {
+        let revision = put(&server, "a", "1").await;
+        let mut recorder = Recorder::start(&[&server], &place);
+        recorder.reaches(revision).await;
+        // The marker is stored between these two.
+        let report = recorder.reaches(put(&server, "a", "1").await).await;
+        assert_eq!(report["recorded"].as_array().unwrap().len(), 1, "the chain is continued");
+        recorder.kill().await;
+        shell(&folder, &format!("rm -r ../../../{{data,sidecar}}/backups/prod/segments/{CHAIN}/0*"));
+        until("PUT")
+    };
+    let (unmarked, marked) = (record().await, record().await);
+    assert!(
+        folder
+            .join(format!("catalog/markers-v1/{CHAIN}/{}", 999_999_999_999 - segments / 500 * 500))
+            .exists()
+    );
+    restores(&with(place.clone(), "RESTORE_TARGET", &time(segments / 3).to_rfc3339())).unwrap();
+    let restore = until("GET /backups/prod/0.db ");
+    let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "1"), ("KEEP_FROM_TIME", &time(10).to_rfc3339())];
+    assert!(delete(&changed(place.clone(), &keep), "0", "0", "").unwrap().contains("and 10 segments"));
+    [unmarked, marked, restore, until("DELETE /backups/prod/segments")]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thousand_times_the_segments_take_at_most_twice_the_requests() {
+    let (young, old) = (requests(1_001).await, requests(1_000_001).await);
+    eprintln!("{young:?} {old:?}");
+    assert!(old[0] <= 30 && (1..4).all(|n| old[n] <= 2 * young[n]));
+}

@@ -1,0 +1,137 @@
+//! Buckets as companies run them. Where the testbed's store lacks a feature, a server in front of it gives the answers of S3.
+
+use std::{
+    fs,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Instant,
+};
+
+use super::*;
+use crate::agent::{
+    bucket::Store,
+    front::{ARCHIVED, Front},
+    support::{changed, delete, fill_with, shell},
+};
+
+/// The folder `prod` behind a server that refuses the requests for which `refuses` holds.
+async fn behind(
+    store: &Store,
+    status: u16,
+    body: &'static [u8],
+    refuses: impl Fn(&str) -> bool + Send + Sync + 'static,
+) -> Env {
+    let front =
+        Front::start(store.store.address(), move |head| refuses(head).then(|| (status, body.to_vec()))).await;
+    with(store.at("prod"), "S3_ENDPOINT", &front.url)
+}
+
+/// Records the keys a to d in the segments 1 to 4, with the snapshot `1` after b.
+async fn recorded(place: &Env) -> Server {
+    let (server, mut recorder) = begin(place).await;
+    for key in ["a", "b", "c", "d"] {
+        recorder.reaches(put(&server, key, "1").await).await;
+        if key == "b" {
+            save_base(&server, place, "1");
+        }
+    }
+    server
+}
+
+fn expire(place: &Env) -> Result<String, String> {
+    let keep = [("TIMELINE", "t"), ("KEEP_FROM_REVISION", "3"), ("KEEP_FROM_TIME", &now())];
+    delete(&changed(place.clone(), &keep), "0", "0", "1")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archived_objects_fail_only_the_targets_that_need_them() {
+    let store = Store::start(false).await;
+    let server = recorded(&store.at("prod")).await;
+    let azure: &[u8] = b"<Error><Code>BlobArchived</Code></Error>";
+    for (status, body, names) in [
+        (403, ARCHIVED, &["0000 ", "0001 ", "0002 "][..]),
+        (409, azure, &["0001 "]),
+        (403, ARCHIVED, &["/0.db "]),
+    ] {
+        let place = behind(&store, status, body, |head| {
+            head.starts_with("GET /backups/prod/") && names.iter().any(|name| head.contains(name))
+        })
+        .await;
+        assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d", "{names:?}");
+        let refused = keys_at(&place, "2").await.unwrap_err();
+        assert!(refused.contains("archive tier") && !refused.contains("credentials"), "{refused}");
+        let report = Recorder::start(&[&server], &place).reaches(put(&server, "d", "2").await).await;
+        assert_eq!(report["recorded"].as_array().unwrap().len(), 1);
+    }
+    let retired = b"<Error><Code>KMS.DisabledException</Code></Error>";
+    let place = behind(&store, 400, retired, |head| head.contains("/0.db.json ")).await;
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
+    assert!(keys_at(&place, "2").await.unwrap_err().contains("0.db.json: its KMS key is disabled"));
+    let place = behind(&store, 403, ARCHIVED, |head| {
+        head.starts_with("GET /backups/prod/") && head.contains("0001 ")
+    })
+    .await;
+    assert!(expire(&place).unwrap().contains("and 3 segments"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_versioned_bucket_with_object_lock_takes_every_upload() {
+    let store = Store::start(false).await;
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+        <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    let curl = "curl -sS --fail-with-body --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 -u key:secret -X PUT -H x-amz-content-sha256:UNSIGNED-PAYLOAD";
+    let (url, md5) = (store.store.endpoint(), format!("$(printf '{lock}' | openssl md5 -binary | base64)"));
+    shell(Path::new("/"), &format!("{curl} {url}/locked -H x-amz-bucket-object-lock-enabled:true >&2"));
+    shell(
+        Path::new("/"),
+        &format!("{curl} '{url}/locked?object-lock=' -H content-md5:{md5} -d '{lock}' >&2"),
+    );
+    // The header must be among the signed ones.
+    let lacks = |head: &str| head.starts_with("PUT") && !head.contains("content-md5;");
+    let place = with(
+        behind(&store, 400, b"<Error><Code>InvalidRequest</Code></Error>", lacks).await,
+        "S3_BUCKET",
+        "locked",
+    );
+    let server = recorded(&place).await;
+    expire(&place).unwrap();
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
+    assert!(keys_at(&place, "2").await.unwrap_err().contains("does not have revision 2"));
+    // More than one part.
+    fill_with(&server, 100, 100_000).await;
+    save_base(&server, &place, "2");
+    assert_eq!(keys_at(&place, "latest").await.unwrap().split(' ').count(), 105);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_that_may_not_delete_work_beside_a_lifecycle_rule() {
+    let store = Store::start(false).await;
+    let place =
+        behind(&store, 403, b"<Error><Code>AccessDenied</Code></Error>", |head| head.starts_with("DELETE"))
+            .await;
+    let server = recorded(&place).await;
+    assert!(expire(&place).unwrap_err().contains("s3:DeleteObject"));
+    shell(&store.store.file("prod"), "rm 0.db catalog/0.* segments/*/*00[012]");
+    expire(&place).unwrap();
+    Recorder::start(&[&server], &place).reaches(put(&server, "e", "1").await).await;
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d e");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_outlasts_throttling_and_ignores_foreign_objects() {
+    let store = Store::start(false).await;
+    recorded(&store.at("prod")).await;
+    let folder = store.store.file("prod");
+    shell(
+        &folder,
+        "touch $'Icon\\r' segments/.DS_Store; cd segments/*/; mkdir ../other; touch 20261230 000000000009.bak ../other/7; cp -r . $PWD.bak; cp -r . \"../Copy of ${PWD##*/}\"",
+    );
+    fs::write(folder.join("Thumbs.db"), b"\xd0\xcf\x11\xe0").unwrap();
+    let since = Arc::new(Mutex::new(None));
+    let throttles =
+        move |_: &str| since.lock().unwrap().get_or_insert_with(Instant::now).elapsed().as_secs() < 10;
+    let place = behind(&store, 503, b"<Error><Code>SlowDown</Code></Error>", throttles).await;
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
+    expire(&place).unwrap();
+    shell(&folder, "ls segments/*/20261230 segments/other/7");
+}

@@ -1,0 +1,83 @@
+//! Snapshots that the agent compresses and encrypts, against the programs zstd and age.
+
+use std::fs;
+
+use super::{
+    bucket::Store,
+    server::{Server, version},
+    support::{
+        Folder, check, delete, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume,
+        with,
+    },
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn age_and_zstd_open_a_snapshot_with_any_of_its_keys() {
+    let store = Store::start(false).await;
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    let written = fill(&server, 300).await;
+    let place = packed_for(store.at("prod"), &["old", "new"]);
+    let said = save(&server, &place, "one", "uid-1").unwrap();
+    assert_eq!(save(&server, &place, "one", "uid-1").unwrap(), said, "its answer was lost");
+    let file = store.store.file("prod/one.db.zst.age");
+    let size = fs::metadata(&file).unwrap().len();
+    assert!(size < 30_000 && said.contains(&format!("one.db.zst.age\" size={size} ")), "{said}");
+    for name in ["old", "new"] {
+        let sum =
+            shell(&folder.0, &format!("age -d -i {} {} | zstd -d | sha256sum", key(name), file.display()));
+        assert!(said.contains(&sum[..64]), "{said} {sum}");
+    }
+    let restored = Server::new(version("3.6"), "b", &[]);
+    restore(&restored, version("3.6"), &with(store.at("prod/one.db.zst.age"), "AGE_IDENTITIES", &key("new")))
+        .unwrap();
+    check(restored, 300, written).await;
+
+    // The destination has changed since.
+    save(&server, &store.at("prod"), "two", "uid-2").unwrap();
+    delete(&place, "one", "uid-1", "two").unwrap();
+    assert!(!file.exists() && !store.store.file("prod/catalog/one.db.zst.age.json").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_or_wrong_key_and_a_damaged_file_are_named() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    fill(&server, 100).await;
+    save(&server, &volume(&folder.0, ""), "one", "uid-1").unwrap();
+    shell(
+        &folder.0,
+        &format!("age -e -i {} one.db >by-age; head -c -9 by-age >cut; mkdir empty", key("old")),
+    );
+    let with_keys =
+        |file, keys: &str| with(with(volume(&folder.0, file), "AGE_IDENTITIES", keys), "AGE_SECRET", "keys");
+    // A Secret is a folder of files.
+    restores(&with_keys("by-age", key("old").trim_end_matches("old.txt"))).unwrap();
+    for (place, cause) in [
+        (volume(&folder.0, "by-age"), "no private key is given"),
+        (
+            with_keys("by-age", &folder.0.join("empty").display().to_string()),
+            "Secret keys is missing or has no private key",
+        ),
+        (with_keys("by-age", &key("new")), "another key than those in Secret keys (age1"),
+        (with_keys("cut", &key("old")), "its age data"),
+    ] {
+        let refused = restores(&place).unwrap_err();
+        assert!(refused.contains(cause) && !refused.contains("AGE-SECRET"), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_stored_in_clear_for_lack_of_a_good_recipient() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    for (recipients, cause) in
+        [("", "needs recipients"), ("AGE-SECRET-KEY-1ABC", "recipient 1 is not a public key")]
+    {
+        let place = with(packed_for(volume(&folder.0, ""), &[]), "AGE_RECIPIENTS", recipients);
+        let refused = save(&server, &place, "one", "uid-1").unwrap_err();
+        assert!(refused.contains(cause) && !refused.contains("AGE-SECRET"), "{refused}");
+        assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 0);
+    }
+    fill(&server, 3).await;
+    save_prefix(&server, &packed_for(volume(&folder.0, ""), &["old"]), "keys", "uid-1").unwrap();
+    let opened = shell(&folder.0, &format!("age -d -i {} keys.db.zst.age | zstd -d", key("old")));
+    assert!(opened.starts_with("etcd-prefix-keys v1\n"));
+}

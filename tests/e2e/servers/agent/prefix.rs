@@ -1,0 +1,331 @@
+//! The keys of one prefix, saved and put back beside those of others.
+
+use std::{collections::BTreeMap, fs};
+
+use etcd_client::{Client, GetOptions, PutOptions};
+use etcd_operator_etcd::{Access, Edit, Entry};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use super::{
+    server::{Server, version},
+    support::{self, Env, Folder, volume},
+};
+
+const REPLACE: (&str, &str) = ("EXISTING_KEYS", "Replace");
+const SMALL_REQUESTS: (&str, &str) = ("MAX_REQUEST_BYTES", "65536");
+
+type More<'a> = &'a [(&'static str, &'a str)];
+
+/// An etcd that tenants share, and a folder for the file `one.db`.
+struct Shared {
+    server: Server,
+    client: Client,
+    folder: Folder,
+}
+
+impl Shared {
+    async fn start(minor: &str, flags: &[&str]) -> Self {
+        let server = Server::seed(version(minor), flags).await;
+        Self { client: server.raw().await, server, folder: Folder::new() }
+    }
+
+    async fn put(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
+        self.client.kv_client().put(key, value, None).await.unwrap();
+    }
+
+    async fn fill(&self, prefix: &str, keys: usize, size: usize) {
+        for n in 0..keys {
+            self.put(format!("{prefix}{n:04}"), vec![n as u8; size]).await;
+        }
+    }
+
+    /// The keys without the prefix, and their values.
+    async fn under(&self, prefix: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let mut client = self.client.kv_client().max_decoding_message_size(1 << 30);
+        let all = client.get(prefix, Some(GetOptions::new().with_prefix())).await.unwrap();
+        all.kvs().iter().map(|pair| (pair.key()[prefix.len()..].to_vec(), pair.value().to_vec())).collect()
+    }
+
+    async fn pair(&self, key: &str) -> etcd_client::KeyValue {
+        self.client.kv_client().get(key, None).await.unwrap().take_kvs().remove(0)
+    }
+
+    async fn revision(&self) -> i64 {
+        self.client.kv_client().get("any", None).await.unwrap().header().unwrap().revision()
+    }
+
+    /// The artifact, or the exit code and why there is none. Of two variables with one name, the later counts.
+    fn agent(&self, command: &str, path: &str, own: More<'_>, more: More<'_>) -> Result<Value, String> {
+        let mut env: Env = own.iter().chain(more).map(|(name, value)| (*name, (*value).to_owned())).collect();
+        env.push(("ETCD_ENDPOINTS", format!("http://{}", self.server.client)));
+        let output = support::agent(command, &[volume(&self.folder.0, path), env]);
+        let why = format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice(&output.stdout).ok().ok_or(why)
+    }
+
+    fn save(&self, prefix: &str, more: More<'_>) -> Result<Value, String> {
+        let own = [
+            ("KEY_PREFIX", prefix),
+            ("SNAPSHOT_NAME", "one"),
+            ("SNAPSHOT_UID", "s"),
+            ("SNAPSHOT_DEST_KIND", "pvc"),
+        ];
+        self.agent("save-prefix", "", &own, more)
+    }
+
+    fn restore(&self, uid: &str, prefix: &str, more: More<'_>) -> Result<Value, String> {
+        let own = [
+            ("RESTORE_UID", uid),
+            ("RESTORE_CREATED", "100"),
+            ("KEY_PREFIX", prefix),
+            ("MAX_DATABASE_BYTES", "2147483648"),
+            ("MAX_REQUEST_BYTES", "1572864"),
+            ("MAX_TXN_OPS", "128"),
+        ];
+        self.agent("restore-prefix", "one.db", &own, more)
+    }
+
+    /// One with a file that [`Self::interrupt`] leaves half restored.
+    async fn with_small_requests() -> Self {
+        let etcd = Self::start("3.6", &["--max-request-bytes=65536"]).await;
+        etcd.fill("/a/", 150, 10).await;
+        etcd.fill("/a/large", 4, 40_000).await;
+        etcd.save("/a/", &[]).unwrap();
+        etcd
+    }
+
+    /// The agent does not know the limit, so etcd takes its first transaction and refuses the second.
+    async fn interrupt(&self, uid: &str, prefix: &str, more: More<'_>) {
+        fails(self.restore(uid, prefix, more), &["status: 1", "request is too large"]);
+        assert_eq!(self.under(prefix).await.len(), 127);
+    }
+}
+
+#[track_caller]
+fn fails(outcome: Result<Value, String>, words: &[&str]) {
+    let why = outcome.unwrap_err();
+    assert!(words.iter().all(|word| why.contains(*word)), "{words:?}: {why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_touched() {
+    for minor in ["3.5", "3.6", "3.7"] {
+        let mut etcd = Shared::start(minor, &["--max-txn-ops=8"]).await;
+        let few = ("MAX_TXN_OPS", "8");
+        let neighbours = ["/a", "/a.", "/a0", "/ab/key"];
+        for key in neighbours {
+            etcd.put(key, "theirs").await;
+        }
+        etcd.fill("/a/", 40, 100).await;
+        etcd.put("/a/", "").await;
+        etcd.put(b"/a/\xff\0".to_vec(), "binary").await;
+        let lease = etcd.client.lease_grant(3_600, None).await.unwrap().id();
+        for key in ["/a/-first", "/a/last"] {
+            etcd.client.put(key, "leased", Some(PutOptions::new().with_lease(lease))).await.unwrap();
+        }
+        let (saved, revision) = (etcd.under("/a/").await, etcd.revision().await);
+        fails(etcd.save("/a", &[]), &["ends with a slash"]);
+        fails(etcd.save("/typo/", &[]), &["no key under /typo/"]);
+        let artifact = etcd.save("/a/", &[]).unwrap();
+        assert_eq!((artifact["keys"].as_i64(), artifact["revision"].as_i64()), (Some(44), Some(revision)));
+        etcd.put("/a/0001", "changed").await;
+        etcd.put("/a/later", "new").await;
+        assert_eq!(etcd.save("/a/", &[]).unwrap()["checksum"], artifact["checksum"], "its answer was lost");
+        fails(etcd.save("/a/", &[("SNAPSHOT_UID", "other")]), &["does not belong"]);
+
+        fails(etcd.restore("r1", "/a/", &[few]), &["status: 0", "45 keys under /a/", "Nothing was changed"]);
+        assert_eq!(etcd.revision().await, revision + 2);
+        etcd.restore("r2", "/copy/", &[few]).unwrap();
+        let restored = etcd.restore("r3", "/a/", &[few, REPLACE]).unwrap();
+        assert_eq!(etcd.under("/copy/").await, saved);
+        assert_eq!(etcd.under("/a/").await, saved);
+        for key in neighbours {
+            assert!(etcd.pair(key).await.mod_revision() < revision, "{key}");
+        }
+        let own = etcd.pair("/copy/last").await.lease();
+        assert_eq!(etcd.pair("/copy/-first").await.lease(), own);
+        assert!(![0, lease, etcd.pair("/a/last").await.lease()].contains(&own));
+        assert_eq!(etcd.client.lease_time_to_live(own, None).await.unwrap().granted_ttl(), 3_600);
+
+        // As after a Pod that was lost with its result.
+        etcd.put("/a/later", "new").await;
+        fs::remove_file(etcd.folder.0.join("one.db")).unwrap();
+        let before = etcd.revision().await;
+        assert_eq!(etcd.restore("r3", "/a/", &[few, REPLACE]), Ok(restored));
+        assert_eq!(etcd.revision().await, before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_file_or_one_of_the_other_kind_is_refused_by_name_before_any_write() {
+    let etcd = Shared::start("3.6", &[]).await;
+    etcd.fill("/a/", 200, 100).await;
+    let artifact = etcd.save("/a/", &[]).unwrap();
+    let file = etcd.folder.0.join("one.db");
+    let good = fs::read(&file).unwrap();
+    let (body, hash) = good.split_at(good.len() - 32);
+    assert_eq!(Sha256::digest(body)[..], *hash);
+    assert_eq!(artifact["checksum"].as_str().unwrap(), format!("sha256:{:x}", Sha256::digest(&good)));
+    // The documented format, up to the first value.
+    let numbers = |all: &[u64]| all.iter().flat_map(|n| n.to_be_bytes()).collect::<Vec<u8>>();
+    let head = [b"etcd-prefix-keys v1\n".to_vec(), numbers(&[201, 200, 3]), b"/a/".to_vec()].concat();
+    assert!(good.starts_with(&[head, numbers(&[0, 0, 7]), b"/a/0000".to_vec(), numbers(&[100])].concat()));
+
+    let member = Server::new(version("3.6"), "b", &[]);
+    let refused = support::restore(&member, version("3.6"), &volume(&etcd.folder.0, "one.db")).unwrap_err();
+    assert!(refused.contains("one.db") && refused.contains("keys of one prefix"), "{refused}");
+    support::save(&etcd.server, &volume(&etcd.folder.0, ""), "whole", "w").unwrap();
+    let flipped = |at: usize| {
+        let mut all = good.clone();
+        all[at] ^= 1;
+        all
+    };
+    for (content, why) in [
+        (fs::read(etcd.folder.0.join("whole.db")).unwrap(), "a whole cluster"),
+        (vec![], "it is empty"),
+        (b"<html>502 Bad Gateway</html>".to_vec(), "it is a web page"),
+        (body.to_vec(), "cut short"),
+        (flipped(body.len() - 1), "does not match the hash"),
+        (good.repeat(2), "does not match the hash"),
+        // The length of the prefix, and its letter.
+        (flipped(36), "larger than etcd allows"),
+        (flipped(45), "outside of its prefix"),
+    ] {
+        fs::write(&file, content).unwrap();
+        fails(etcd.restore("r", "/a/", &[REPLACE]), &["one.db", why]);
+    }
+    assert_eq!(etcd.revision().await, 201);
+
+    fs::write(etcd.folder.0.join("good"), good).unwrap();
+    support::shell(&etcd.folder.0, "gzip <good | head -c -1 >one.db");
+    fails(etcd.restore("r", "/a/", &[REPLACE]), &["cut short", "Nothing was changed"]);
+    for program in ["gzip", "zstd", "zip"] {
+        support::shell(&etcd.folder.0, &format!("{program} <good >one.db"));
+        let prefix = format!("/{program}/");
+        etcd.restore(program, &prefix, &[]).unwrap();
+        assert!(etcd.under(&prefix).await == etcd.under("/a/").await, "{program}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_restore_is_finished_by_the_next_try_unless_a_later_one_took_over() {
+    let etcd = Shared::with_small_requests().await;
+    etcd.interrupt("b", "/b/", &[]).await;
+    etcd.interrupt("bc", "/bc/", &[REPLACE]).await;
+    for (uid, prefix, word) in [("b", "/b/", "Refuse"), ("bc", "/bc/", "Replace")] {
+        let before = etcd.revision().await;
+        let full = [SMALL_REQUESTS, ("MAX_DATABASE_BYTES", "1000")];
+        fails(etcd.restore(uid, prefix, &full), &["status: 1", "quotaBackendBytes"]);
+        etcd.restore(uid, prefix, &[SMALL_REQUESTS, ("EXISTING_KEYS", word)]).unwrap();
+        assert!(etcd.under(prefix).await == etcd.under("/a/").await, "{prefix}");
+        assert!(etcd.pair(&format!("{prefix}0000")).await.mod_revision() <= before, "it began again");
+    }
+    etcd.interrupt("old", "/c/inner/", &[REPLACE]).await;
+    etcd.restore("new", "/c/", &[SMALL_REQUESTS, REPLACE]).unwrap();
+    fails(etcd.restore("old", "/c/inner/", &[SMALL_REQUESTS, REPLACE]), &["status: 0", "taken over"]);
+    assert!(etcd.under("/c/").await == etcd.under("/a/").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_whose_keys_or_file_changed_meanwhile_is_never_complete() {
+    let mut etcd = Shared::with_small_requests().await;
+    for (uid, prefix) in [("b", "/b/"), ("c", "/c/"), ("d", "/d/")] {
+        etcd.interrupt(uid, prefix, &[]).await;
+    }
+    etcd.put("/b/0140", "a client's").await;
+    fails(etcd.restore("b", "/b/", &[SMALL_REQUESTS]), &["a client changed keys", "only a part"]);
+    assert_eq!(etcd.pair("/b/0140").await.value(), b"a client's");
+    etcd.client.delete("/c/0000", None).await.unwrap();
+    fails(etcd.restore("c", "/c/", &[SMALL_REQUESTS]), &["a client changed keys"]);
+    etcd.save("/a/", &[("SNAPSHOT_NAME", "two")]).unwrap();
+    fails(etcd.restore("d", "/d/", &[SMALL_REQUESTS, ("PVC_SUBPATH", "two.db")]), &["has changed since"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
+    let etcd = Shared::start("3.6", &[]).await;
+    etcd.fill("/a/", 3, 10).await;
+    etcd.save("/a/", &[]).unwrap();
+    etcd.restore("second", "/a/", &[REPLACE]).unwrap();
+    etcd.put("/a/later", "acknowledged").await;
+    let (before, older) = (etcd.revision().await, [REPLACE, ("RESTORE_CREATED", "99")]);
+    fails(etcd.restore("first", "/a/", &older), &["status: 0", "a newer", "Nothing was changed"]);
+    assert_eq!(etcd.revision().await, before);
+    etcd.restore("elsewhere", "/b/", &older).unwrap();
+    etcd.restore("third", "/a/", &[REPLACE, ("RESTORE_CREATED", "101")]).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_are_refused_before_the_cluster_reaches_its_quota() {
+    let etcd = Shared::start("3.6", &["--quota-backend-bytes=4000000"]).await;
+    // The size that wastes most of a page.
+    etcd.fill("/a/", 200, 2_050).await;
+    etcd.save("/a/", &[]).unwrap();
+    for n in 0..10 {
+        // Makes etcd commit, so that it reports the size that its file has.
+        etcd.client.maintenance_client().hash().await.unwrap();
+        let before = etcd.revision().await;
+        let outcome = etcd.restore(&n.to_string(), &format!("/{n}/"), &[("MAX_DATABASE_BYTES", "4000000")]);
+        if let Err(why) = outcome {
+            assert!(n > 0 && why.contains("quotaBackendBytes"), "{n}: {why}");
+            assert_eq!(why.contains("Nothing was changed"), etcd.revision().await == before, "{why}");
+            etcd.put("/other/key", "still writes").await;
+            return;
+        }
+    }
+    panic!("ten copies cannot fit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_at_the_request_limit_come_back_with_authentication_on() {
+    let mut etcd = Shared::start("3.6", &["--max-request-bytes=65536", "--bcrypt-cost=4"]).await;
+    etcd.fill("/a/", 3, 65_536 - 64 - 7).await;
+    etcd.client.user_add("root", "secret", None).await.unwrap();
+    etcd.client.user_grant_role("root", "root").await.unwrap();
+    etcd.client.auth_enable().await.unwrap();
+    let root = ("ETCD_PASSWORD", "secret");
+    etcd.save("/a/", &[root]).unwrap();
+    fails(etcd.restore("r", "/b/", &[SMALL_REQUESTS]), &["authentication failed"]);
+    fails(
+        etcd.restore("r", "/longer/", &[root, SMALL_REQUESTS]),
+        &["maxRequestBytes", "Nothing was changed"],
+    );
+    etcd.restore("r", "/b/", &[root, SMALL_REQUESTS]).unwrap();
+    let endpoint = format!("--endpoints={}", etcd.server.client);
+    etcd.server.tool("etcdctl", &[&endpoint, "--user=root:secret", "auth", "disable"]);
+    assert!(etcd.under("/b/").await == etcd.under("/a/").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_has_every_key_of_one_revision_in_bounded_pages_or_fails_after_a_compaction() {
+    let mut etcd = Shared::start("3.6", &[]).await;
+    let urls = vec![format!("http://{}", etcd.server.client)];
+    let keys = Access { urls, cluster_id: None, tls: None, user: None }.keys().await.unwrap();
+    let entry = |key: Vec<u8>| Entry { key, ..Entry::default() };
+    let (fence, mut revision) = (entry(b"fence".to_vec()), 0);
+    // Enough keys that the range is narrowed, also at the bytes 0 and 0xFF.
+    for first in [0, b'm', 0xFF] {
+        for second in 244..=0xFF_u8 {
+            let batch: Vec<Entry> = (0..100_u8).map(|n| entry(vec![b'a', b'/', first, second, n])).collect();
+            revision = keys.commit(&fence, revision, Edit::Create, &batch).await.unwrap().unwrap();
+        }
+    }
+    assert_eq!(keys.commit(&fence, revision - 1, Edit::Put, &[]).await.unwrap(), None, "an old fence holds");
+    // More than one answer may have, right after small values.
+    etcd.fill("a/n", 16, 1_500_000).await;
+    let expected: Vec<_> = etcd.under("a/").await.into_iter().collect();
+    let (mut scan, mut late) = (keys.scan("a/").await.unwrap(), keys.scan("a/").await.unwrap());
+    keys.page(&mut late).await.unwrap();
+    let mut read = Vec::new();
+    while let Some(page) = keys.page(&mut scan).await.unwrap() {
+        assert!(page.iter().map(|entry| entry.value.len()).sum::<usize>() < 11 << 20);
+        read.extend(page.into_iter().map(|entry| (entry.key[2..].to_vec(), entry.value)));
+        etcd.put("a/z", "written meanwhile").await;
+    }
+    assert!(read == expected, "{} of {} keys", read.len(), expected.len());
+    let now = etcd.revision().await;
+    etcd.client.compact(now, None).await.unwrap();
+    let Err(failure) = keys.page(&mut late).await else { panic!("it went on at another revision") };
+    assert!(failure.to_string().contains("compacted"), "{failure}");
+}

@@ -1,0 +1,56 @@
+//! Every etcd version exports the metrics that the shipped alerts and dashboards query, and answers the liveness probe.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+};
+
+use super::{
+    queries::OF_OTHERS,
+    server::{Server, version},
+};
+
+fn get(server: &Server, path: &str) -> String {
+    let mut stream = TcpStream::connect(server.client).unwrap();
+    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+    let mut page = String::new();
+    stream.read_to_string(&mut page).unwrap();
+    page
+}
+
+#[tokio::test]
+async fn every_minor_answers_the_liveness_probe_without_reading_its_database() {
+    for minor in ["3.5", "3.6", "3.7"] {
+        let server = Server::seed(version(minor), &[]).await;
+        assert!(get(&server, "/livez?verbose").contains("[+]serializable_read"), "{minor}");
+        let page = get(&server, "/livez?exclude=serializable_read&verbose");
+        assert!(
+            page.starts_with("HTTP/1.0 200") && !page.contains("[+]serializable_read"),
+            "{minor}: {page}"
+        );
+    }
+}
+
+async fn measures_what_is_asked(version: &str) {
+    let server = Server::seed(version, &[]).await;
+    let page = get(&server, "/metrics");
+    // The time between members has no series where there is one member.
+    for name in OF_OTHERS.iter().filter(|name| name.starts_with("etcd_") && !name.contains("_peer_")) {
+        assert!(page.contains(&format!("\n{name}")), "etcd {version} has no {name}");
+    }
+}
+
+#[tokio::test]
+async fn etcd_3_5_measures_what_alerts_and_dashboards_ask_for() {
+    measures_what_is_asked(version("3.5")).await;
+}
+
+#[tokio::test]
+async fn etcd_3_6_measures_what_alerts_and_dashboards_ask_for() {
+    measures_what_is_asked(version("3.6")).await;
+}
+
+#[tokio::test]
+async fn etcd_3_7_measures_what_alerts_and_dashboards_ask_for() {
+    measures_what_is_asked(version("3.7")).await;
+}
