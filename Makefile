@@ -22,10 +22,10 @@ demo-draw: ## Draw docs/demo.svg from the recording of the last make demo
 demo-down: ## Remove the demo
 	@hack/demo down
 
-check: ## Run format, lints, plain tests and a short simulation. Needs only Rust
+check: ## Run format, lints, plain tests and a short simulation. Needs only Linux and Rust
 	@hack/test check
 
-test: ## Run what CI runs: check, real servers, and each feature once on Kubernetes. Without root, Go, Node.js or conda, it runs check and says so
+test: ## Run what CI runs: check, real servers, and each feature once on Kubernetes. Without root, Go or conda, it runs check and says so
 	@hack/test all
 
 test-fast: check ## The same as check

@@ -59,7 +59,7 @@ fn the_operator_begins_a_tls_handshake_and_ends_when_asked_without_a_panic() {
         .unwrap();
     let first = first_bytes.recv_timeout(Duration::from_secs(60));
     let dumped = std::fs::read_to_string(format!("/proc/{}/coredump_filter", operator.id()));
-    let asked = Command::new("kill").args(["-TERM", &operator.id().to_string()]).status().unwrap();
+    let asked = Command::new("sh").args(["-c", &format!("kill -TERM {}", operator.id())]).status().unwrap();
     let output = operator.wait_with_output().unwrap();
     let text = message(&output);
     // 22 is the content type of a TLS handshake.

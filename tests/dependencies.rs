@@ -270,7 +270,7 @@ fn built_for(selection: &str) -> BTreeSet<String> {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "other systems have other dependencies")]
+#[ignore = "resolves the dependencies twenty times: make test runs it"]
 fn every_everyday_command_builds_each_dependency_with_the_same_features() {
     let (metadata, all) = (Metadata::read(), built_for("--workspace"));
     let tests = metadata.ours.values().map(|id| format!("--package={}", metadata.names[id]));

@@ -36,6 +36,7 @@ jobs:
             ~/.cargo/registry
             ~/.cache/etcd-operator
           key: test-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.*', 'hack/tools', 'tests/testbed/versions.env', 'tests/testbed/go/**') }}
+          restore-keys: test-${{ env.RUSTUP_TOOLCHAIN }}-
       # The testbed needs root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
         timeout-minutes: 80

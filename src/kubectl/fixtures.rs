@@ -1,4 +1,4 @@
-//! A healthy cluster of three voters, which each test then breaks. `tests/chaos/doctor.rs` includes this file too.
+//! A healthy cluster of three voters, which each test then breaks. `tests/chaos/diagnosis.rs` includes this file too.
 
 use std::collections::BTreeMap;
 

@@ -36,9 +36,8 @@ pub(crate) struct Intended {
     pub(crate) says: String,
 }
 
-pub(crate) static CASES: LazyLock<Cases> = LazyLock::new(|| {
-    serde_yaml_ng::from_str(&std::fs::read_to_string("tests/fields/cases.yaml").unwrap()).unwrap()
-});
+pub(crate) static CASES: LazyLock<Cases> =
+    LazyLock::new(|| serde_yaml_ng::from_str(include_str!("cases.yaml")).unwrap());
 
 /// The schema of the document.
 static SCHEMA: LazyLock<Value> = LazyLock::new(|| {

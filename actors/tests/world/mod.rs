@@ -545,3 +545,12 @@ impl World {
         lines.filter_map(|l| l.rsplit(' ').next()?.parse::<u64>().ok()).sum()
     }
 }
+
+/// In a test with many worlds, the operators of the earlier ones would keep running.
+impl Drop for World {
+    fn drop(&mut self) {
+        if let Some((actor, _)) = self.operator.take() {
+            actor.kill();
+        }
+    }
+}

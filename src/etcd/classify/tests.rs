@@ -1,5 +1,5 @@
 //! What each text and code means, without a server. The same table is provoked on real servers in
-//! the root package's `tests/etcd_servers.rs`.
+//! the root package's `tests/e2e/servers/etcd`.
 
 use super::*;
 

@@ -157,7 +157,9 @@ async fn a_policy_defragments_the_clusters_that_it_chooses_and_no_others() {
         now.len() == 2 && now.iter().all(|pod| pods.iter().any(|old| old.metadata.uid == pod.metadata.uid))
     );
     assert!(now.iter().all(|pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504")));
-    let status = wait_status(&scene, "other", "the edit is seen", LIMIT, |_| true).await;
+    wait_status(&scene, "other", "the edit is seen", LIMIT, |_| true).await;
+    // With the conditions of earlier generations, which a wait leaves out.
+    let status = scene.get("other").await.status_or_default();
     assert_eq!(conditions::find(&status.conditions, conditions::SPEC_WARNINGS), None);
     scene.finish().await;
 }

@@ -484,6 +484,9 @@ impl io::Write for Log {
 impl Log {
     /// Begins, down to the finest level.
     pub(crate) fn start() -> (Self, tracing::subscriber::DefaultGuard) {
+        // With only one subscriber, tracing asks the thread that first reaches a log statement, and caches its answer for all.
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing_subscriber::registry()));
         let log = Self::default();
         let writer = log.clone();
         let subscriber = tracing_subscriber::fmt()

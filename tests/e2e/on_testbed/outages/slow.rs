@@ -108,12 +108,12 @@ async fn rewrites_of_one_key_do_not_fill_the_smallest_volume_with_the_log() {
     scene.finish().await;
 }
 
-// Before 1.36, Kubernetes refuses a Service whose name begins with a digit. Here a policy does.
+// Before 1.36, Kubernetes refuses a Service whose name begins with a digit. On newer ones, a policy does here.
 #[tokio::test]
 async fn progressing_names_the_refused_service_that_the_first_member_waits_for() {
     let mut scene = Scene::new("7up").await;
     scene.expect_refusals();
-    let refusal = "a DNS-1035 label must start with an alphabetic character";
+    let refusal = "a DNS-1035 label must";
     forbid(&scene, "services", refusal).await;
     let probe = json!({"metadata": {"name": "probe"}, "spec": {"ports": [{"port": 80}]}});
     let probe: Service = serde_json::from_value(probe).unwrap();

@@ -67,8 +67,8 @@ async fn every_node_in_turn_is_drained_while_a_client_writes() {
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(identities(&scene).await, before, "everybody is back on its volume");
     let gap = writer.finish(&scene).await;
-    // `make bench-disruption` measures this on an idle machine.
-    println!("the longest time without an acknowledged write was {gap:?}");
+    // The limit is for a hang. `make bench-disruption` measures the gap.
+    assert!(gap < crate::support::SETTLE, "no write was acknowledged for {gap:?}");
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
     scene.finish().await;

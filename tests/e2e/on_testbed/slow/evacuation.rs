@@ -48,8 +48,8 @@ async fn all_three_nodes_are_replaced_while_a_client_writes() {
     let after = identities(&scene).await;
     assert!(after.keys().all(|name| !before.contains_key(name)), "{before:?} {after:?}");
     let gap = writer.finish(&scene).await;
-    // `make bench-disruption` measures this on an idle machine.
-    println!("the longest time without an acknowledged write was {gap:?}");
+    // The limit is for a hang. `make bench-disruption` measures the gap.
+    assert!(gap < crate::support::SETTLE, "no write was acknowledged for {gap:?}");
     membership_log::check(&scene, &[]);
     drop(retired);
     scene.finish().await;

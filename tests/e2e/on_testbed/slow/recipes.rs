@@ -21,7 +21,8 @@ use crate::takeover::settled;
 async fn prepare(scene: &Scene, recipe: &str) -> Vec<String> {
     let (namespace, path) = (scene.namespace.name(), format!("deploy/recipes/{recipe}.yaml"));
     let read = |path: &str| {
-        fs::read_to_string(path).unwrap().replace("kamaji-system", namespace).replace("shop", namespace)
+        let text = fs::read_to_string(format!("{}/{path}", etcd_operator_test_support::ROOT)).unwrap();
+        text.replace("kamaji-system", namespace).replace("shop", namespace)
     };
     let postgres = sh(scene, "ls -d /usr/lib/postgresql/*/bin | tail -n 1").await;
     let documents = Vec::from_iter(read(&path).split("\n---\n").map(|document| {

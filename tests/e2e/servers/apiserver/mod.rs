@@ -486,7 +486,7 @@ async fn the_stores_show_what_happens_and_wake_whom_it_concerns() {
 #[tokio::test]
 async fn the_policies_to_copy_are_accepted() {
     let bench = Bench::new("policies").await;
-    let directory = std::path::Path::new(ROOT).join("../../deploy/policies");
+    let directory = std::path::Path::new(ROOT).join("deploy/policies");
     let api: Api<ValidatingAdmissionPolicy> = Api::all(bench.client.clone());
     let mut accepted = 0;
     for file in std::fs::read_dir(directory).unwrap() {

@@ -178,7 +178,13 @@ fn delegate(group: &Path) -> Result<()> {
             let _ = fs::write(group.join("cgroup.subtree_control"), format!("+{controller}"));
         }
     }
-    Ok(())
+    if read("cgroup.subtree_control")?.contains("memory") {
+        return Ok(());
+    }
+    Err(Error::new(format!(
+        "cannot enable the memory controller below {}. In a container, first move its processes into a child cgroup",
+        group.display()
+    )))
 }
 
 fn children(dir: &Path) -> Vec<PathBuf> {
