@@ -52,7 +52,10 @@ fn policies(namespace: &str) -> Vec<Value> {
         ("ValidatingAdmissionPolicy", json!({"matchConstraints": pods, "validations": validations})),
         ("ValidatingAdmissionPolicyBinding", json!({"policyName": namespace, "validationActions": ["Deny"]})),
     ]
-    .map(|(kind, spec)| json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": {"name": namespace}, "spec": spec}))
+    .map(|(kind, spec)| {
+        let version = if kind.starts_with("Mutating") { "v1beta1" } else { "v1" };
+        json!({"apiVersion": format!("{GROUP}/{version}"), "kind": kind, "metadata": {"name": namespace}, "spec": spec})
+    })
     .into()
 }
 
@@ -166,8 +169,11 @@ async fn a_snapshot_and_a_restore_succeed_under_a_label_policy_a_quota_a_range_o
     }
 
     for policy in policies(&namespace) {
-        let kind =
-            ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1", policy["kind"].as_str().unwrap()));
+        let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(
+            GROUP,
+            &policy["apiVersion"].as_str().unwrap()[GROUP.len() + 1..],
+            policy["kind"].as_str().unwrap(),
+        ));
         let all = Api::<DynamicObject>::all_with(scene.testbed.client(), &kind);
         all.delete(&namespace, &DeleteParams::default()).await.unwrap();
     }

@@ -118,7 +118,7 @@ struct Limits(String);
 impl Limits {
     async fn set(testbed: &Testbed, namespace: &str) -> Self {
         let kind = |kind: &str, spec: Value| {
-            json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
+            json!({"apiVersion": "admissionregistration.k8s.io/v1beta1", "kind": kind,
                 "metadata": {"name": namespace}, "spec": spec})
         };
         let policy = kind(

@@ -114,7 +114,15 @@ impl Scene {
         let built = || PathBuf::from(ROOT).join("target/image/etcd-operator-test.tar");
         let image = std::env::var_os("ETCD_OPERATOR_IMAGE_ARCHIVE").map_or_else(built, PathBuf::from);
         assert!(image.is_file(), "{} is missing: run make testbed", image.display());
-        self.testbed.load_image(&image).await.unwrap();
+        // An import costs each node seconds of processor time, so only the first test of a testbed does it.
+        let loaded = self.testbed.logs().join("loaded-image");
+        let lock = std::fs::File::create(loaded.with_extension("lock")).unwrap();
+        let _held = tokio::task::spawn_blocking(|| lock.lock().map(|()| lock)).await.unwrap().unwrap();
+        let wanted = format!("{} {:?}", image.display(), image.metadata().unwrap().modified().unwrap());
+        if !std::fs::read_to_string(&loaded).is_ok_and(|before| before == wanted) {
+            self.testbed.load_image(&image).await.unwrap();
+            std::fs::write(loaded, wanted).unwrap();
+        }
     }
 
     /// Puts the Lease of every operator that is started from now on into this namespace.

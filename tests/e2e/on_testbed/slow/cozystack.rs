@@ -84,7 +84,7 @@ impl Tenant {
         let labels: BTreeMap<_, _> = selector.split(',').filter_map(|pair| pair.split_once('=')).collect();
         let patch = "Object{spec: Object.spec{containers: [Object.spec.containers{name: 'etcd', \
             resources: Object.spec.containers.resources{requests: {'cpu': '150m'}}}]}}";
-        let (version, metadata) = ("admissionregistration.k8s.io/v1", json!({"name": "tenant"}));
+        let (version, metadata) = ("admissionregistration.k8s.io/v1beta1", json!({"name": "tenant"}));
         self.apply(&[
             json!({"apiVersion": version, "kind": "MutatingAdmissionPolicy", "metadata": metadata, "spec": {
                 "reinvocationPolicy": "Never",

@@ -91,7 +91,7 @@ impl Rig {
 
     /// Runs the agent into `fault` at `step` of the traffic through `proxy`, and repairs the fault when the agent has failed.
     async fn fail(&mut self, command: Command, proxy: Proxy, step: Step, fault: Fault) {
-        eprintln!("{fault:?} at {step:?}");
+        println!("{fault:?} at {step:?}");
         let (mut agent, held) = run_to(command, &proxy, step).await;
         match fault {
             Fault::AgentKilled => agent.kill().await.unwrap(),

@@ -1,4 +1,4 @@
-//! What docs/security.md promises about tenants, on the newest real kube-apiserver: the operator's RBAC with
+//! What docs/security.md promises about tenants, on a real kube-apiserver: the operator's RBAC with
 //! `manager.watchNamespaces`, and the policies for Secrets and issuers.
 
 use std::{collections::BTreeSet, fs, path::PathBuf, process::Stdio};

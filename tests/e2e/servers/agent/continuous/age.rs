@@ -90,6 +90,6 @@ async fn requests(segments: u64) -> [usize; 4] {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_times_the_segments_take_at_most_twice_the_requests() {
     let (young, old) = (requests(1_001).await, requests(1_000_001).await);
-    eprintln!("{young:?} {old:?}");
+    println!("{young:?} {old:?}");
     assert!(old[0] <= 30 && (1..4).all(|n| old[n] <= 2 * young[n]));
 }

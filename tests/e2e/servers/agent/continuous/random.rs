@@ -79,7 +79,7 @@ async fn restores_equal_reads(minor: &str) {
     let mut store = Store::start(false).await;
     let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let seed = number("SEED").unwrap_or_else(rand::random);
-    eprintln!("SEED={seed}");
+    println!("SEED={seed}");
     let mut work = Workload { rng: StdRng::seed_from_u64(seed), leases: BTreeMap::new() };
     let mut servers = ["a", "b", "c"].map(|name| Server::new(version(minor), name, &[]));
     let all = servers.each_ref().map(Server::itself).join(",");

@@ -1,7 +1,7 @@
 //! The command lines of the testbed's programs, each flag that is not obvious with its reason.
 
 use etcd_operator_testbed::Result;
-use etcd_operator_testbed::layout::built_etcd_versions;
+use etcd_operator_testbed::layout::{built_etcd_versions, oldest};
 
 use crate::ip_family::in_family;
 use crate::supervise::Supervisor;
@@ -69,6 +69,13 @@ impl Supervisor {
             format!("--audit-policy-file={}", self.file("audit-policy.yaml")),
             format!("--audit-log-path={}", self.state.audit_log().display()),
         ]);
+        // Tests play mutating webhooks with these policies, which are beta before 1.36.
+        if !oldest() {
+            list.extend(args(&[
+                "--feature-gates=MutatingAdmissionPolicy=true",
+                "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
+            ]));
+        }
         self.components.start("kube-apiserver", None, "kube-apiserver", &list)
     }
 
