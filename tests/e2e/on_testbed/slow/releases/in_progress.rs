@@ -53,7 +53,9 @@ fn changes(release: &Release) -> Vec<Change> {
         }
     }
     if !release.is_first() && release.name != "809b855" {
-        all.push(change("shrink", Request::Shrink, "member-remove:after", [3, 3], 0));
+        // A shrink ends with one rolling restart that lowers the quota, unless 6b6a3867 began it.
+        let restarts = usize::from(release.name != "6b6a3867");
+        all.push(change("shrink", Request::Shrink, "member-remove:after", [3, 3], restarts));
     }
     all
 }
