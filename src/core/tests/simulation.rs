@@ -28,7 +28,9 @@ use sim::{
     restores::RESTORES,
     rotations::ROTATIONS,
     run::{self, Family, GENERAL},
-    scenarios, schedule, tls_transitions,
+    scenarios, schedule,
+    slow::SLOW,
+    tls_transitions,
 };
 
 /// So many schedules must hit everything in [`coverage::expected`].
@@ -96,6 +98,12 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
         ("load", &load),
         ("evacuation", &["successor first", "after a drain"]),
     ]));
+}
+
+#[test]
+fn a_spec_that_works_arrives_however_slow_the_cloud() {
+    let family = Family { first: SLOW.start, one_in: 20, enough: 500, percent_converging: 80 };
+    family.passes(&hits(&[("convergence", &["the spec arrives", "all serve again"])]));
 }
 
 #[test]

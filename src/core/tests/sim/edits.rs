@@ -53,6 +53,7 @@ impl World {
         self.load = Some(Load {
             memory,
             links,
+            cloud: None,
             broken: None,
             closed: None,
             registry_is_down: false,
@@ -201,7 +202,7 @@ impl World {
         self.load().probes_are_late = false;
     }
 
-    fn some_voter(&mut self) -> M {
+    pub(crate) fn some_voter(&mut self) -> M {
         let voters: Vec<M> =
             self.etcd.instances[self.main_instance().unwrap()].voters().map(|l| l.m).collect();
         self.chance.pick(&voters).unwrap()
@@ -214,7 +215,7 @@ impl World {
             let pod =
                 self.server.pod(m).filter(|p| p.view.ready && !p.view.deleting && self.flaw_of(m).is_none());
             pod.is_some_and(|p| {
-                self.etcd.processes.iter().any(|q| q.m == m)
+                self.etcd.processes.iter().any(|q| q.m == m && self.is_in_dns(q))
                     && target
                         .as_ref()
                         .is_some_and(|t| !t.settings_differ(&p.made_from) && t.version == p.made_from.version)
@@ -252,7 +253,7 @@ impl World {
         }
     }
 
-    fn break_something(&mut self) {
+    pub(crate) fn break_something(&mut self) {
         let (one, other) = (self.some_voter(), self.some_voter());
         if one == other || self.chance.percent(30) {
             return self.send_away(one);
@@ -319,7 +320,7 @@ impl World {
         }
     }
 
-    fn mend(&mut self) {
+    pub(crate) fn mend(&mut self) {
         self.log(|| "world: nodes and links are back".into());
         self.heal_nodes();
         (self.load().links.dropped, self.load().broken) = (None, None);
@@ -350,6 +351,7 @@ impl World {
             self.uncordon();
         }
         self.mend();
+        self.converge();
         let file = self.etcd.processes.iter().map(|p| self.file(p)).max().unwrap_or(0);
         match self.load().original.clone().filter(|(_, was)| !outages && file < was.quota / 10 * 8) {
             Some((_, was)) => {

@@ -27,7 +27,9 @@ impl World {
     }
 
     fn dials(&self, from: &Process, to: &Process) -> bool {
-        self.drops_since(from, to).is_none() && self.flaw_of(to.m) != Some(Flaw::RefusesPeers)
+        self.drops_since(from, to).is_none()
+            && self.flaw_of(to.m) != Some(Flaw::RefusesPeers)
+            && self.is_in_dns(to)
     }
 
     /// One direction carries raft's messages both ways.

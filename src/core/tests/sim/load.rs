@@ -17,6 +17,7 @@ use super::{
     kube::{CRASHES, M, PodObj},
     links::Links,
     observer::Event,
+    slow::Cloud,
     world::World,
 };
 
@@ -73,6 +74,8 @@ pub(crate) struct Load {
     /// The memory that etcd needs for its clients.
     pub(crate) memory: u64,
     pub(crate) links: Links,
+    /// What new Pods wait for, in the schedules with a slow cloud.
+    pub(crate) cloud: Option<Cloud>,
     /// A member that no spec can start.
     pub(crate) broken: Option<(M, Breakdown)>,
     /// Since when the namespace admits no new Pod, as under an exceeded ResourceQuota.
@@ -121,10 +124,15 @@ impl World {
         let trouble = match pulls.then_some(Flaw::NoImage).or(self.flaw(&pod.made_from)) {
             Some(Flaw::NoNode) => PodFailure::Unschedulable("Insufficient cpu".into()),
             Some(Flaw::NoSandbox) => return Some(false),
-            Some(Flaw::NoImage) if pod.view.ip.is_some() => PodFailure::ImagePull("no such image".into()),
-            _ => {
-                return pod.killed.filter(|(at, times)| self.now.since(*at) < backoff(*times)).map(|_| false);
+            Some(Flaw::NoImage) if pod.view.ip.is_some() => {
+                let is_typo =
+                    !pulls && pod.made_from.version.is_some_and(|version| version.patch == MISTYPED);
+                PodFailure::ImagePull(if is_typo { "not found" } else { "i/o timeout" }.into())
             }
+            _ if pod.killed.is_some_and(|(at, times)| self.now.since(at) < backoff(times)) => {
+                return Some(false);
+            }
+            _ => return self.delay_pod(pod),
         };
         let news = pod.view.trouble.as_ref() != Some(&trouble);
         if news {
@@ -176,21 +184,23 @@ impl World {
         let is_over = |p: &&Process| {
             self.now.since(p.since) >= UNTIL_KILLED && self.flaw_of(p.m) == Some(Flaw::TooLittleMemory)
         };
-        let over: Vec<Process> =
-            self.etcd.processes.iter().filter(|_| self.load.is_some()).filter(is_over).cloned().collect();
-        for p in over {
-            self.log(|| format!("world: m{} runs out of memory", p.m));
-            self.coverage.hit("load", "out of memory");
-            self.observe(Event::OutOfMemory(p.m));
-            self.kill(&p.pod);
-            let now = self.now;
-            self.server.edit_pod(p.m, |pod| {
-                let times = pod.killed.map_or(1, |(_, times)| times + 1);
-                (pod.view.started, pod.view.ready, pod.killed) = (false, false, Some((now, times)));
-                pod.view.restarts += 1;
-                pod.view.trouble = Some(PodFailure::OutOfMemory);
-            });
-        }
+        let over = self.etcd.processes.iter().filter(|_| self.load.is_some()).filter(is_over).map(|p| p.m);
+        Vec::from_iter(over).into_iter().for_each(|m| self.kill_for_memory(m));
+    }
+
+    pub(crate) fn kill_for_memory(&mut self, m: M) {
+        let Some(pod) = self.etcd.processes.iter().find(|p| p.m == m).map(|p| p.pod.clone()) else { return };
+        self.log(|| format!("world: m{m} runs out of memory"));
+        self.coverage.hit("load", "out of memory");
+        self.observe(Event::OutOfMemory(m));
+        self.kill(&pod);
+        let now = self.now;
+        self.server.edit_pod(m, |pod| {
+            let times = pod.killed.map_or(1, |(_, times)| times + 1);
+            (pod.view.started, pod.view.ready, pod.killed) = (false, false, Some((now, times)));
+            pod.view.restarts += 1;
+            pod.view.trouble = Some(PodFailure::OutOfMemory);
+        });
     }
 
     /// Bytes of this process's database file.

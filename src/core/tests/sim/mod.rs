@@ -5,7 +5,7 @@
 //! Reading order: [`kube`], [`calls`], [`writes`], [`etcd`] and [`raft`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
 //! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`] and [`edits`] (schedules
-//! with invariants of their own; the last has [`load`] and [`links`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
+//! with invariants of their own; the last has [`load`], [`links`] and [`slow`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
 //!
 //! Tests: [`planted`] (every planted fault is caught), [`regressions`] (rare situations, from a seed or a [`script`], seen by the [`observer`]) and
@@ -41,6 +41,7 @@ pub(crate) mod run;
 pub(crate) mod scenarios;
 pub(crate) mod schedule;
 mod script;
+pub(crate) mod slow;
 pub(crate) mod story;
 pub(crate) mod tls_transitions;
 pub(crate) mod world;

@@ -13,6 +13,7 @@ use super::{
     observer::{Event, Observer, Situation},
     restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
+    slow::SLOW,
     story::Story,
     world::{Chance, CutOff, Fate, World},
 };
@@ -96,7 +97,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         fair(&mut w);
         (w.fair, w.defrags) = (false, Some(Defrags::default()));
     }
-    if EDITS.contains(&seed) {
+    if EDITS.contains(&seed) || SLOW.contains(&seed) {
         // A restart of one of two voters is an outage, and so is that of a member in memory without a quorum.
         let outages = seed % 2 == 1;
         let replicas =
@@ -110,6 +111,10 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
         fair(&mut w);
         w.begin_edits(outages, seed / 12 % 3 == 2);
+        if SLOW.contains(&seed) {
+            profile.steps /= 3;
+            w.slow_down();
+        }
         w.fair = false;
     }
     let all: Vec<u64> = (0..profile.steps).collect();

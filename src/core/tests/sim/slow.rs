@@ -1,0 +1,201 @@
+//! Schedules with edits in a slow cloud: nodes, volumes, images, Secrets and DNS names arrive after seconds or after ten
+//! minutes, and passing faults strike during the last rollout.
+//!
+//! Beside the properties of [`super::edits`]:
+//! - **Convergence.** After the last fault, with no further edit, a spec that works reaches every member. With one that does not,
+//!   every voter serves again. One or two voters that take writes may keep the last good spec instead, because another attempt
+//!   would be an outage.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use etcd_operator_core::{
+    disk::MIB, ids::Uid, spec::Blueprint, time::Time, version::EtcdVersion, view::PodFailure,
+};
+
+use super::{
+    etcd::Process,
+    kube::PodObj,
+    load::{Flaw, MEMORY, USUAL_MEMORY},
+    schedule::round,
+    world::World,
+};
+
+/// The seeds of these schedules.
+pub(crate) const SLOW: Range<u64> = 300_000_000_000..300_100_000_000;
+
+/// Enough for five members that take 40 minutes each, and for the retries after two hours of faults.
+const CONVERGES_WITHIN: Duration = Duration::from_secs(12 * 3_600);
+
+/// What a new Pod waits for, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Delay {
+    Node,
+    Volume,
+    Image,
+    Secret,
+    /// etcd runs, and its peers cannot dial it.
+    Dns,
+}
+
+#[derive(Default)]
+pub(crate) struct Cloud {
+    /// Seconds.
+    pub(crate) delays: BTreeMap<Delay, u64>,
+    /// Whether each delay hits only half of the Pods.
+    pub(crate) varies: bool,
+    until: BTreeMap<(Uid, Delay), Time>,
+}
+
+impl World {
+    pub(crate) fn slow_down(&mut self) {
+        let mut cloud = Cloud { varies: self.chance.percent(50), ..Cloud::default() };
+        for delay in [Delay::Node, Delay::Volume, Delay::Image, Delay::Secret, Delay::Dns] {
+            cloud.delays.insert(delay, self.chance.pick(&[0, 0, 0, 0, 0, 5, 30, 75, 200, 600]).unwrap());
+        }
+        self.log(|| format!("world: new Pods wait for {:?}", cloud.delays));
+        self.load().cloud = Some(cloud);
+    }
+
+    /// Whether the Pod still waits for this. The first question starts the wait.
+    fn awaits(&mut self, pod: &PodObj, delay: Delay) -> bool {
+        let Some(cloud) = self.load.as_mut().and_then(|load| load.cloud.as_mut()) else { return false };
+        let until = cloud.until.entry((pod.view.uid.clone(), delay)).or_insert_with(|| {
+            let seconds = cloud.delays.get(&delay).filter(|_| !cloud.varies || self.chance.percent(50));
+            self.now + Duration::from_secs(seconds.copied().unwrap_or(0))
+        });
+        self.now < *until
+    }
+
+    /// Keeps a new Pod from starting. Returns whether that is news, or None if the Pod may go on.
+    pub(crate) fn delay_pod(&mut self, pod: &PodObj) -> Option<bool> {
+        if pod.view.started || pod.view.restarts > 0 {
+            return None;
+        }
+        let (node, trouble) = match pod.view.ip {
+            None if self.awaits(pod, Delay::Node) => {
+                (None, Some(PodFailure::Unschedulable("no node".into())))
+            }
+            None if self.awaits(pod, Delay::Volume) => (Some("node".into()), None),
+            Some(_) if self.awaits(pod, Delay::Image) => (pod.view.node.clone(), None),
+            Some(_) if self.awaits(pod, Delay::Secret) => {
+                (pod.view.node.clone(), Some(PodFailure::CannotStart("secret \"late\" not found".into())))
+            }
+            Some(_) => {
+                self.awaits(pod, Delay::Dns);
+                return None;
+            }
+            None => return None,
+        };
+        let news = (&pod.view.node, &pod.view.trouble) != (&node, &trouble);
+        if news {
+            self.server.edit_pod(pod.m, |p| (p.view.node, p.view.trouble) = (node, trouble));
+        }
+        Some(news)
+    }
+
+    pub(crate) fn is_in_dns(&self, process: &Process) -> bool {
+        let cloud = self.load.as_ref().and_then(|load| load.cloud.as_ref());
+        cloud
+            .and_then(|cloud| cloud.until.get(&(process.pod.clone(), Delay::Dns)))
+            .is_none_or(|at| self.now >= *at)
+    }
+
+    /// Runs until `is_done` or for `limit`, with a fast clock while nothing moves. Returns whether it is done.
+    pub(crate) fn run_until(&mut self, limit: Duration, mut is_done: impl FnMut(&mut World) -> bool) -> bool {
+        let (end, mut idle) = (self.now + limit, 0);
+        while self.now < end && self.violation.is_none() {
+            if is_done(self) {
+                return true;
+            }
+            idle = if round(self) { 0 } else { idle + 1 };
+            self.pass(if idle > 3 && idle % 2 == 0 { 15_000 } else { 1_500 });
+            self.check_harm();
+        }
+        false
+    }
+
+    fn run_a_while(&mut self) {
+        let seconds = self.chance.pick(&[2, 10, 20, 75, 200, 600]).unwrap();
+        self.run_until(Duration::from_secs(seconds), |_| false);
+    }
+
+    fn passing_fault(&mut self) {
+        let m = self.some_voter();
+        match self.chance.below(6) {
+            0 => {
+                self.log(|| "fault: no image can be pulled for a while".into());
+                self.load().registry_is_down = true;
+            }
+            1 => {
+                self.log(|| "fault: the namespace admits no new Pod for a while".into());
+                self.load().closed = Some(self.now);
+            }
+            2 => self.kill_for_memory(m),
+            3 => self.exceed_usual_memory(),
+            _ => self.break_something(),
+        }
+        self.run_a_while();
+        (self.load().registry_is_down, self.load().closed) = (false, None);
+        self.mend();
+    }
+
+    /// A last rollout meets passing faults. Then only time passes.
+    pub(crate) fn converge(&mut self) {
+        if self.load().cloud.is_none() {
+            return;
+        }
+        if self.chance.percent(60) {
+            let version = self.spec().version.map(|version| EtcdVersion::new(3, version.minor, 41));
+            let (pod, max_request) = (format!("{MEMORY}{}", USUAL_MEMORY + 3), 3 * MIB / 2);
+            let has_quota = self.server.cluster.as_ref().unwrap().view.has_quota;
+            self.set_spec(Blueprint { pod, max_request, version, ..self.spec() }, has_quota);
+        }
+        for _ in 0..self.chance.below(4) * u64::from(self.load().outages) {
+            self.run_a_while();
+            self.passing_fault();
+        }
+        self.open_window();
+        self.uncordon();
+        if self.flaw(&self.spec()).is_some() {
+            self.load().memory = USUAL_MEMORY;
+        }
+        let mut since = self.now;
+        let converged = self.run_until(CONVERGES_WITHIN, |w| {
+            if w.has_alarm() && w.etcd.instances[w.main_instance().unwrap()].in_use > MIB {
+                w.set_data(MIB);
+            }
+            since = if w.has_converged() { since } else { w.now };
+            // A member with too little memory serves for a moment.
+            w.now.since(since) > Duration::from_secs(20)
+        });
+        if converged {
+            let works = self.flaw(&self.spec()).is_none();
+            self.coverage.hit("convergence", if works { "the spec arrives" } else { "all serve again" });
+        } else {
+            let now = self.now;
+            let status = self.operator.as_mut().and_then(|op| op.status(now));
+            self.violated(|| format!("convergence: the cluster is stuck: {status:?}"));
+        }
+        self.load().cloud = None;
+    }
+
+    fn has_converged(&mut self) -> bool {
+        let (spec, takes_writes) = (self.spec(), self.try_write());
+        let (cluster, etcd) = (
+            &self.server.cluster.as_ref().unwrap().view,
+            &self.etcd.instances[self.main_instance().unwrap()],
+        );
+        let is_rolled_back = cluster.recorded.last_good.as_ref().is_some_and(|good| good.rollback.is_some());
+        let flaw = self.flaw(&spec).filter(|flaw| *flaw != Flaw::RefusesPeers || cluster.replicas > 1);
+        let must_arrive = flaw.is_none() && (cluster.replicas > 2 || !is_rolled_back);
+        let is_done = |p: &&Process| {
+            let has = &self.server.pod(p.m).unwrap().made_from;
+            // The operator may refuse another minor.
+            let minor = |version: Option<EtcdVersion>| version.map(|version| version.minor);
+            let has_version = has.version == spec.version || minor(has.version) != minor(spec.version);
+            self.etcd.serves(p) && (!must_arrive || (has.pod == spec.pod && has_version))
+        };
+        let done = self.etcd.processes.iter().filter(is_done).count();
+        takes_writes && done >= cluster.replicas && done == etcd.voters().count()
+    }
+}
