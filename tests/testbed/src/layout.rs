@@ -15,6 +15,8 @@ pub const RUNTIME_DIR: &str = "/run/testbed";
 pub const CONTROL_SOCKET: &str = "/run/testbed/control.sock";
 /// A JSON [`Info`], written when the testbed is ready. Only there inside the testbed.
 pub const INFO: &str = "/run/testbed/info.json";
+/// Has a file for each namespace whose Pods are delayed, with the seconds. `etc/slow-ptp` reads it.
+pub const POD_DELAYS: &str = "/run/testbed/pod-delays";
 
 /// What a process inside the testbed needs to know about it.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]

@@ -64,10 +64,18 @@ impl Node {
     /// # Errors
     /// When its runtime does not take it.
     pub async fn load_image(&self, archive: &Path) -> Result<()> {
+        self.images(&["import", &archive.to_string_lossy()]).await
+    }
+
+    /// Runs `ctr images` on this node, for example with `tag` or `remove`.
+    ///
+    /// # Errors
+    /// When ctr fails.
+    pub async fn images(&self, args: &[&str]) -> Result<()> {
         let socket = format!("/run/testbed/{}/containerd.sock", self.name());
         let out = Command::new("ctr")
-            .args(["--address", &socket, "--namespace", "k8s.io", "images", "import"])
-            .arg(archive)
+            .args(["--address", &socket, "--namespace", "k8s.io", "images"])
+            .args(args)
             .stdin(Stdio::null())
             .output()
             .await
@@ -76,6 +84,6 @@ impl Node {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&out.stderr);
-        Err(Error::new(format!("putting {} on {}: {}", archive.display(), self.name(), said.trim())))
+        Err(Error::new(format!("ctr images {} on {}: {}", args.join(" "), self.name(), said.trim())))
     }
 }

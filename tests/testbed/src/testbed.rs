@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Client, ResourceExt};
@@ -142,6 +143,15 @@ impl Testbed {
         }
         let said = String::from_utf8_lossy(&out.stderr);
         Err(Error::new(format!("etcdctl {} at {endpoints:?}: {}", args.join(" "), said.trim())))
+    }
+
+    /// Delays the sandbox of every Pod that starts in this namespace from now on.
+    ///
+    /// # Errors
+    /// When the testbed was started without `$ETCD_OPERATOR_TESTBED_POD_DELAY`.
+    pub fn delay_pods(&self, namespace: &str, delay: Duration) -> Result<()> {
+        std::fs::write(Path::new(layout::POD_DELAYS).join(namespace), delay.as_secs().to_string())
+            .context("delaying Pods, which needs a testbed started with ETCD_OPERATOR_TESTBED_POD_DELAY=0")
     }
 
     /// The API server's record of requests.

@@ -4,11 +4,14 @@
 use std::fmt::Display;
 use std::fs;
 use std::io::Write;
-use std::path::PathBuf;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use etcd_operator_testbed::control::{Answer, Order};
-use etcd_operator_testbed::layout::{CONTROL_SOCKET, INFO, Info, StateDir, cluster_domain, oldest};
+use etcd_operator_testbed::layout::{
+    CONTROL_SOCKET, INFO, Info, POD_DELAYS, StateDir, cluster_domain, oldest,
+};
 use etcd_operator_testbed::{Context, Error, Result};
 use k8s_openapi::api::core::v1::{Node, ServiceAccount};
 use kube::api::PostParams;
@@ -28,6 +31,8 @@ pub(crate) const API_SERVER: &str = "https://10.99.0.1:7443";
 /// A kubelet that has ended by itself is started again after this, as an init system does: it ends when it cannot
 /// watch its files, for one, and the machine's limit on that is shared.
 const KUBELET_PAUSE: Duration = Duration::from_secs(2);
+const CNI_PLUGINS: &str = "/usr/lib/cni";
+const POD_DELAY: &str = "ETCD_OPERATOR_TESTBED_POD_DELAY";
 /// Last line to `testbed up`.
 pub(crate) const READY: &str = "ready";
 
@@ -74,6 +79,11 @@ pub(crate) async fn run() -> Result<()> {
     supervisor.serve(ended).await
 }
 
+/// A variable of `testbed up`. None if it is unset or empty.
+fn option(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
 impl Supervisor {
     /// A line for the person who waits for `testbed up`.
     fn say(&self, what: impl Display) {
@@ -83,6 +93,10 @@ impl Supervisor {
     }
 
     async fn bring_up(&self) -> Result<()> {
+        if let Some(seconds) = option(POD_DELAY) {
+            seconds.parse::<u32>().context(format_args!("reading {POD_DELAY} as seconds"))?;
+            self.install_slow_plugins()?;
+        }
         for n in self.nodes() {
             self.configure_node(n)?;
         }
@@ -142,7 +156,18 @@ impl Supervisor {
         let path = folder.join(file);
         let lines =
             template.split_inclusive('\n').filter(|line| !(oldest() && line.contains("# not in the oldest")));
+        // As on AKS.
+        let (ttl, cache) =
+            if option("ETCD_OPERATOR_TESTBED_DNS_CACHE").is_some() { ("30", "cache 30") } else { ("1", "") };
+        let plugins = if option(POD_DELAY).is_some() {
+            self.state.run().join("cni")
+        } else {
+            PathBuf::from(CNI_PLUGINS)
+        };
         let text = in_family(&String::from_iter(lines))
+            .replace("@DNS_TTL@", ttl)
+            .replace("@DNS_CACHE@", cache)
+            .replace("@CNI@", &plugins.to_string_lossy())
             .replace("@PKI@", &self.state.pki().to_string_lossy())
             .replace("@RUN@", &self.state.run().to_string_lossy())
             .replace("@NODE@", &folder.to_string_lossy())
@@ -152,6 +177,19 @@ impl Supervisor {
         fs::create_dir_all(path.parent().unwrap_or(&folder))
             .context(format_args!("creating {}", folder.display()))?;
         fs::write(&path, text).context(format_args!("writing {}", path.display()))
+    }
+
+    /// Fills a folder with the CNI plugins that containerd calls, of which ptp waits first.
+    fn install_slow_plugins(&self) -> Result<()> {
+        self.configure("cni/ptp", include_str!("../../../etc/slow-ptp"), 0)?;
+        let folder = self.state.run().join("cni");
+        fs::set_permissions(folder.join("ptp"), fs::Permissions::from_mode(0o755))
+            .context("making the CNI plugin executable")?;
+        for plugin in ["host-local", "loopback"] {
+            symlink(Path::new(CNI_PLUGINS).join(plugin), folder.join(plugin))
+                .context(format_args!("linking the CNI plugin {plugin}"))?;
+        }
+        fs::create_dir_all(POD_DELAYS).context(format_args!("creating {POD_DELAYS}"))
     }
 
     fn configure_node(&self, n: u32) -> Result<()> {
