@@ -20,6 +20,35 @@ tests:
         eval_time: 2m
         exp_samples: [{labels: '{namespace="a", etcd_cluster="lost"}', value: 1}]
 
+  - name: a rollback raises an alert that lasts through a retry, and ends with the rollout
+    interval: 1m
+    input_series:
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="bad", condition="Progressing", reason="RolledBack"}
+        values: 0x4 stale _x14 0x9 stale
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="bad", condition="Progressing", reason="RollingUpdate"}
+        values: _x5 1x9 stale
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="bad", condition="Progressing", reason="DeadlineExceeded"}
+        values: _x15 0x4 stale
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="bad", condition="Progressing", reason="Reconciled"}
+        values: _x30 0x10
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="once", condition="Progressing", reason="RolledBack"}
+        values: 0x4 stale
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="once", condition="Progressing", reason="Reconciled"}
+        values: _x5 0x35
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="slow", condition="Progressing", reason="RollingUpdate"}
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (etcd_cluster) (ALERTS{alertname="EtcdRolloutFailing", alertstate="firing"})
+        eval_time: 14m
+      - expr: count by (etcd_cluster) (ALERTS{alertname="EtcdRolloutFailing", alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{labels: '{etcd_cluster="bad"}', value: 1}]
+      - expr: count by (etcd_cluster) (ALERTS{alertname="EtcdRolloutFailing", alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{labels: '{etcd_cluster="bad"}', value: 1}]
+      - expr: count by (etcd_cluster) (ALERTS{alertname="EtcdRolloutFailing", alertstate="firing"})
+        eval_time: 32m
+
   - name: a full database raises an alert
     interval: 1m
     input_series:

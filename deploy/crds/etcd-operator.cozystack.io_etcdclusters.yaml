@@ -595,6 +595,11 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                 type: object
+              autoLeaderTransfer:
+                description: |-
+                  Whether the operator moves the leadership away from a leader that has a dead link to a voter, or a much slower disk
+                  than its followers. Absent means true. A change restarts no member.
+                type: boolean
               bootstrap:
                 description: Initial data of the cluster. Immutable.
                 properties:
@@ -1852,6 +1857,13 @@ spec:
                     format: int32
                     minimum: 0.0
                     type: integer
+                  pendingTimeoutSeconds:
+                    description: |-
+                      How long a member's Pod may make no progress while Kubernetes sets it up (node, volume, image, and the objects that it
+                      names) before the member counts as failed. Absent means 900. A change restarts no member.
+                    format: int32
+                    minimum: 1.0
+                    type: integer
                   snapshotBefore:
                     description: |-
                       Takes an EtcdSnapshot before a version change. No member gets the new version until the snapshot is stored. Absent
@@ -2197,7 +2209,9 @@ spec:
                 - Rolled
                 type: string
               lastGood:
-                description: The spec that members go back to if the current rollout fails. Absent once all members are healthy with `observed`.
+                description: |-
+                  The spec that a member goes back to if it fails in the current rollout. Healthy members keep what they have. Absent once
+                  all members are healthy with `observed`.
                 properties:
                   brokenLinks:
                     description: The links that are broken with this template too. They cause no rollback.
@@ -2216,27 +2230,49 @@ spec:
                       type: object
                     type: array
                   failingMembers:
-                    description: The members that fail with this template too. Their failure causes no rollback.
+                    description: 'Deprecated: no longer written.'
                     items:
                       type: string
                     type: array
                   lostQuorum:
-                    description: Whether the failing members have cost the quorum. New Pod settings then stay once a quorum is healthy with them.
+                    description: 'Deprecated: no longer written.'
                     type: boolean
                   notStartingMembers:
-                    description: The failing members whose Pod is refused or cannot start etcd. For any other member, that causes a rollback.
+                    description: 'Deprecated: no longer written.'
                     items:
                       type: string
                     type: array
+                  retry:
+                    description: |-
+                      When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
+                      recorded, which is never retried.
+                    properties:
+                      after:
+                        description: The spec is not tried again before this time.
+                        format: date-time
+                        type: string
+                      attempts:
+                        description: How often the interval between retries has doubled.
+                        format: int32
+                        type: integer
+                      generation:
+                        description: The generation of the spec.
+                        format: int64
+                        type: integer
+                    required:
+                    - after
+                    - attempts
+                    - generation
+                    type: object
                   rollback:
-                    description: Why members go back to this template. Absent while the rollout goes forward.
+                    description: Why a failed member goes back to this template. The rollout pauses while this is present.
                     properties:
                       generation:
                         description: The generation of the spec that failed.
                         format: int64
                         type: integer
                       mayCure:
-                        description: Whether the spec has Pod settings that etcd did not get to run with. It is tried again if members keep crashing.
+                        description: 'Deprecated: no longer written.'
                         type: boolean
                       member:
                         description: The member on which the spec failed.

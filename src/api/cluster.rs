@@ -228,6 +228,11 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evacuation: Option<Evacuation>,
 
+    /// Whether the operator moves the leadership away from a leader that has a dead link to a voter, or a much slower disk
+    /// than its followers. Absent means true. A change restarts no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_leader_transfer: Option<bool>,
+
     /// If true, the API server refuses to delete this EtcdCluster and its namespace. It needs the admission policies that come
     /// with the operator, and Kubernetes 1.30. It does not stop the deletion of the CRD. A change restarts no member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -272,6 +277,7 @@ impl EtcdClusterSpec {
             helper_pods: None,
             update_strategy: None,
             evacuation: None,
+            auto_leader_transfer: None,
             deletion_protection: None,
         }
     }

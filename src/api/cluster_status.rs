@@ -60,7 +60,8 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub derived_snapshot_count: Option<i64>,
 
-    /// The spec that members go back to if the current rollout fails. Absent once all members are healthy with `observed`.
+    /// The spec that a member goes back to if it fails in the current rollout. Healthy members keep what they have. Absent once
+    /// all members are healthy with `observed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_good: Option<Box<LastGoodStatus>>,
 
@@ -152,15 +153,15 @@ pub struct LastGoodStatus {
     #[schemars(schema_with = "crate::schema::any_object")]
     pub spec: ObservedClusterSpec,
 
-    /// The members that fail with this template too. Their failure causes no rollback.
+    /// Deprecated: no longer written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_members: Vec<String>,
 
-    /// The failing members whose Pod is refused or cannot start etcd. For any other member, that causes a rollback.
+    /// Deprecated: no longer written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_starting_members: Vec<String>,
 
-    /// Whether the failing members have cost the quorum. New Pod settings then stay once a quorum is healthy with them.
+    /// Deprecated: no longer written.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_quorum: bool,
 
@@ -168,12 +169,30 @@ pub struct LastGoodStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken_links: Vec<BrokenLinkStatus>,
 
-    /// Why members go back to this template. Absent while the rollout goes forward.
+    /// Why a failed member goes back to this template. The rollout pauses while this is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackStatus>,
+
+    /// When the spec is tried again. The interval doubles with each attempt. Absent beside a rollback that an earlier release
+    /// recorded, which is never retried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry: Option<RetryStatus>,
 }
 
-/// A rollout that has failed. It is tried again when the generation or the annotation restarted-at changes.
+/// The retries of a spec with which a member has failed.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+pub struct RetryStatus {
+    /// The generation of the spec.
+    pub generation: i64,
+
+    /// How often the interval between retries has doubled.
+    pub attempts: i32,
+
+    /// The spec is not tried again before this time.
+    pub after: Time,
+}
+
+/// The failure that pauses a rollout until the next retry, or until the generation or the annotation restarted-at changes.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct RollbackStatus {
@@ -190,7 +209,7 @@ pub struct RollbackStatus {
     /// How it failed.
     pub message: String,
 
-    /// Whether the spec has Pod settings that etcd did not get to run with. It is tried again if members keep crashing.
+    /// Deprecated: no longer written.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_cure: bool,
 }

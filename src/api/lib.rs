@@ -35,6 +35,7 @@ mod name_rules;
 pub mod names;
 #[allow(unreachable_pub, reason = "see above")]
 mod options;
+pub mod pods;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod prefix_restore;
 mod printable;
@@ -66,7 +67,8 @@ pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
     BrokenLinkStatus, CertificatesStatus, ClientCaStatus, DriftMode, EtcdClusterStatus, LastGoodStatus,
     MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus, RefusedRecovery,
-    RejectedCertificate, RollbackStatus, StalePodStatus, TlsPass, TlsRepair, VolumeReplacementStatus,
+    RejectedCertificate, RetryStatus, RollbackStatus, StalePodStatus, TlsPass, TlsRepair,
+    VolumeReplacementStatus,
 };
 pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};
 pub use crd::{CrdError, crd_file_name, crds};

@@ -18,7 +18,7 @@ pub const RESTORE_CONTAINER: &str = "restore";
 pub const INSTALL_CONTAINER: &str = "install-tools";
 /// Name of the init container that raises the revision in a recovery.
 pub const REVISION_CONTAINER: &str = "raise-revision";
-/// The init container after which the kubelet publishes the IP of a joining member.
+/// The init container after which the kubelet publishes the IP of a member's Pod.
 pub const PUBLISH_CONTAINER: &str = "publish-ip";
 /// The container that takes a snapshot.
 pub const SNAPSHOT_CONTAINER: &str = "snapshot-agent";

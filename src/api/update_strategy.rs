@@ -31,6 +31,12 @@ pub struct UpdateStrategy {
     #[schemars(range(min = 0))]
     pub min_ready_seconds: Option<i32>,
 
+    /// How long a member's Pod may make no progress while Kubernetes sets it up (node, volume, image, and the objects that it
+    /// names) before the member counts as failed. Absent means 900. A change restarts no member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub pending_timeout_seconds: Option<i32>,
+
     /// Takes an EtcdSnapshot before a version change. No member gets the new version until the snapshot is stored. Absent
     /// means no snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,6 +52,13 @@ impl UpdateStrategy {
     #[must_use]
     pub fn min_ready(strategy: Option<&Self>) -> Duration {
         Duration::from_secs(strategy.and_then(|s| u64::try_from(s.min_ready_seconds?).ok()).unwrap_or(10))
+    }
+
+    /// `pendingTimeoutSeconds`, or its default. A cloud may need ten minutes for a node or a volume.
+    #[must_use]
+    pub fn pending_timeout(strategy: Option<&Self>) -> Duration {
+        let seconds = strategy.and_then(|s| u64::try_from(s.pending_timeout_seconds?).ok());
+        Duration::from_secs(seconds.unwrap_or(900))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::{
     guard::Change,
     ids::{MemberName, Uid},
     login::{PasswordId, StoredPasswords},
+    nodes::Successor,
     reason::Reason,
     record::MemberRecord,
     situation::{ClusterSituation, MemberFacts, MemberSituation, Owner},
@@ -395,6 +396,8 @@ pub enum MemberAction {
         instruction: JoinInstruction,
         /// The PVC that it must mount. None if its data is in memory.
         pvc_uid: Option<Uid>,
+        /// Where it must go, if its member replaces another.
+        successor: Option<Successor>,
     },
     /// Create the Pod in which the survivor of a recovery runs once with `--force-new-cluster`. Live reads must first
     /// confirm that the recovery is still active, that all other members are being deleted, and that none of them has a Pod.

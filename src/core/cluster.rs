@@ -72,7 +72,7 @@ const FORMED: &[Check] = &[
     // Before everything that waits for a new member.
     downgrade::cancel,
     scale_down::keep_one,
-    rollback::before_membership,
+    plan::before_membership,
     volume_replacement::retire,
     scale_down::remove_member,
     // Before any member is created or restarted with an older minor.

@@ -27,5 +27,5 @@ pub mod topics;
 pub use evidence::{endpoint, health, lost, lost_node, running, termination_message, volume};
 pub use facts::{
     accounts, backoff, certificates, clients, condition, disk, etcd, former, history, ids, links, login,
-    nodes, observed, reason, record, revision, situation, spec, stage, time, version, view, window,
+    nodes, observed, reason, record, revision, situation, spec, stage, time, version, view, wal, window,
 };

@@ -9,6 +9,7 @@ use crate::{
     record::MemberRecord,
     situation::{MemberSituation, Owner},
     topics::{
+        leadership,
         membership::{join, teardown},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::{pod, restart, shutdown, storage},
@@ -92,7 +93,7 @@ pub fn decide(s: &MemberSituation) -> MemberDecision {
     }
     let idle = matches!(decision, MemberDecision::Wait { .. } | MemberDecision::Settled);
     let acts = matches!(s.owner, Owner::Present { halt_reason: None, .. });
-    if let Some(transfer) = shutdown::move_leader(s, &decision).filter(|_| acts) {
+    if let Some(transfer) = leadership::ask(s, &decision).filter(|_| acts) {
         return transfer;
     }
     let drift = s.facts.metadata_drift.first().filter(|_| idle && acts);

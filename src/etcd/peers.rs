@@ -1,4 +1,4 @@
-//! Reads a member's links to its peers, and its last compaction, from its metrics. etcd's gRPC API does not report them.
+//! Reads a member's links to its peers, its WAL syncs and its last compaction from its metrics. etcd's gRPC API does not report them.
 
 use std::{error::Error, net::SocketAddr, time::Duration};
 
@@ -8,6 +8,7 @@ use etcd_operator_core::{
     ids::MemberId,
     links::PeerMetrics,
     observed::{Endpoint, METRICS_PORT},
+    wal::WalSyncs,
 };
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::{body::Bytes, client::conn::http1};
@@ -61,7 +62,7 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<Bytes, Bo
 
 /// None if another member than `expected` has answered. Pod IPs are reused.
 fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
-    let mut read = PeerMetrics { store: store(text), ..PeerMetrics::default() };
+    let mut read = PeerMetrics { store: store(text), wal: wal(text), ..PeerMetrics::default() };
     for (name, labels) in
         text.lines().filter(|line| line.starts_with("etcd_")).filter_map(|line| line.split_once('{'))
     {
@@ -77,8 +78,21 @@ fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
     Some(read)
 }
 
+/// The value of a metric without labels.
+fn unlabelled<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.split_once(&format!("\n{name} "))?.1.lines().next()
+}
+
+fn wal(text: &str) -> Option<WalSyncs> {
+    let seconds: f64 = unlabelled(text, "etcd_disk_wal_fsync_duration_seconds_sum")?.parse().ok()?;
+    Some(WalSyncs {
+        count: number(unlabelled(text, "etcd_disk_wal_fsync_duration_seconds_count")?)?,
+        micros: u64::try_from(Duration::try_from_secs_f64(seconds).ok()?.as_micros()).ok()?,
+    })
+}
+
 fn store(text: &str) -> Option<StoreMetrics> {
-    let gauge = |name: &str| number(text.split_once(&format!("\n{name} "))?.1.lines().next()?);
+    let gauge = |name: &str| number(unlabelled(text, name)?);
     Some(StoreMetrics {
         revision: gauge("etcd_debugging_mvcc_current_revision")?,
         compacted: gauge("etcd_debugging_mvcc_compact_revision")?,
@@ -104,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_and_transfers_are_read_from_the_expected_member_only() {
+    fn links_transfers_and_wal_syncs_are_read_from_the_expected_member_only() {
         let text = r#"# TYPE etcd_network_active_peers gauge
 etcd_network_active_peers{Local="a",Remote="b"} 2
 etcd_network_active_peers{Local="a",Remote="c"} 0
@@ -116,6 +130,9 @@ etcd_debugging_mvcc_compact_revision -1
 etcd_debugging_mvcc_current_revision 9
 etcd_debugging_mvcc_keys_total 2
 etcd_mvcc_db_total_size_in_use_in_bytes 1.6e+06
+etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 2.5e+06
+etcd_disk_wal_fsync_duration_seconds_sum 1234.5
+etcd_disk_wal_fsync_duration_seconds_count 2.5e+06
 etcd_server_id{server_id="a"} 1
 "#;
         let (a, b, c) = (MemberId(10), MemberId(11), MemberId(12));
@@ -124,6 +141,7 @@ etcd_server_id{server_id="a"} 1
             checks: [(b, 1_200_000)].into(),
             receiving: [c].into(),
             store: Some(StoreMetrics { revision: 9, compacted: 0, keys: 2, in_use: 1_600_000 }),
+            wal: Some(WalSyncs { count: 2_500_000, micros: 1_234_500_000 }),
         };
         assert_eq!((parse(text, Some(a)), parse(text, Some(b))), (Some(wanted), None));
     }

@@ -1,7 +1,7 @@
 //! [`ClusterReport`]: the health of a cluster and its members, derived from an observation. It is what `-o json` prints, so
 //! field names and enum values are a released interface.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, conditions, labels};
+use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, labels, pods::is_ready};
 use etcd_operator_core::{
     etcd::{MemberStatus, quorum},
     ids::MemberId,
@@ -222,11 +222,6 @@ fn etcd_report(status: &MemberStatus, furthest: u64) -> EtcdReport {
         behind: furthest.saturating_sub(status.applied_index),
         errors: status.errors.clone(),
     }
-}
-
-pub(crate) fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|s| s.conditions.iter().flatten());
-    conditions.into_iter().any(|c| c.type_ == conditions::READY && c.status == "True")
 }
 
 /// The Pod's phase, or the reason why a container is waiting.

@@ -45,6 +45,7 @@ values:
   .electionTimeoutMs: [500, 50000]
   .quotaBackendBytes: [100000000, 0]
   .minReadySeconds: [30, 0]
+  .pendingTimeoutSeconds: [1800, 600]
   .signMethod: [RS256]
   .passwordSecretRef.name: &secrets [a, b, missing]
   .serverSecretRef.name: *secrets

@@ -1,4 +1,4 @@
-//! A spec with which etcd does not run costs one member a restart, and is then taken back.
+//! A spec with which etcd does not run costs one member a restart, and is tried again at doubling intervals.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ async fn until_rolled_back(world: &World, replicas: usize) {
         let said = w.status("c").unwrap().progressing.reason.as_str();
         said == "RolledBack" && all_run_with(w, "", replicas)
     };
-    world.until("all members run with the last good spec", secs(60), is_back).await;
+    world.until("all members run with the last good spec", secs(100), is_back).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,14 +40,17 @@ async fn a_bad_edit_is_rolled_back_until_the_spec_is_corrected() {
         edit(&world, TOO_LITTLE_MEMORY);
         until_rolled_back(&world, replicas).await;
         world.run_for(secs(3_600)).await;
+        until_rolled_back(&world, replicas).await;
+        // After 1, 2, 4, 8 and 16 minutes. A single member cannot be spared.
+        let attempts = if replicas == 1 { 1 } else { 6 };
         let ended = restarted(&world);
-        assert!(ended.len() == 2 && ended[0] == ended[1], "{ended:?}");
+        assert!(ended.len() == 2 * attempts && ended.iter().all(|m| *m == ended[0]), "{ended:?}");
         let status = world.status("c").unwrap();
         assert!(!status.accepted && status.progressing.message.contains(&ended[0]), "{status:?}");
         assert_eq!((world.available("c"), world.degraded("c")), ("QuorumHealthy", "Reconciled"));
         let events =
             world.at(|s| s.journal.told.iter().filter(|told| told.starts_with("c: RolledBack")).count());
-        assert_eq!(events, 1);
+        assert!((1..=attempts).contains(&events), "{events}");
 
         edit(&world, "corrected");
         let is_rolled = |w: &World| all_run_with(w, "corrected", replicas) && w.is_settled("c", replicas);
@@ -80,6 +83,7 @@ async fn a_bad_edit_reaches_one_member_only_wherever_the_operator_is_killed() {
         world.start_operator().await;
         until_rolled_back(&world, 3).await;
         world.run_for(secs(120)).await;
+        until_rolled_back(&world, 3).await;
         assert_eq!(BTreeSet::from_iter(restarted(&world)).len(), 1, "killed after {nth} effects");
         assert!(all_run_with(&world, "", 3), "killed after {nth} effects");
         world.kill_operator().await;

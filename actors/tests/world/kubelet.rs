@@ -70,7 +70,9 @@ fn try_start(shared: &Shared, name: &str, uid: &Uid) -> Option<Duration> {
         return Some(Duration::from_millis(200));
     }
     if pod.settings == TOO_LITTLE_MEMORY {
-        state.edit_pod(now, name, |p| p.view.trouble = Some(PodFailure::OutOfMemory));
+        state.edit_pod(now, name, |p| {
+            (p.view.trouble, p.view.restarts) = (Some(PodFailure::OutOfMemory), p.view.restarts + 1)
+        });
         return Some(CRASH_BACK_OFF);
     }
     let ip = pod.view.ip?;

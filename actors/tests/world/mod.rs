@@ -222,6 +222,8 @@ impl World {
                 blueprint: etcd_operator_core::spec::Blueprint::default(),
                 has_quota: false,
                 evacuate_after: None,
+                pending_timeout: Duration::from_secs(900),
+                auto_leader_transfer: true,
                 min_ready: secs(10),
                 restores: false,
                 rolls: true,

@@ -377,7 +377,7 @@ impl KubeWrites for FakeApi {
             MemberAction::Release => {
                 call("Release", guarded(key.uid.clone(), rv, |m, _| m.view.finalizer = false))
             }
-            MemberAction::CreatePod { instruction, pvc_uid } => {
+            MemberAction::CreatePod { instruction, pvc_uid, .. } => {
                 call("CreatePod", Box::new(move |s, now| create_pod(s, now, member, instruction, pvc_uid)))
             }
             MemberAction::DryRunPod { .. } => call("DryRunPod", Box::new(|_, _| Ok(Outcome::Done))),

@@ -97,7 +97,8 @@ fn an_object_with_every_field_survives_the_types_and_the_schema() {
 }
 
 /// The fields that the Go operator does not know, wherever they are.
-const OURS: [&str; 24] = [
+const OURS: [&str; 25] = [
+    "autoLeaderTransfer",
     "evacuation",
     "jwt",
     "clients",

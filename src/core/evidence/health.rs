@@ -53,18 +53,18 @@ impl<'a> Direction<'a> {
         self.read().map_or(Duration::ZERO, |(link, at)| at.since(link.since.max(self.began)))
     }
 
-    /// Whether the link has been down for so long that it will not come up by itself.
-    pub(crate) fn stays_down(&self) -> bool {
-        self.is_down() && self.age() >= LINK_TIMEOUT
+    pub(crate) fn is_down_for(&self, time: Duration) -> bool {
+        self.is_down() && self.age() >= time
+    }
+
+    /// Whether the link went down so long after its ends had started that neither start is the cause. A dead link shows only after
+    /// a minute.
+    pub(crate) fn has_worked(&self) -> bool {
+        self.read().is_some_and(|(link, _)| link.since.since(self.began) >= 2 * LINK_TIMEOUT)
     }
 
     pub(crate) fn touches(&self, m: &MemberFacts) -> bool {
         self.from.member.name == m.member.name || self.to.member.name == m.member.name
-    }
-
-    /// Whether the link says nothing about the target: see [`has_third_spec`].
-    pub(crate) fn has_third_end(&self, s: &ClusterSituation) -> bool {
-        has_third_spec(s, self.from) || has_third_spec(s, self.to)
     }
 
     pub(crate) fn is_in(&self, links: &[BrokenLink]) -> bool {
@@ -121,10 +121,11 @@ pub(crate) fn has_both_ends(s: &ClusterSituation, link: &BrokenLink) -> bool {
     [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && is_stuck(s, m))))
 }
 
-/// The links that broke between two members with the last good settings.
+/// The links that broke between two members with the last good settings, or while their ends kept their settings.
 pub(crate) fn broken_anyway(s: &ClusterSituation, good: &LastGood) -> Vec<BrokenLink> {
     until_confirmed(s, &good.broken_links, |link| {
-        link.stays_down() && runs_with(link.from, good) && runs_with(link.to, good)
+        link.is_down_for(LINK_TIMEOUT)
+            && (link.has_worked() || (runs_with(link.from, good) && runs_with(link.to, good)))
     })
 }
 
@@ -145,7 +146,7 @@ pub(crate) fn unhealthy_without<'a>(
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
     let good = fallback(s);
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
-    let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.stays_down());
+    let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {
         return Some(link.message());
@@ -177,12 +178,6 @@ pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good))
 }
 
-/// Whether the member's Pod may have settings that are neither the last good ones nor the target.
-pub(crate) fn has_third_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let has_target = s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint));
-    has_left_good(s, m) && !(has_target && is_up_to_date(m))
-}
-
 /// What a rollback would restore. None if there is nothing to take back.
 pub(crate) fn fallback(s: &ClusterSituation) -> Option<&LastGood> {
     let target = s.target()?;
@@ -198,12 +193,13 @@ pub(crate) fn is_on_trial(s: &ClusterSituation) -> bool {
 pub(crate) fn is_in_doubt(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let doubted = |link: Direction<'_>| matches!(link.state(), Some(LinkState::Down | LinkState::Suspect));
     let is_end = |link: &BrokenLink| link.from == m.member.name || link.to == m.member.name;
-    let may_receive = |other: &MemberFacts| {
+    // It may be receiving a raft snapshot, or be cut off from the leader.
+    let is_behind = |other: &MemberFacts| {
         let runs = is_up(other) && other.pod.present().is_some_and(|pod| !pod.deleting);
         other.receiving || (runs && is_up_to_date(other) && !other.probe.serves())
     };
     m.probe.serves()
         && (directions(s).filter(|link| link.touches(m)).any(doubted)
             || s.cluster.recorded.broken_links.iter().any(is_end)
-            || (s.is_leader(m) && s.members.iter().any(may_receive)))
+            || s.members.iter().any(is_behind))
 }

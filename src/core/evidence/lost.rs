@@ -46,7 +46,11 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
 /// While the container runs again, the termination message is about an earlier process. The new one may have joined, and be
 /// silent because it is loading the leader's snapshot. If it crashes too, a new message comes soon enough.
 fn is_proof(s: &ClusterSituation, m: &MemberFacts, why: Reason) -> bool {
-    let spec_works = || is_up_to_date(m) && runs_elsewhere(s, m);
+    // After a rollback it has crashed with two specs, and the others may all have the newer one.
+    let went_back = s.rollback().is_some_and(|(good, rollback)| {
+        rollback.member == m.member.name && !good.differs_reversibly(&m.member.blueprint)
+    });
+    let spec_works = || is_up_to_date(m) && (went_back || runs_elsewhere(s, m));
     let runs_again = m.pod.present().is_some_and(|pod| pod.running && pod.trouble.is_some());
     !runs_again
         && match why {

@@ -8,7 +8,7 @@ pub(crate) mod lost_copy;
 pub mod lost_node;
 pub(crate) mod placement;
 pub mod running;
+pub(crate) mod state;
 pub mod termination_message;
-pub(crate) mod trial;
 pub mod volume;
 pub(crate) mod volume_drift;

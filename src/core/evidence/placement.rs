@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::{
     condition::ReasonMessage,
     etcd::quorum,
-    nodes::NodeView,
+    evidence::volume_drift::is_to_be_replaced,
+    nodes::{NodeView, Successor},
     reason::Reason,
     running::STUCK,
     situation::{ClusterSituation, MemberFacts},
@@ -33,12 +34,53 @@ fn crowded(s: &ClusterSituation, domain: Domain) -> Option<&String> {
     all().find(|one| all().filter(|other| other == one).count() > spare(s).max(1))
 }
 
-/// Whether a successor can get a node. It shares one only if members do so already, and never makes the quorum depend on it.
-fn has_room(s: &ClusterSituation) -> bool {
+/// The most members that stay on one node.
+fn most_on_a_node(s: &ClusterSituation) -> usize {
     let nodes = || s.staying().filter_map(|m| node(s, m));
-    let most = nodes().map(|one| nodes().filter(|other| other.name == one.name).count()).max().unwrap_or(1);
+    nodes().map(|one| nodes().filter(|other| other.name == one.name).count()).max().unwrap_or(1)
+}
+
+/// Whether a node is free for a successor. It shares one only if members do so already, and never makes the quorum depend on it.
+fn has_room(s: &ClusterSituation) -> bool {
+    let most = most_on_a_node(s);
     let per_node = if most > spare(s).max(1) { s.cluster.replicas } else { most };
-    s.nodes.usable_nodes * per_node > nodes().filter(|node| !node.unschedulable).count()
+    s.nodes.usable_nodes * per_node
+        > s.staying().filter(|m| node(s, m).is_some() && !is_retired(s, m)).count()
+}
+
+/// Whether the member's node takes no Pods, and members leave such nodes.
+pub(crate) fn is_retired(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    s.cluster.evacuate_after.is_some() && s.unschedulable_since.contains_key(&m.member.uid)
+}
+
+/// Whether the member is to leave its node as soon as a successor has another.
+pub(crate) fn is_due(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    due(s, m).is_some_and(|due| due <= s.now)
+}
+
+/// Where the Pod of a new member must go. None if it replaces no member that still exists.
+pub(crate) fn successor(s: &ClusterSituation, m: &MemberFacts) -> Option<Successor> {
+    let leaves = |m: &&MemberFacts| !m.member.stays() || is_to_be_replaced(s, m) || is_due(s, m);
+    let others = || s.members.iter().chain(&s.waiting).filter(|other| other.member.name != m.member.name);
+    (!s.is_voter(m) && others().any(|other| leaves(&other))).then(|| {
+        let evacuates = others().filter(leaves).any(|other| is_retired(s, other));
+        let needs_own_node = evacuates && !(most_on_a_node(s) > 1 && has_room(s));
+        let taken = others().filter(|other| !leaves(other)).filter_map(|other| node(s, other));
+        let name = |m: &MemberFacts| m.member.name.clone();
+        Successor {
+            staying: others().filter(|other| !leaves(other)).map(name).collect(),
+            leaving: others().filter(leaves).map(name).collect(),
+            avoided_nodes: taken.filter(|_| needs_own_node).map(|node| node.name.clone()).collect(),
+        }
+    })
+}
+
+/// Whether the Pod of a waiting member has a node. A ResourceQuota may admit that Pod only once the old member is gone.
+fn has_successor(s: &ClusterSituation) -> bool {
+    s.waiting.iter().filter(|m| m.member.stays()).any(|m| match m.pod.present() {
+        Some(pod) => pod.node.is_some() && !pod.deleting,
+        None => m.refused.is_some() && has_room(s),
+    })
 }
 
 /// When the member is to leave its node.
@@ -55,7 +97,7 @@ pub(crate) fn due_in(s: &ClusterSituation) -> Option<Duration> {
 /// Whether the member is to be replaced now. One that serves waits until the cluster is whole. One whose volume can follow it to
 /// another node gets a Pod there, and is not replaced.
 pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    if due(s, m).is_none_or(|due| s.now < due) || !has_room(s) {
+    if !is_due(s, m) || !has_successor(s) {
         return false;
     }
     let is_stranded = m.stranded.is_some_and(|since| s.now.since(since) >= STUCK);
@@ -82,7 +124,11 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
         let message = format!(
             "these members are on cordoned, tainted or deleted nodes, and move after evacuation.afterSeconds: {}{}",
             leaving.join(", "),
-            if has_room(s) { "" } else { ". No other node is free for them. Add one" }
+            if has_room(s) {
+                ""
+            } else {
+                ". No other node is free for them. Add one, unless an autoscaler does"
+            }
         );
         return Some((Reason::NodeUnschedulable, message));
     }

@@ -110,17 +110,11 @@ pub(crate) fn is_up(m: &MemberFacts) -> bool {
     m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none())
 }
 
-/// Whether etcd is up in enough voters for a quorum. Without a member list, a learner may have been promoted.
-pub(crate) fn quorum_is_up(s: &ClusterSituation) -> bool {
-    quorum_is_up_with(s, |_| false)
-}
-
-/// The same, once the members for which `starts` holds are up too.
-pub(crate) fn quorum_is_up_with(s: &ClusterSituation, starts: impl Fn(&MemberFacts) -> bool) -> bool {
+/// Whether the members for which `counts` holds are a quorum. Without a member list, a learner may have been promoted.
+pub(crate) fn is_quorum_of(s: &ClusterSituation, counts: impl Fn(&MemberFacts) -> bool) -> bool {
     let may_vote = |m: &&MemberFacts| s.is_voter(m) || (s.list.list().is_none() && s.is_listed(m));
     let voters = || s.members.iter().filter(may_vote);
-    voters().filter(|m| (is_up(m) || starts(m)) && m.stranded.is_none()).count()
-        >= crate::etcd::quorum(voters().count())
+    voters().filter(|m| counts(m) && m.stranded.is_none()).count() >= crate::etcd::quorum(voters().count())
 }
 
 /// The other members in whose Pods etcd is up with the settings of `blueprint`.

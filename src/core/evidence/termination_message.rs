@@ -34,8 +34,6 @@ pub fn restored_bytes(message: &str) -> Option<u64> {
     message.rsplit_once(RESTORED)?.1.parse().ok()
 }
 
-pub(crate) const READ_ONLY: &str = "read-only file system";
-
 /// Errors of the operating system. They come first, because etcd prefixes them with the operation that failed.
 const SYSTEM_ERRORS: &[(&str, Cause)] = &[
     // The volume failed, not its data, and it may come back. If it does not, the crashes are counted.
@@ -47,7 +45,7 @@ const SYSTEM_ERRORS: &[(&str, Cause)] = &[
     ("operation not permitted", Cause::Configuration),
     ("disk quota exceeded", Cause::Configuration),
     ("no space left", Cause::Configuration),
-    (READ_ONLY, Cause::Configuration),
+    ("read-only file system", Cause::Configuration),
     ("address already in use", Cause::Configuration),
     ("too many open files", Cause::Configuration),
     ("cannot allocate memory", Cause::Configuration),

@@ -1,53 +1,48 @@
-//! When the kubelet starts a crashed container again.
+//! When a container counts as crash-looping.
 
 use std::time::Duration;
 
 use crate::{ids::Uid, time::Time, view::PodView};
 
-/// The kubelet's defaults: its first and longest delays, and the time without a crash after which it starts over.
-const FIRST_DELAY: Duration = Duration::from_secs(10);
-const MAX_DELAY: Duration = Duration::from_secs(300);
+/// The time without a crash after which the kubelet's backoff starts over.
 const RESET_AFTER: Duration = Duration::from_secs(600);
+/// The kubelet waits this long only after several crashes. That makes up for restarts from before this process.
+const LONG_BACKOFF: Duration = Duration::from_secs(60);
 
-/// The recent restarts in one Pod. The Pod's own count never falls, so it does not give the backoff.
+/// The recent restarts in one Pod. The Pod's own count never falls, and includes each reboot of its node.
 #[derive(Debug, Clone)]
 pub(crate) struct CrashLoop {
     pod: Uid,
     /// The restart count, and whether the container waited for a restart, when last observed.
     observed: (u32, bool),
     /// When that last changed.
-    changed: Option<Time>,
+    changed: Time,
     recent: u32,
-    /// The last backoff that was observed. It makes up for restarts from before this process.
-    waited: Duration,
 }
 
 impl CrashLoop {
     /// The state after observing `pod`.
     pub(crate) fn after(before: Option<Self>, pod: &PodView, now: Time) -> Self {
-        let observed = (pod.restarts, pod.trouble.is_some() && !pod.running);
+        let observed = (pod.restarts, pod.crashes() && !pod.running);
         match before.filter(|before| before.pod == pod.uid) {
             Some(before) if before.observed == observed => before,
             Some(before) => {
-                let lasted = before.changed.map_or(Duration::ZERO, |at| now.since(at));
-                let (recent, waited) = match before.observed {
-                    _ if lasted >= RESET_AFTER => (0, Duration::ZERO),
-                    (1.., true) => (before.recent, lasted),
-                    _ => (before.recent, before.waited),
-                };
+                let recent = if now.since(before.changed) < RESET_AFTER { before.recent } else { 0 };
                 let recent = recent.saturating_add(pod.restarts.saturating_sub(before.observed.0));
-                Self { observed, changed: Some(now), recent, waited, ..before }
+                Self { observed, changed: now, recent, ..before }
             }
-            None => {
-                let recent = if pod.trouble.is_some() { pod.restarts } else { 0 };
-                Self { pod: pod.uid.clone(), observed, changed: None, recent, waited: Duration::ZERO }
-            }
+            None => Self { pod: pod.uid.clone(), observed, changed: now, recent: 0 },
         }
     }
 
-    /// The end of the backoff. None if there is none, or if the crash was not observed.
-    pub(crate) fn until(&self) -> Option<Time> {
-        let delay = FIRST_DELAY.saturating_mul(2_u32.saturating_pow(self.recent.checked_sub(1)?));
-        self.changed.filter(|_| self.observed.1).map(|at| at + delay.max(self.waited).min(MAX_DELAY))
+    /// See [`crate::situation::MemberFacts::crash_loop_at`].
+    pub(crate) fn at(&self) -> Option<Time> {
+        // The kubelet counts a restart when it starts the container, so the third run may still succeed.
+        if self.recent > 2 || (self.recent > 1 && self.observed.1) {
+            Some(self.changed)
+        } else {
+            // After a reboot, a container may wait as long for its volume or network.
+            (self.observed.1 && self.observed.0 > 2).then(|| self.changed + LONG_BACKOFF)
+        }
     }
 }

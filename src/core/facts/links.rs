@@ -10,7 +10,12 @@ use std::{
     time::Duration,
 };
 
-use crate::{history::StoreMetrics, ids::MemberId, time::Time};
+use crate::{
+    history::StoreMetrics,
+    ids::MemberId,
+    time::Time,
+    wal::{WalLatency, WalSyncs},
+};
 
 /// The time between two checks of a healthy peer.
 const HEALTHY_PERIOD: u64 = 30;
@@ -35,6 +40,8 @@ pub struct PeerMetrics {
     pub receiving: BTreeSet<MemberId>,
     /// The key-value store. None if etcd lacks one of its metrics.
     pub store: Option<StoreMetrics>,
+    /// The syncs of the WAL.
+    pub wal: Option<WalSyncs>,
 }
 
 /// What is known about the link to one peer.
@@ -86,6 +93,14 @@ impl Link {
         self.state == LinkState::Down
     }
 
+    /// Whether the prober has passed a check that began after `since`, by the reading at `now`.
+    pub(crate) fn has_passed(&self, since: Time, now: Time) -> bool {
+        let checked = self.last_check.0;
+        !self.is_down()
+            && checked.since(since) >= PROBE_AGE
+            && now.since(checked).as_secs() >= UNHEALTHY_PERIOD
+    }
+
     /// The link to a peer that serves since `began`. A check of its previous process overrules nothing.
     pub(crate) fn since_start(self, began: Time) -> Self {
         let is_outdated = self.overruled.is_some_and(|passed| passed.since(began) < PROBE_AGE);
@@ -128,6 +143,8 @@ pub struct Peers {
     links: BTreeMap<MemberId, Box<Link>>,
     /// See [`PeerMetrics::receiving`].
     pub receiving: BTreeSet<MemberId>,
+    /// How long the member takes to sync its WAL.
+    pub wal: Option<WalLatency>,
     first: Time,
     /// The last reading.
     pub at: Time,
@@ -148,7 +165,8 @@ impl Peers {
         };
         let links = known.chain(&metrics.active).chain(metrics.checks.keys()).map(link).collect();
         let first = before.map_or(now, |before| before.first);
-        Self { links, receiving: metrics.receiving.clone(), first, at: now }
+        let wal = metrics.wal.map(|syncs| WalLatency::read(before.and_then(|before| before.wal), syncs, now));
+        Self { links, receiving: metrics.receiving.clone(), wal, first, at: now }
     }
 
     /// The link to this peer. etcd has no metrics for a peer that was never active.
@@ -156,10 +174,18 @@ impl Peers {
         self.links.get(&peer).map_or(Link::new(false, 0, self.first), |link| **link)
     }
 
-    /// Whether a link has gone down, come up or become suspect between the two readings.
+    /// Whether the member has synced its WAL lately.
+    pub(crate) fn has_writes(&self) -> bool {
+        self.wal.is_some_and(|wal| wal.mean.is_some())
+    }
+
+    /// Whether a link has gone down, come up or become suspect between the two readings, writes have begun or ended, or the disk
+    /// is slow.
     pub fn differs(&self, later: &Peers) -> bool {
         let news = |link: Link| (link.is_down(), link.state == LinkState::Suspect);
         later.links.iter().any(|(id, link)| news(self.to(*id)) != news(**link))
+            || self.has_writes() != later.has_writes()
+            || later.wal.is_some_and(|wal| wal.slow_for().is_some())
     }
 }
 

@@ -24,4 +24,5 @@ pub mod stage;
 pub mod time;
 pub mod version;
 pub mod view;
+pub mod wal;
 pub mod window;

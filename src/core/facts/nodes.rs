@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::Uid;
+use crate::ids::{MemberName, Uid};
 
 /// The nodes of a cluster's members, and those that could take a new member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,4 +24,15 @@ pub struct NodeView {
     pub zone: Option<String>,
     /// Whether it is cordoned, is deleted, or has a taint that members do not tolerate. Taints for node conditions do not count.
     pub unschedulable: bool,
+}
+
+/// What the scheduler must know about a member that replaces others.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Successor {
+    /// The other members that stay.
+    pub staying: Vec<MemberName>,
+    /// The members that are to leave. Never empty.
+    pub leaving: Vec<MemberName>,
+    /// The nodes of members that stay, if its Pod is to stay Pending rather than share one.
+    pub avoided_nodes: Vec<String>,
 }

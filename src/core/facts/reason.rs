@@ -467,8 +467,9 @@ reasons! {
     /// The data would not fit into the quota that the spec asks for, so members keep their quota. The message has the
     /// numbers. Raise options.quotaBackendBytes, or make the database smaller.
     Warning QuotaChangeRefused,
-    /// A member failed with the changed spec, so the operator [went back](maintenance.md#a-change-that-fails) to the last
-    /// good spec. Correct the spec. To try the same spec again, run `kubectl etcd restart <cluster>`.
+    /// A member failed with the changed spec, so it [went back](maintenance.md#a-change-that-fails) to the last good
+    /// spec, and the rollout pauses. Correct the spec. The operator tries again later, or at once after
+    /// `kubectl etcd restart <cluster>`.
     Warning RolledBack,
     /// etcd exited because its volume is full, and has not served since. Raise storage.size.
     Warning VolumeFull,

@@ -75,33 +75,24 @@ pub struct Derived {
 pub struct LastGood {
     /// The settings.
     pub blueprint: Blueprint,
-    /// The members that fail with these settings too. Their failure says nothing about the newer ones.
-    pub failing: Vec<MemberName>,
-    /// Those of them in which etcd cannot even start.
-    pub not_starting: Vec<MemberName>,
-    /// Whether the failing members have cost the quorum, so that the newer settings may be a cure.
-    pub lost_quorum: bool,
-    /// The links that are broken with these settings too.
+    /// The number of voters that the cluster had with them.
+    pub replicas: usize,
+    /// The links that are broken whatever the settings.
     pub broken_links: Vec<BrokenLink>,
-    /// Why the members go back to these settings. None while the rollout goes forward.
+    /// None if no member has failed with the newer settings, or if an earlier release recorded the rollback.
+    pub retry: Option<Retry>,
+    /// Why these settings are the target for now. None while the rollout goes forward.
     pub rollback: Option<Rollback>,
 }
 
 impl LastGood {
     /// Settings with which nothing is known to fail.
-    pub fn of(blueprint: Blueprint) -> Self {
-        Self {
-            blueprint,
-            failing: Vec::new(),
-            not_starting: Vec::new(),
-            lost_quorum: false,
-            broken_links: Vec::new(),
-            rollback: None,
-        }
+    pub fn of(blueprint: Blueprint, replicas: usize) -> Self {
+        Self { blueprint, replicas, broken_links: Vec::new(), retry: None, rollback: None }
     }
 }
 
-/// A rollout that has failed.
+/// A member's failure that pauses a rollout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rollback {
     /// `metadata.generation` of the spec that failed.
@@ -112,8 +103,24 @@ pub struct Rollback {
     pub member: MemberName,
     /// How it failed.
     pub why: String,
-    /// Whether the spec has Pod settings that etcd did not get to run with.
-    pub may_cure: bool,
+}
+
+/// The backoff of a spec that a member has failed with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retry {
+    /// `metadata.generation` of that spec.
+    pub generation: u64,
+    /// How many backoffs came before the last.
+    pub attempts: u32,
+    /// The end of the last backoff, in whole seconds.
+    pub after: Time,
+}
+
+impl Retry {
+    /// The factor by which intervals have grown.
+    pub(crate) fn factor(self, now: Time) -> u32 {
+        2_u32.saturating_pow(self.attempts.saturating_add(u32::from(self.after <= now)))
+    }
 }
 
 /// A voter that cannot connect to another voter.

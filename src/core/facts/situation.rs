@@ -11,7 +11,7 @@ use crate::{
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     links::Peers,
     login::Login,
-    nodes::NodesView,
+    nodes::{NodesView, Successor},
     reason::Reason,
     record::Rollback,
     spec::Blueprint,
@@ -53,8 +53,8 @@ pub struct MemberFacts {
     pub stranded: Option<Time>,
     /// The restart count at which the member last served.
     pub last_up: Option<LastUp>,
-    /// When a kubelet with the default backoff starts its crashed container again. None after a first crash.
-    pub backoff_until: Option<Time>,
+    /// From when a crash counts as a loop: it is the third in ten minutes, or the kubelet's backoff is long.
+    pub crash_loop_at: Option<Time>,
     /// Since when this process has seen the member come no closer to serving. None if the member serves, or has no Pod and none
     /// is refused.
     pub no_progress_since: Option<Time>,
@@ -185,6 +185,8 @@ pub struct ClusterSituation {
     pub nodes: NodesView,
     /// Since when this process has seen each member's node unschedulable, by the member's UID.
     pub unschedulable_since: BTreeMap<Uid, Time>,
+    /// When this process last moved the leadership for a link or a disk.
+    pub leader_transferred: Option<Time>,
     /// The maintenance window. Open too while a rollout must not wait for it.
     pub window: MaintenanceWindow,
     /// Objects with the cluster's name that belong to none of its members, sorted by name.
@@ -453,6 +455,15 @@ pub enum RestartMethod {
     Delete,
 }
 
+/// Where the leadership goes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum LeaderTransfer {
+    /// To any voter that will run for longer.
+    Away,
+    /// To the voter at this peer URL.
+    To(PeerUrl),
+}
+
 /// The input of a member decision.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct MemberSituation {
@@ -468,8 +479,10 @@ pub struct MemberSituation {
     pub departure: RemovalCheck,
     /// What comes before that removal.
     pub shutdown: Shutdown,
-    /// Whether the member leads, and is about to stop.
-    pub moves_leader: bool,
+    /// The transfer of its leadership that is due.
+    pub leader_transfer: Option<LeaderTransfer>,
+    /// Where its Pod must go, if it replaces another member.
+    pub successor: Option<Successor>,
     /// Whether its node is recorded, for an evacuation.
     pub records_node: bool,
     /// Whether the guard has just granted the restart of its present Pod.
@@ -500,6 +513,8 @@ pub struct MemberSituation {
     pub removed: bool,
     /// Whether the PodDisruptionBudget covers one more labelled voter (see [`crate::topics::resources::pdb::covers_label`]).
     pub pdb_covers_label: bool,
+    /// See [`crate::topics::resources::pdb::released`].
+    pub is_released: bool,
 }
 
 impl MemberSituation {

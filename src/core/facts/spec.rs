@@ -95,7 +95,7 @@ impl Blueprint {
 pub struct Permit {
     /// Why the member is restarted.
     pub reason: Reason,
-    /// The Pod to replace. None if there was none when the permit was written, or if it was down before it got a larger quota.
+    /// The Pod to replace. None if the member was down before it got a new spec.
     pub pod_uid: Option<Uid>,
     /// `metadata.generation` of the EtcdMember with the new spec. A Pod that an actor with a stale cache created from an
     /// earlier generation is replaced too. 0 if the spec does not change.

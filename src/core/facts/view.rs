@@ -66,6 +66,10 @@ pub struct ClusterView {
     pub has_retention: bool,
     /// `updateStrategy.minReadySeconds`.
     pub min_ready: Duration,
+    /// `updateStrategy.pendingTimeoutSeconds`.
+    pub pending_timeout: Duration,
+    /// `autoLeaderTransfer`.
+    pub auto_leader_transfer: bool,
     /// `evacuation.afterSeconds`. None if the spec asks for no evacuation.
     pub evacuate_after: Option<Duration>,
     /// Whether running members may be restarted for a changed spec (`updateStrategy` is not OnDelete).
@@ -273,10 +277,9 @@ impl MemberView {
         pod.present().and_then(|pod| pod.quota).unwrap_or(self.blueprint.quota)
     }
 
-    /// Whether the Pod after this one helps against NOSPACE, with a larger quota or a probe that allows a defragmentation.
-    pub(crate) fn restarts_for_space(&self, pod: &Presence<PodView>) -> bool {
-        self.quota_in(pod) < self.blueprint.quota
-            || self.permit.as_ref().is_some_and(|permit| permit.reason == Reason::Defragmenting)
+    /// Whether the member is being restarted, and worked until then.
+    pub(crate) fn worked_before_restart(&self) -> bool {
+        self.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_some())
     }
 }
 

@@ -48,10 +48,12 @@ pub enum Change {
         /// The Pod to delete.
         pod_uid: Uid,
     },
-    /// Transfer the leadership from the member at this peer URL to one that will run for longer.
+    /// Transfer the leadership from the member at this peer URL to another voter.
     MoveLeader {
         /// The member's peer URL.
         peer_url: PeerUrl,
+        /// The other voter's. None for any that will run for longer.
+        to: Option<PeerUrl>,
     },
     /// Defragment the member at this peer URL. It does not answer meanwhile, which is as dangerous as a restart.
     Defragment {
@@ -87,7 +89,7 @@ impl Change {
             Change::Add { peer_url }
             | Change::Promote { peer_url }
             | Change::Update { peer_url }
-            | Change::MoveLeader { peer_url }
+            | Change::MoveLeader { peer_url, .. }
             | Change::Remove { peer_url, .. }
             | Change::Restart { peer_url, .. }
             | Change::Defragment { peer_url, .. } => peer_url,
@@ -136,8 +138,6 @@ pub struct Evidence<'a> {
     /// Whether the affected member's data is lost or about to be: its volume is gone or being deleted (see
     /// [`crate::volume::is_volume_doomed`]), or the Pod that had the data in memory is.
     pub doomed: bool,
-    /// Whether a restart of the affected member helps against NOSPACE.
-    pub restarts_for_space: bool,
     /// The links that the status records as broken, from the member that dials to its peer.
     pub broken_links: Vec<(MemberId, MemberId)>,
     /// The voter whose restart was granted and whose Pod still exists. It may stop at any moment, so it counts as not
@@ -235,8 +235,8 @@ impl Evidence<'_> {
         self.list.voters().filter(|m| Some(m.id) != without && self.serves(m)).count()
     }
 
-    /// Whether etcd refuses all writes for lack of space, and a quorum serves. Then absent members protect no write, and a step
-    /// against the alarm does not wait for them.
+    /// Whether etcd refuses all writes for lack of space, and a quorum serves. Then absent members protect no write, and no step
+    /// waits for them.
     fn is_full(&self) -> bool {
         let serving = || self.list.voters().filter(|m| self.serves(m));
         let alarm = serving().filter_map(|m| self.probe(m.id)?.status()).any(|s| s.has_alarm("NOSPACE"));
@@ -291,9 +291,7 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             leader_leaves,
             remove,
         ],
-        Change::Restart { .. } if evidence.restarts_for_space && evidence.is_full() => {
-            &[not_listed, leader_can_leave, restart]
-        }
+        Change::Restart { .. } if evidence.is_full() => &[not_listed, leader_can_leave, restart],
         Change::Defragment { .. } if evidence.is_full() => {
             &[not_listed, members_differ, not_serving, below_threshold, leader_can_leave, defragment]
         }
@@ -514,8 +512,11 @@ fn move_leader(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     if e.leader().is_some_and(|leader| leader != member.id) {
         return Some(Verdict::AlreadyDone);
     }
+    let is_named = matches!(change, Change::MoveLeader { to: Some(_), .. });
     match transfer(change, member, e)? {
-        Verdict::Allow(Call::MoveLeader { from, to }) if e.stability.get(&to) <= e.stability.get(&from) => {
+        Verdict::Allow(Call::MoveLeader { from, to })
+            if !is_named && e.stability.get(&to) <= e.stability.get(&from) =>
+        {
             wait(Reason::VoterNotServing)
         }
         verdict => Some(verdict),
@@ -533,7 +534,12 @@ fn transfer(change: &Change, member: &ListedMember, e: &Evidence<'_>) -> Option<
         return None;
     }
     let needed = quorum(e.list.voters().count()).min(others().count());
+    let is_wanted = |m: &&ListedMember| match change {
+        Change::MoveLeader { to: Some(url), .. } => m.is_at(url),
+        _ => true,
+    };
     let transferee = others()
+        .filter(is_wanted)
         .filter(|m| others().filter(|other| !e.are_apart(m.id, other.id)).count() >= needed)
         .max_by_key(|m| (applied(m) >= caught_up, e.stability.get(&m.id), applied(m), m.id));
     match transferee {

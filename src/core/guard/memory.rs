@@ -105,7 +105,6 @@ impl GuardMemory {
             probes: etcd.probes,
             second_probe: etcd.second_probe,
             doomed: affected.is_some_and(is_doomed),
-            restarts_for_space: affected.is_some_and(|m| m.member.restarts_for_space(&m.pod)),
             broken_links: broken_links(cached),
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{idle, member::MemberMemory, sizes::Sizes};
 use crate::{
     etcd::{Heartbeat, KvHash, Probe},
-    evidence::volume_drift::size_for,
+    evidence::{placement, volume_drift::size_for},
     guard::Change,
-    ids::Uid,
+    ids::{MemberId, Uid},
     kinds::defrag::{self, DefragQueue, DefragView},
     links::PeerMetrics,
     login::Login,
@@ -21,6 +21,7 @@ use crate::{
     time::Time,
     topics::{
         halt::halt_reason,
+        leadership,
         membership::{
             pause::scales_to_zero,
             removal_check::{departure, lingers},
@@ -70,6 +71,9 @@ pub struct ClusterMemory {
     snapshot: Option<String>,
     nodes: NodesView,
     unschedulable_since: BTreeMap<Uid, Time>,
+    /// The leader that is to hand over for a link or a disk, and when that last happened.
+    hands_over: Option<MemberId>,
+    leader_transferred: Option<Time>,
     window: MaintenanceWindow,
     /// The oldest unfinished EtcdDefrag.
     defrag: Option<Box<DefragView>>,
@@ -141,6 +145,7 @@ impl ClusterMemory {
             removed: Vec::new(),
             nodes: self.nodes.clone(),
             unschedulable_since: self.unschedulable_since.clone(),
+            leader_transferred: self.leader_transferred,
             window: self.window.clone(),
             compacted: self.members.values().filter_map(|m| Some(m.history?.compacted())).max().unwrap_or(0),
             former: observed.former.clone(),
@@ -168,6 +173,10 @@ impl ClusterMemory {
         if s.is_outside_window() && window::is_lifted(&s) {
             s.window = MaintenanceWindow::Open;
         }
+        if self.hands_over.take_if(|from| s.leader().is_some_and(|leader| leader != *from)).is_some() {
+            (self.leader_transferred, s.leader_transferred) = (Some(now), Some(now));
+        }
+        self.hands_over = leadership::transferee(&s).and(s.leader()).or(self.hands_over);
         self.pdb_awaited_since = pdb::awaited_by(&s).map(|_| self.pdb_awaited_since.unwrap_or(now));
         if self.sizes.expire(&s, self.signals + 1) {
             self.signal();
@@ -220,7 +229,9 @@ impl ClusterMemory {
             departure: situation
                 .map_or(RemovalCheck::Hold(Reason::NotKnownYet), |situation| departure(situation, name)),
             shutdown: situation.map_or(Shutdown::Skip, |s| shutdown::method(s, &facts)),
-            moves_leader: situation.is_some_and(|s| shutdown::moves_leader(s, &facts)),
+            leader_transfer: situation.and_then(|s| leadership::transfer(s, &facts)),
+            successor: situation.and_then(|s| placement::successor(s, &facts)),
+            is_released: situation.and_then(pdb::released).is_some_and(|m| m.member.uid == *uid),
             records_node: situation.is_some_and(|s| s.cluster.evacuate_after.is_some()),
             scales_to_zero: situation.is_some_and(scales_to_zero),
             recovery: situation.filter(|_| !facts.member.waiting).and_then(|situation| {

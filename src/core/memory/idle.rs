@@ -8,6 +8,7 @@ use crate::{
     condition::ConditionStatus,
     evidence::canary,
     health,
+    links::Peers,
     situation::{ClusterSituation, MemberFacts},
     status::report,
     topics::{
@@ -70,9 +71,14 @@ pub(super) fn is_awaited(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 /// The members whose metrics are read while the cluster is idle. Dropped packets end both directions of a link, and a
-/// follower that loses the leader turns unready. So all followers but one cover every link.
+/// follower that loses the leader turns unready. So all followers but one cover every link. The leader's disk matters only under
+/// writes.
 pub fn to_read_links(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
-    s.voters().filter(|m| s.is_formed() && m.probe.serves() && !s.is_leader(m)).skip(1)
+    let serving = || s.voters().filter(|m| s.is_formed() && m.probe.serves());
+    let followers = || serving().filter(|m| !s.is_leader(m)).skip(1);
+    let has_writes =
+        s.cluster.auto_leader_transfer && followers().flat_map(|m| &m.peers).any(Peers::has_writes);
+    followers().chain(serving().filter(move |m| has_writes && s.is_leader(m)))
 }
 
 /// The member for the standing connection: a serving voter that is not about to stop. The leader if possible, because the

@@ -15,6 +15,7 @@ use crate::{
     situation::{DryRun, FailedPods, LastUp, MemberFacts, MemberSituation},
     time::Time,
     topics::resources::metadata_drift::DriftRepairs,
+    view::PodFailure,
 };
 
 /// The delay before a refused PVC expansion is retried. A user may have edited the StorageClass meanwhile.
@@ -34,8 +35,8 @@ enum FirstReads {
     Over,
 }
 
-/// A member's progress in one Pod: whether etcd has started, and its applied index.
-type Progress = (bool, u64);
+/// A member's progress in one Pod: how far Kubernetes has set it up, and etcd's applied index.
+type Progress = (usize, u64);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberMemory {
@@ -107,7 +108,11 @@ impl MemberMemory {
         let applied = probe.as_ref().and_then(Probe::status).map_or(0, |status| status.applied_index);
         let is_awaited = !observed.member.waiting && !probe.as_ref().is_some_and(Probe::serves);
         self.progress = pod.filter(|_| is_awaited).map(|pod| {
-            let progress = (pod.started || applied > 0, applied);
+            let has_image = matches!(pod.trouble, Some(PodFailure::CannotStart(_)));
+            let stages =
+                [pod.node.is_some(), pod.ip.is_some(), has_image, pod.has_run(), pod.started || applied > 0];
+            let progress =
+                (stages.iter().rposition(|reached| *reached).map_or(0, |stage| stage + 1), applied);
             let same =
                 self.progress.take().filter(|(uid, furthest, _)| *uid == pod.uid && progress <= *furthest);
             same.filter(|_| !receiving && !self.received).unwrap_or_else(|| (pod.uid.clone(), progress, now))
@@ -131,7 +136,7 @@ impl MemberMemory {
             failed_pods: self.failed_pods,
             stranded: None,
             last_up: self.last_up.clone(),
-            backoff_until: self.crash_loop.as_ref().and_then(CrashLoop::until),
+            crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
             no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
             defragmenting,
             metadata_drift: observed.metadata_drift.clone(),

@@ -14,7 +14,7 @@ use crate::{
     reason::Reason,
     running::known,
     situation::MemberFacts,
-    topics::{auth::root_password, membership::adoption, resources::pdb, tls::cert_manager},
+    topics::{auth::root_password, membership::adoption, resources::pdb, rollout::drift, tls::cert_manager},
     view::{ObjectState, PdbState, Presence},
 };
 
@@ -56,7 +56,10 @@ const FACTS: &[(ConditionStatus, Fact)] = &[
 
 /// An alarm stops all writes, so it comes before every other fact, and hides none.
 pub(super) fn condition(case: &StatusInput<'_>) -> Condition {
-    let other = case.condition(FACTS);
+    let mut other = case.condition(FACTS);
+    if other.status == ConditionStatus::True {
+        other.message += &drift::pods_to_delete(case.s).unwrap_or_default();
+    }
     let Some((reason, mut message)) = alarm(case) else { return other };
     if other.status == ConditionStatus::True {
         message = format!("{message}. Also: {}", other.message);
@@ -74,7 +77,7 @@ fn link_broken(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let links: Vec<String> = links.map(|link| format!("from {} to {}", link.from, link.to)).collect();
     let message = || {
         format!(
-            "connections between voters fail: {}. Losing the leader may cost the quorum, so evictions are refused. Check the network on port 2380, DNS, and the SANs of the peer certificate",
+            "connections between voters fail: {}. Losing the leader may cost the quorum, so evictions are refused, except for one end on a cordoned node. Check the network on port 2380, DNS, and the SANs of the peer certificate",
             links.join(", ")
         )
     };

@@ -276,7 +276,7 @@ fn working(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn progress_message(case: &StatusInput<'_>) -> String {
     let volumes =
         volume_replacement::message(case.s).map(|message| format!(". {message}")).unwrap_or_default();
-    format!("{}{volumes}", step(case))
+    format!("{}{volumes}{}", step(case), drift::pods_to_delete(case.s).unwrap_or_default())
 }
 
 fn step(case: &StatusInput<'_>) -> String {

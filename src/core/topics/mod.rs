@@ -5,6 +5,7 @@ pub mod auth;
 pub(crate) mod clients;
 pub mod creation_limit;
 pub mod halt;
+pub mod leadership;
 pub mod maintenance;
 pub mod membership;
 pub mod recovery;

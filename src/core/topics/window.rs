@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use crate::{
     condition::ReasonMessage,
-    evidence::{trial::SCHEDULING_TIMEOUT, volume_drift::is_to_be_replaced},
+    evidence::volume_drift::is_to_be_replaced,
     reason::Reason,
-    running::stalled_for,
     situation::{ClusterSituation, MemberFacts},
     topics::{
         maintenance::nospace,
@@ -19,7 +18,7 @@ use crate::{
 /// Whether the window does not apply, because a rollout may end or prevent an outage, or a user has asked for it now.
 pub fn is_lifted(s: &ClusterSituation) -> bool {
     let (Some(target), recorded) = (s.target(), &s.cluster.recorded) else { return true };
-    let needs_space = s.has_alarm("NOSPACE") || nospace::pressure(s).is_some();
+    let needs_space = nospace::pressure(s).is_some();
     let minor = |m: &MemberFacts| m.member.blueprint.version.map(|version| version.minor);
     let cannot_wait = |m: &MemberFacts| {
         let has = &m.member.blueprint;
@@ -28,13 +27,11 @@ pub fn is_lifted(s: &ClusterSituation) -> bool {
             || (needs_space && (m.quota() < target.quota || has.size < target.size))
             // Clients may have moved to a new CA already.
             || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
-            || (!s.is_voter(m) && stalled_for(s, m) >= SCHEDULING_TIMEOUT)
             || drift::is_restart_requested(s, m)
     };
     !s.cluster.rolls
         || s.staying().any(cannot_wait)
-        || s.rollback().is_some()
-        || !recorded.broken_links.is_empty()
+        || s.has_alarm("NOSPACE")
         || recorded.tls_repair.is_some()
         || !rotation::expiring(s).is_empty()
 }

@@ -8,10 +8,11 @@ use std::time::Duration;
 use etcd_operator_access::by_name;
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions, names,
+    pods::probe_reads_database,
 };
 use etcd_operator_core::{disk, etcd::EtcdFailure};
 use etcd_operator_etcd::EtcdReads as _;
-use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 use super::{ClusterArg, Failure, Kubernetes, Screen, Selection, qualified_name};
@@ -121,12 +122,6 @@ fn danger(
     volume
         .and_then(|volume| disk::no_room_to_defragment(volume, wal, file, in_use))
         .or_else(|| is_killed.then(|| probe.to_owned()))
-}
-
-/// Only the Pods of earlier releases have such a probe.
-fn probe_reads_database(container: &Container) -> bool {
-    let path = container.liveness_probe.as_ref().and_then(|probe| probe.http_get.as_ref()?.path.as_deref());
-    container.name == names::CONTAINER && path == Some("/livez")
 }
 
 /// Refuses while the operator changes the members. The operator keeps trying after the progress deadline.

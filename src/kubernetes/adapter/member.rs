@@ -1,12 +1,11 @@
 //! The actions on an EtcdMember's Pod, PVC and spec. A write fails if the object differs from the observed version.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use etcd_operator_api::{
-    EtcdCluster, EtcdMember, RecoveryPhase, RecoveryStatus, StorageMedium, bytes, labels, names,
-};
+use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, bytes, labels, names};
 use etcd_operator_core::{
-    action::MemberAction, ids::Uid, reason::Reason, termination_message::OLDER_USERS, view::JoinInstruction,
+    action::MemberAction, ids::Uid, reason::Reason, termination_message::OLDER_USERS,
+    topics::recovery::fencing, view::JoinInstruction,
 };
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::{
@@ -21,9 +20,7 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
-    convert::{
-        adoption, helper_pod::last_termination, observed, restore_in_place, tls::with_versions, volume_record,
-    },
+    convert::{adoption, helper_pod::last_termination, observed, tls::with_versions, volume_record},
     ports::{ActionResult, KubeWrites as _, MemberKey, Outcome},
     resources::{self, metadata::changed, owners, pre_stop},
 };
@@ -53,6 +50,12 @@ pub(super) fn pod_change(
     // A merge patch removes what it sets to null.
     labels.insert(labels::ROLE.to_owned(), if voter { json!(labels::ROLE_VOTER) } else { Value::Null });
     json!({ "metadata": { "labels": labels, "annotations": annotations } })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    Evict,
+    Delete { grace: Option<u32> },
 }
 
 impl Kubernetes {
@@ -85,11 +88,15 @@ impl Kubernetes {
                 }
                 Ok(outcome)
             }
-            MemberAction::CreatePod { instruction, .. } => {
+            MemberAction::CreatePod { instruction, successor, .. } => {
                 if self.risks_split_brain(key, &member).await? {
                     return Ok(Outcome::Outdated);
                 }
-                self.create_pod(key, &self.next_pod(key, &member, &instruction)?).await
+                let mut pod = self.next_pod(key, &member, &instruction)?;
+                if let Some(successor) = &successor {
+                    resources::place_successor(&mut pod, &member.spec.cluster_name, successor);
+                }
+                self.create_pod(key, &pod).await
             }
             MemberAction::DryRunPod { pod_uid, instruction, leaving, .. } => {
                 self.dry_run_pod(key, pod_uid, &self.next_pod(key, &member, &instruction)?, &leaving).await
@@ -115,10 +122,10 @@ impl Kubernetes {
             MemberAction::DeletePod { pod_uid, ready, grace, why } => {
                 let unchanged = |pod: &Arc<Pod>| ready || !observed::pod(pod, &member).ready;
                 let pod = self.pod(key, &pod_uid).filter(unchanged);
-                self.delete_or_evict_pod(key, pod, why, false, grace).await
+                self.delete_or_evict_pod(key, pod, why, Removal::Delete { grace }).await
             }
             MemberAction::EvictPod { pod_uid, why } => {
-                self.delete_or_evict_pod(key, self.pod(key, &pod_uid), why, true, None).await
+                self.delete_or_evict_pod(key, self.pod(key, &pod_uid), why, Removal::Evict).await
             }
             MemberAction::ClearPermit => {
                 let change = json!({ "metadata": { "annotations": { labels::PERMIT: null } } });
@@ -182,14 +189,6 @@ impl Kubernetes {
         let cluster = self.stored_cluster(&key.cluster);
         let mut pod = resources::with_helper_settings(pod, cluster.as_deref());
         if let Some(cluster) = cluster {
-            let replaces_volumes =
-                cluster.status.as_ref().is_some_and(|status| status.volume_replacement.is_some());
-            resources::prefer_vacated_zone(
-                &mut pod,
-                member,
-                &self.0.stores.owned_by(&key.cluster.uid),
-                replaces_volumes,
-            );
             let references = owners::of_pod(&pod.metadata, member, &cluster);
             owners::set(&mut pod.metadata, references);
         }
@@ -264,34 +263,23 @@ impl Kubernetes {
         }
     }
 
-    /// Whether the recovery Pod may be created. Uses only live reads: the recovery is still on, the recorded volume exists,
-    /// every other EtcdMember is being deleted, and none of them has a Pod.
+    /// Whether the recovery Pod may be created, and the recorded volume exists. Uses only live reads.
     async fn others_are_fenced(&self, key: &MemberKey, pvc_uid: &Uid) -> Result<bool, ApiFailure> {
         let (reader, namespace) = (&self.0.reader, &key.cluster.namespace);
         let cluster = reader.get::<EtcdCluster>(namespace, &key.cluster.name).await?;
-        let cluster = cluster.filter(|c| c.metadata.uid.as_deref() == Some(key.cluster.uid.as_str()));
-        // A staged member runs no etcd while any other member has a Pod.
-        let staged = cluster.as_ref().and_then(restore_in_place::staged);
-        let stands = |r: &RecoveryStatus| {
-            r.phase == RecoveryPhase::Rewriting && r.survivor.as_str() == key.name.as_str()
-        };
-        let Some(recovery) = cluster.and_then(|c| c.status?.recovery).filter(stands) else {
+        let cluster = cluster.filter(|c| has_uid(c, &key.cluster.uid));
+        let record = cluster.as_ref().map(observed::cluster_record).unwrap_or_default();
+        if fencing::rewriting(&record, &key.name).is_none() {
             return Ok(false);
-        };
+        }
         let cached = self.0.stores.members_of(&key.cluster.uid);
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &cached).await?;
-        let mut names: BTreeSet<String> = recovery.others.into_iter().collect();
-        for other in members.iter().filter(|m| m.metadata.uid.as_deref() != Some(key.uid.as_str())) {
-            if staged.as_ref().is_some_and(|name| name.as_str() == other.name_any()) {
-                continue;
-            }
-            if other.metadata.deletion_timestamp.is_none() {
-                return Ok(false);
-            }
-            names.extend(observed::member(other).may_run().then(|| other.name_any()));
-        }
+        let members: Vec<_> = members.iter().map(observed::member).collect();
+        let Some(names) = fencing::must_have_no_pod(&record, &key.name, &key.uid, &members) else {
+            return Ok(false);
+        };
         for name in names {
-            if reader.get::<Pod>(namespace, &name).await?.is_some() {
+            if reader.get::<Pod>(namespace, name.as_str()).await?.is_some() {
                 return Ok(false);
             }
         }
@@ -306,20 +294,20 @@ impl Kubernetes {
         key: &MemberKey,
         pod: Option<Arc<Pod>>,
         why: Reason,
-        evict: bool,
-        grace: Option<u32>,
+        how: Removal,
     ) -> ActionResult {
         let Some(pod) = pod else { return Ok(Outcome::Outdated) };
         let target = Target::of(&*pod)?;
-        let deleted = if evict {
-            self.0.writer.evict_pod(&target).await?
-        } else {
-            self.0.writer.delete_within::<Pod>(Failpoint::DeletePod, &target, grace).await?
+        let deleted = match how {
+            Removal::Evict => self.0.writer.evict_pod(&target).await?,
+            Removal::Delete { grace } => {
+                self.0.writer.delete_within::<Pod>(Failpoint::DeletePod, &target, grace).await?
+            }
         };
         if deleted == Deleted::Requested {
             let message = format!("deleted Pod {}: {why}", key.name);
             self.publish_event(&key.cluster, Reason::PodDeleted, Some(&key.name), message);
-            if evict {
+            if how == Removal::Evict {
                 self.resync_pdb(&key.cluster, &target).await;
             }
         }

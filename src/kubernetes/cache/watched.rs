@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use etcd_operator_api::{
     EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
-    EtcdSnapshotSchedule, labels, names,
+    EtcdSnapshotSchedule, labels, names, pods::probe_reads_database,
 };
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -22,7 +22,7 @@ use k8s_openapi::{
 use kube::Resource;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::resources::{DATA_DIR_FLAG, certificate::Certificate, flags::QUOTA_FLAG, probe_reads_database};
+use crate::resources::{DATA_DIR_FLAG, certificate::Certificate, flags::QUOTA_FLAG};
 
 /// A kind that the cache watches.
 pub trait Watched:

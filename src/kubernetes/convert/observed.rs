@@ -2,7 +2,7 @@
 
 use etcd_operator_api::{
     DriftMode, EtcdCluster, EtcdMember, EtcdMemberStatus, Evacuation, MtlsRemovalStatus, ObservedClusterSpec,
-    StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, labels, names,
+    StorageMedium, UpdateStrategy, VolumeRecord, bytes, conditions, labels, names, pods,
 };
 use etcd_operator_core::{
     certificates::TlsView,
@@ -74,6 +74,8 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
             .as_ref()
             .is_some_and(|options| options.auto_compaction_retention.is_some()),
         min_ready: UpdateStrategy::min_ready(object.spec.update_strategy.as_ref()),
+        pending_timeout: UpdateStrategy::pending_timeout(object.spec.update_strategy.as_ref()),
+        auto_leader_transfer: object.spec.auto_leader_transfer.unwrap_or(true),
         rolls: object.spec.rolls(),
         evacuate_after: object.spec.evacuation.as_ref().map(Evacuation::after),
         // A request that is too long is refused, and the status records only its beginning.
@@ -266,6 +268,10 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         _ => Some(Restore::Waiting),
     };
     let (ended, as_specified) = (trouble(object, container), adoption::is_as_specified(object, owner));
+    // Settings that stop every start, such as a tiny memory limit, crash the init container before etcd's has run.
+    let mut init = status.init_container_statuses.iter().flatten();
+    let failing = init.find(|&c| c.name == names::PUBLISH_CONTAINER && trouble(object, Some(c)).is_some());
+    let restarts = container.into_iter().chain(failing).map(|c| c.restart_count).max();
     PodView {
         uid: uid(object),
         ours: owners::is_of_member(&object.metadata, owner),
@@ -291,8 +297,8 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             .spec
             .iter()
             .flat_map(|spec| &spec.containers)
-            .any(resources::probe_reads_database),
-        restarts: container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or_default()),
+            .any(pods::probe_reads_database),
+        restarts: restarts.map_or(0, |count| u32::try_from(count).unwrap_or_default()),
         running: container.is_some_and(is_running),
         // A container that waits for an init container reports no problem of its own.
         trouble: ended.or_else(|| {

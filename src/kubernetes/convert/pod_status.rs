@@ -1,6 +1,7 @@
 //! Reads from a Pod's status whether its containers run, and why not.
 
 use etcd_operator_api::names;
+pub use etcd_operator_api::pods::is_ready;
 use etcd_operator_core::{
     termination_message::{Cause, cause, system_error},
     view::PodFailure,
@@ -8,12 +9,6 @@ use etcd_operator_core::{
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use crate::resources::waiting::is_held;
-
-/// Whether the Pod's Ready condition is true.
-pub fn is_ready(object: &Pod) -> bool {
-    let conditions = object.status.as_ref().and_then(|status| status.conditions.as_deref());
-    conditions.unwrap_or_default().iter().any(|c| c.type_ == "Ready" && c.status == "True")
-}
 
 /// Whether this container runs at this moment.
 pub(crate) fn is_running(container: &ContainerStatus) -> bool {
@@ -40,7 +35,11 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         match waiting.reason.as_deref() {
             // "ErrImagePull" alternates with "ImagePullBackOff". The user needs the image's name.
             Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
-                return Some(PodFailure::ImagePull(format!("image {} cannot be pulled", image(pod, state))));
+                let failed = format!("image {} cannot be pulled", image(pod, state));
+                return Some(PodFailure::ImagePull(match message.and_then(pull_cause) {
+                    Some(why) => format!("{failed}: {why}"),
+                    None => failed,
+                }));
             }
             Some("CreateContainerConfigError") if message.is_some_and(is_held) => return None,
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
@@ -75,6 +74,19 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         ));
     }
     Some(PodFailure::CrashLooping(termination_message(terminated.message.as_deref())))
+}
+
+/// The innermost error of a failed pull. The rest has addresses and URLs that differ at each attempt. None if the message has
+/// no cause, as with ImagePullBackOff before Kubernetes 1.32.
+fn pull_cause(message: &str) -> Option<String> {
+    // containerd ends these with "not found" too, although the tag exists.
+    if message.contains("content digest") || message.contains("content at ") {
+        return Some("a layer is missing on the node or in the registry".to_owned());
+    }
+    // Some registries append their own text to these.
+    let missing = ["manifest unknown", "not found"].into_iter().find(|&words| message.contains(words));
+    let innermost = message.rsplit_once(": ").map(|(_, last)| last);
+    missing.or(innermost).map(|why| first_sentence(Some(why)))
 }
 
 fn image(pod: &Pod, of: &ContainerStatus) -> String {
@@ -185,6 +197,32 @@ mod tests {
         let pod = Pod { status: Some(Default::default()), ..Pod::default() };
         let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
         assert_eq!(found, Some(PodFailure::CannotStart("exec format error".into())));
+    }
+
+    #[test]
+    fn a_failed_pull_keeps_its_cause_without_what_differs_at_each_attempt() {
+        for (message, why) in [
+            (
+                r#"rpc error: code = NotFound desc = failed to resolve reference "r/etcd:v9": r/etcd:v9: not found"#,
+                ": not found",
+            ),
+            (
+                r#"Back-off pulling image "r/etcd:v9": ErrImagePull: manifest unknown: Failed to fetch"#,
+                ": manifest unknown",
+            ),
+            ("content digest sha256:1f: not found", ": a layer is missing on the node or in the registry"),
+            ("failed to do request: dial tcp 192.0.2.1:443: i/o timeout", ": i/o timeout"),
+            (r#"Back-off pulling image "r/etcd:v9""#, ""),
+        ] {
+            let waiting = serde_json::json!({"reason": "ErrImagePull", "message": message});
+            let container = serde_json::json!({"name": "etcd", "state": {"waiting": waiting}});
+            let pod = Pod { status: Some(Default::default()), ..Pod::default() };
+            let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
+            assert_eq!(
+                found,
+                Some(PodFailure::ImagePull(format!("image of container etcd cannot be pulled{why}")))
+            );
+        }
     }
 
     #[test]

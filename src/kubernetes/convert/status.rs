@@ -111,7 +111,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
 pub(crate) fn pruned(change: &Value, stored: &EtcdCluster) -> Option<String> {
     let field = missing(change, &serde_json::to_value(&stored.status).ok()?)?;
     Some(format!(
-        "the API server drops status.{field}, because the CRDs are older than the operator. A failed change may not be rolled back. Apply the CRDs of the operator's release"
+        "the API server drops status.{field}, because the CRDs are older than the operator. A failed change may not be rolled back or retried. Apply the CRDs of the operator's release, then run kubectl etcd restart if the cluster says RolledBack"
     ))
 }
 

@@ -2,16 +2,19 @@
 
 use etcd_operator_api::{
     BrokenLinkStatus, EtcdCluster, EtcdClusterStatus, EtcdOptions, LastGoodStatus, ObservedClusterSpec,
-    RollbackStatus, VolumeReplacementStatus, bytes,
+    RetryStatus, RollbackStatus, VolumeReplacementStatus, bytes,
 };
 use etcd_operator_core::{
     disk::DEFAULT_QUOTA,
-    record::{BrokenLink, ClusterRecord, Derived, LastGood, Rollback},
+    record::{BrokenLink, ClusterRecord, Derived, LastGood, Retry, Rollback},
     spec::Blueprint,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::resources::spec_diff;
+use crate::{
+    convert::time::{from_api, to_api},
+    resources::spec_diff,
+};
 
 pub(super) fn derived(status: &EtcdClusterStatus) -> Derived {
     let number = |number: Option<i64>| u64::try_from(number?).ok().filter(|number| *number > 0);
@@ -25,16 +28,18 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
     let good = status.last_good.as_ref()?;
     Some(Box::new(LastGood {
         blueprint: spec_diff::blueprint(&good.spec),
-        failing: good.failing_members.iter().map(|name| name.as_str().into()).collect(),
-        not_starting: good.not_starting_members.iter().map(|name| name.as_str().into()).collect(),
-        lost_quorum: good.lost_quorum,
+        replicas: usize::try_from(good.spec.replicas).unwrap_or_default(),
         broken_links: broken_links(&good.broken_links),
+        retry: good.retry.as_ref().map(|retry| Retry {
+            generation: retry.generation.unsigned_abs(),
+            attempts: retry.attempts.unsigned_abs(),
+            after: from_api(&retry.after),
+        }),
         rollback: good.rollback.as_ref().map(|rollback| Rollback {
             generation: rollback.generation.unsigned_abs(),
             restart: rollback.restarted_at.clone(),
             member: rollback.member.as_str().into(),
             why: rollback.message.clone(),
-            may_cure: rollback.may_cure,
         }),
     }))
 }
@@ -70,19 +75,26 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
         // After a takeover, members may have Pod settings that no spec has.
         let base = good.as_ref().or(observed.as_ref()).unwrap_or(&spec);
         let own = spec_diff::with_pod_settings(base, &last.blueprint.pod);
+        let template = spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>());
+        let replicas = i32::try_from(last.replicas).unwrap_or(i32::MAX);
         Box::new(LastGoodStatus {
-            spec: spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>()),
+            spec: ObservedClusterSpec { replicas, ..template },
             broken_links: link_statuses(&last.broken_links),
-            failing_members: last.failing.iter().map(ToString::to_string).collect(),
-            not_starting_members: last.not_starting.iter().map(ToString::to_string).collect(),
-            lost_quorum: last.lost_quorum,
+            retry: last.retry.as_ref().map(|retry| RetryStatus {
+                generation: signed(retry.generation),
+                attempts: i32::try_from(retry.attempts).unwrap_or(i32::MAX),
+                after: to_api(retry.after),
+            }),
             rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
                 generation: signed(rollback.generation),
                 restarted_at: rollback.restart.clone(),
                 member: rollback.member.to_string(),
                 message: rollback.why.clone(),
-                may_cure: rollback.may_cure,
+                may_cure: false,
             }),
+            failing_members: Vec::new(),
+            not_starting_members: Vec::new(),
+            lost_quorum: false,
         })
     });
     status.derived_quota_bytes = record.derived.quota.map(signed);
@@ -145,7 +157,7 @@ pub(crate) fn quantity(size: u64) -> Quantity {
 
 #[cfg(test)]
 mod tests {
-    use etcd_operator_core::{record::VolumeReplacement, spec::Target};
+    use etcd_operator_core::{record::VolumeReplacement, spec::Target, time::Time};
     use serde_json::{Value, json};
 
     use super::*;
@@ -289,7 +301,7 @@ mod tests {
     fn the_last_good_spec_outlives_further_edits_and_becomes_the_target_again() {
         let before = settled(old_spec());
         let (good, spelling) = (observed::cluster(&before).blueprint, status(&before)["observed"].clone());
-        let last_good = LastGood::of(good.clone());
+        let last_good = LastGood::of(good.clone(), 3);
         let mut cluster = before;
         for spec in [new_spec(), json!({"resources": {"limits": {"memory": "1Mi"}}})] {
             cluster = edited(&cluster, &json!({ "spec": spec }));
@@ -304,15 +316,9 @@ mod tests {
             restart: Some("today".into()),
             member: "db-a".into(),
             why: "out of memory".into(),
-            may_cure: true,
         };
-        let failed = LastGood {
-            failing: vec!["db-b".into()],
-            not_starting: vec!["db-b".into()],
-            lost_quorum: true,
-            rollback: Some(rollback),
-            ..last_good
-        };
+        let retry = Retry { generation: 7, attempts: 2, after: Time(1_767_225_600_000) };
+        let failed = LastGood { retry: Some(retry), rollback: Some(rollback), ..last_good };
         let mut record = ClusterRecord { last_good: Some(Box::new(failed)), ..accepting(&cluster) };
         let next = blueprint(&mut record);
         (next.pod, next.wal, next.max_request, next.version) =
@@ -336,12 +342,13 @@ mod tests {
     fn a_last_good_spec_that_only_members_had_is_recorded_and_becomes_the_target() {
         let (had, cluster) = (observed::cluster(&settled(old_spec())).blueprint, settled(new_spec()));
         let broken_links = vec![BrokenLink { from: "db-a".into(), to: "db-b".into() }];
-        let good = LastGood { broken_links, ..LastGood::of(had.clone()) };
+        let good = LastGood { broken_links, ..LastGood::of(had.clone(), 3) };
         let mut status = cluster.status_or_default();
         let mut record = ClusterRecord { last_good: Some(Box::new(good.clone())), ..accepting(&cluster) };
         write(&cluster, &record, &mut status);
         let read = last_good(&status).unwrap();
         assert!(!read.blueprint.differs_reversibly(&had) && read.broken_links == good.broken_links);
+        assert_eq!(read.replicas, 3, "the spec and the target have 5");
         blueprint(&mut record).pod.clone_from(&had.pod);
         write(&cluster, &record, &mut status);
         assert_eq!(spec_diff::blueprint(&status.observed.unwrap()).pod, had.pod);
@@ -366,6 +373,20 @@ mod tests {
     }
 
     #[test]
+    fn a_rollback_of_the_previous_release_has_no_retry_and_loses_its_deprecated_fields() {
+        let cluster = settled(old_spec());
+        let spec = status(&cluster)["observed"].clone();
+        let kept = json!({"spec": spec, "rollback": {"generation": 7, "member": "db-a", "message": "why"}});
+        let cluster = edited(&cluster, &json!({"status": {"lastGood": kept}}));
+        let deprecated = json!({"failingMembers": ["db-b"], "notStartingMembers": ["db-b"], "lostQuorum": true,
+            "rollback": {"mayCure": true}});
+        let cluster = edited(&cluster, &json!({"status": {"lastGood": deprecated}}));
+        let record = observed::cluster_record(&cluster);
+        assert!(record.last_good.as_ref().unwrap().retry.is_none());
+        assert_eq!(status(&written(&cluster, &record))["lastGood"], kept);
+    }
+
+    #[test]
     fn an_adoption_drops_the_target() {
         let cluster = settled(old_spec());
         assert_eq!(status(&written(&cluster, &ClusterRecord::default())).get("observed"), None);
@@ -375,7 +396,7 @@ mod tests {
     fn a_crd_that_prunes_the_new_fields_causes_no_further_write() {
         let before = settled(old_spec());
         let cluster = edited(&before, &json!({ "spec": new_spec() }));
-        let good = LastGood::of(observed::cluster(&before).blueprint);
+        let good = LastGood::of(observed::cluster(&before).blueprint, 3);
         let record = ClusterRecord {
             derived: Derived { quota: Some(204 * MIB), snapshot_count: Some(170) },
             last_good: Some(Box::new(good)),

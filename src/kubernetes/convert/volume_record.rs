@@ -1,7 +1,7 @@
 //! The desired record and owners of a member's PVC.
 
-use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, RecoveryPhase, VolumeRecord, labels};
-use etcd_operator_core::{ids::ClusterId, record::ClusterRecord};
+use etcd_operator_api::{EtcdCluster, EtcdClusterStatus, EtcdMember, VolumeRecord, labels};
+use etcd_operator_core::{ids::ClusterId, record::ClusterRecord, topics::recovery::fencing};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -24,16 +24,14 @@ fn is_staged(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
     restore_in_place::staged(cluster).is_some_and(|name| name.as_str() == member.name_any())
 }
 
-/// Whether the cluster continues without this member's data, or is about to. The survivor of a recovery runs alone only
-/// after the other volumes are marked.
+/// Converts only the parts of the record that the decision reads, because this runs for each member in each reconcile.
 fn is_left_behind(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
-    let (name, Some(status)) = (member.name_any(), &cluster.status) else { return false };
-    let by_recovery = status.recovery.as_ref().is_some_and(|recovery| {
-        let fenced = recovery.phase != RecoveryPhase::Cancelled && recovery.others.contains(&name);
-        fenced || (recovery.left_behind.contains(&name) && recovery.survivor != name)
-    });
-    let by_restore = status.restore_in_place.as_ref().is_some_and(|restore| restore.replaced.contains(&name));
-    by_recovery || by_restore || is_staged(member, cluster)
+    let record = ClusterRecord {
+        recovery: cluster.status.as_ref().and_then(|status| status.recovery.as_ref()).map(recovery::recorded),
+        in_place: restore_in_place::recorded(cluster),
+        ..ClusterRecord::default()
+    };
+    fencing::is_left_behind(&record, &member.name_any().into())
 }
 
 /// A status of an earlier release has `recovery` without `recoveredAt`.

@@ -11,7 +11,6 @@ pub mod certificate;
 pub(crate) mod client_service;
 mod digest;
 pub mod flags;
-mod joiner;
 mod member;
 pub mod metadata;
 pub mod owned;
@@ -20,6 +19,7 @@ pub mod pdb;
 mod pod;
 mod pod_defaults;
 pub(crate) mod pre_stop;
+mod publish_ip;
 mod pvc;
 mod scheduling;
 pub(crate) mod secret;
@@ -58,13 +58,12 @@ pub use agent::{
 pub(crate) use digest::digest;
 pub(crate) use member::named_member;
 pub use member::{NewMember, member, with_part};
-pub(crate) use pod::probe_reads_database;
 pub(crate) use pod::safe_to_evict;
 pub use pod::{instruction_annotations, pod, read_instruction, recovery_pod};
 pub use pod_defaults::PodSettings;
 pub(crate) use pod_defaults::{resources, security_context};
 pub use pvc::pvc;
-pub(crate) use scheduling::prefer_vacated_zone;
+pub(crate) use scheduling::place_successor;
 pub use snapshot_and_defrag::{scheduled_defrag, scheduled_snapshot, upgrade_snapshot};
 
 /// Why an object cannot be built.

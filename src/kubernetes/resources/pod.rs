@@ -18,9 +18,9 @@ use k8s_openapi::{
 use super::{
     BuildError, Owner, address, agent,
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
-    joiner,
     pod_defaults::{PodSettings, resources},
     pre_stop,
+    publish_ip::publish_ip_first,
     scheduling::{scheduling, some},
     security_context, volumes, waiting,
 };
@@ -48,7 +48,7 @@ pub fn pod(
             agent::restore_pod(pod, member, restore, initial_cluster, settings.operator_image.as_deref())
         }
         _ => {
-            let pod = waiting::hold(joiner::publish_ip_first(pod, member, instruction), instruction);
+            let pod = waiting::hold(publish_ip_first(pod, member, instruction), instruction);
             Ok(evictable(pre_stop::with(pod), member))
         }
     }
@@ -241,12 +241,6 @@ fn readiness_probe() -> Probe {
         failure_threshold: Some(2),
         ..probe("/readyz")
     }
-}
-
-/// Whether this is etcd's container, with a liveness probe that fails during a defragmentation.
-pub(crate) fn probe_reads_database(container: &Container) -> bool {
-    let path = || container.liveness_probe.as_ref()?.http_get.as_ref()?.path.as_deref();
-    container.name == names::CONTAINER && path() == Some("/livez")
 }
 
 /// Without its read of the database, which blocks for as long as a defragmentation takes. Two minutes without an answer is a

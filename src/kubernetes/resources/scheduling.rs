@@ -1,12 +1,13 @@
 //! The scheduling fields of a member's Pod: those of the spec, or a soft spread by default.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use etcd_operator_api::{EtcdMember, EtcdMemberSpec, labels};
+use etcd_operator_core::{ids::MemberName, nodes::Successor};
 use k8s_openapi::{
     api::core::v1::{
-        Affinity, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, TopologySpreadConstraint,
-        WeightedPodAffinityTerm,
+        Affinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodAffinityTerm,
+        PodAntiAffinity, PodSpec, TopologySpreadConstraint, WeightedPodAffinityTerm,
     },
     apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
 };
@@ -36,46 +37,82 @@ pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
     pod
 }
 
-/// Makes a successor prefer a zone without a member that stays. A spread over zones also counts the members that are being
-/// replaced, so it alone could leave a quorum in one zone.
-pub(crate) fn prefer_vacated_zone(
-    pod: &mut Pod,
-    member: &EtcdMember,
-    all: &[Arc<EtcdMember>],
-    replaces_volumes: bool,
-) {
+/// Schedules a successor as if the leaving members were gone. Otherwise it could land beside a member that stays, and a hard
+/// spread would leave the next Pod on its volume Pending.
+pub(crate) fn place_successor(pod: &mut Pod, cluster: &str, successor: &Successor) {
     let Some(pod) = &mut pod.spec else { return };
-    let is_replaced = |other: &&Arc<EtcdMember>| {
-        other.metadata.deletion_timestamp.is_some()
-            || (replaces_volumes && other.spec.storage != member.spec.storage)
-    };
-    let staying: Vec<String> = all
-        .iter()
-        .filter(|other| !is_replaced(other))
-        .filter_map(|other| other.metadata.name.clone())
-        .collect();
-    let spreads =
-        pod.topology_spread_constraints.iter().flatten().any(|spread| spread.topology_key == labels::ZONE);
-    if !(1..all.len()).contains(&staying.len())
-        || !spreads
-        || member.status.as_ref().is_some_and(|status| status.is_voter)
-    {
+    for spread in pod.topology_spread_constraints.iter_mut().flatten() {
+        if let Some(selector) = hard_selector(spread) {
+            selector.match_expressions.get_or_insert_default().push(by_name("NotIn", &successor.leaving));
+        }
+    }
+    if successor.staying.is_empty() {
         return;
     }
     // By name, because the scheduler also applies this Pod's terms to later Pods.
-    let stays = LabelSelectorRequirement {
-        key: labels::COMPONENT.to_owned(),
-        operator: "In".to_owned(),
-        values: Some(staying),
+    let staying = siblings(cluster)
+        .map(|all| LabelSelector { match_expressions: Some(vec![by_name("In", &successor.staying)]), ..all });
+    let apart = |topology_key: String| PodAffinityTerm {
+        label_selector: staying.clone(),
+        topology_key,
+        ..Default::default()
     };
-    let label_selector = siblings(&member.spec.cluster_name)
-        .map(|all| LabelSelector { match_expressions: Some(vec![stays]), ..all });
-    let pod_affinity_term =
-        PodAffinityTerm { label_selector, topology_key: labels::ZONE.to_owned(), ..Default::default() };
-    let anti = pod.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_default();
-    let preferred = anti.preferred_during_scheduling_ignored_during_execution.get_or_insert_default();
-    // It must outweigh the preferences of both Pods for a node of their own, because the zone may have only one.
-    preferred.extend(std::iter::repeat_n(WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term }, 3));
+    for key in spread_keys(pod) {
+        let term = WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term: apart(key) };
+        let preferred = &mut anti(pod).preferred_during_scheduling_ignored_during_execution;
+        // It must outweigh the preferences of both Pods for a node of their own, because the vacated zone may have only one.
+        preferred.get_or_insert_default().extend(std::iter::repeat_n(term, 3));
+    }
+    // An autoscaler adds a node only for a Pending Pod. An anti-affinity would not do: it lets this Pod take the node of a member
+    // that restarts, and then keeps that member from its volume.
+    for node in &successor.avoided_nodes {
+        let affinity = pod.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
+        let any = || NodeSelector { node_selector_terms: vec![NodeSelectorTerm::default()] };
+        let required = affinity.required_during_scheduling_ignored_during_execution.get_or_insert_with(any);
+        for term in &mut required.node_selector_terms {
+            // A requirement for a field takes only one value.
+            term.match_fields.get_or_insert_default().push(NodeSelectorRequirement {
+                key: "metadata.name".to_owned(),
+                operator: "NotIn".to_owned(),
+                values: Some(vec![node.clone()]),
+            });
+        }
+    }
+}
+
+/// The selector of a `DoNotSchedule` constraint. None if it counts no other member: an empty selector counts no Pod, and
+/// `matchLabelKeys` may name the member's own label. The API server refuses a key that is in both.
+fn hard_selector(spread: &mut TopologySpreadConstraint) -> Option<&mut LabelSelector> {
+    let keys = spread.match_label_keys.as_deref().unwrap_or_default();
+    let selector = spread.label_selector.as_mut()?;
+    let is_empty = keys.is_empty()
+        && selector.match_labels.as_ref().is_none_or(|all| all.is_empty())
+        && selector.match_expressions.as_ref().is_none_or(Vec::is_empty);
+    let counts_others = !is_empty && !keys.iter().any(|key| key == labels::COMPONENT);
+    (spread.when_unsatisfiable == "DoNotSchedule" && counts_others).then_some(selector)
+}
+
+fn spread_keys(pod: &PodSpec) -> BTreeSet<String> {
+    let preferred = pod
+        .affinity
+        .iter()
+        .filter_map(|affinity| affinity.pod_anti_affinity.as_ref())
+        .flat_map(|anti| anti.preferred_during_scheduling_ignored_during_execution.iter().flatten())
+        .map(|term| &term.pod_affinity_term.topology_key);
+    let spreads = pod.topology_spread_constraints.iter().flatten().map(|spread| &spread.topology_key);
+    spreads.chain(preferred).cloned().collect()
+}
+
+fn anti(pod: &mut PodSpec) -> &mut PodAntiAffinity {
+    pod.affinity.get_or_insert_default().pod_anti_affinity.get_or_insert_default()
+}
+
+fn by_name(operator: &str, members: &[MemberName]) -> LabelSelectorRequirement {
+    LabelSelectorRequirement {
+        key: labels::COMPONENT.to_owned(),
+        operator: operator.to_owned(),
+        values: Some(members.iter().map(ToString::to_string).collect()),
+    }
 }
 
 pub(super) fn some<T>(list: Vec<T>) -> Option<Vec<T>> {

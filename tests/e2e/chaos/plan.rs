@@ -234,7 +234,7 @@ impl Plan {
                 }
                 faults
             }
-            // Most rollbacks begin after a minute. No other edit comes in between, which the revert would undo.
+            // The revert finds a Pending Pod, a rollback or a retry. No other edit comes in between, which the revert would undo.
             Theme::BadlyEdited => {
                 let edit = BadEdit::ALL[self.number(BadEdit::ALL.len())];
                 let bad = Fault::Timed(TimedFault::BadlyEdited(cluster, edit), self.millis(1_000, 120_000));

@@ -26,7 +26,7 @@ use crate::support::{LIMIT, QUOTA, Scene, bulk, data_dir, etcd, quota, resource_
 const AT_ONCE: Duration = Duration::from_secs(10);
 
 /// Waits until the cluster takes a write.
-async fn writable(scene: &Scene) {
+pub(crate) async fn writable(scene: &Scene) {
     eventually("a write is taken", LIMIT, async || {
         let put = bulk::client(scene, "db").await?.put("again", "1", None).await;
         put.map(drop).map_err(|e| e.to_string())
@@ -36,7 +36,7 @@ async fn writable(scene: &Scene) {
 }
 
 /// The Pods of the members that do not lead.
-async fn followers(scene: &Scene) -> Vec<Pod> {
+pub(crate) async fn followers(scene: &Scene) -> Vec<Pod> {
     let (leader, _) = etcd::leader(scene, "db").await.unwrap();
     scene.pods().await.into_iter().filter(|pod| pod.name_any() != leader).collect()
 }

@@ -2,6 +2,7 @@
 
 mod cert_manager;
 mod cert_renewal;
+pub(crate) mod cloud;
 mod cozystack;
 mod dashboards;
 mod evacuation;

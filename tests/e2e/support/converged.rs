@@ -93,22 +93,24 @@ pub async fn wait_unreachable(scene: &Scene, name: &str, test: impl Fn(&EtcdClus
     .await;
 }
 
-/// Waits until the last edit of the cluster `db` has failed with this text, and its `n` members serve again.
+/// Waits until the last edit of the cluster `db` has failed with this text, the failed member has its old settings, and all `n`
+/// members serve. The operator tries the edit again a minute after the failure, so what follows must allow for that.
 pub async fn rolled_back(scene: &Scene, text: &str, n: usize) {
-    wait_condition_within(scene, "db", [conditions::PROGRESSING, "False", "RolledBack", text], LIMIT).await;
-    wait_condition(scene, "db", [conditions::STALLED, "True", "RolledBack", text]).await;
-    eventually("all members serve with the last good spec", LIMIT, async || {
+    eventually("the edit is rolled back, and all members serve", 2 * LIMIT, async || {
         let (cluster, members) = (scene.get("db").await, scene.members().await);
-        let status = cluster.status_or_default();
+        let status = current_status(&cluster).ok_or_else(|| message(&cluster))?;
         let good = status.last_good.as_ref().map(|good| &good.spec).ok_or("no last good spec")?;
+        let is_reported = has(&status, [conditions::PROGRESSING, "False", "RolledBack", text])
+            && has(&status, [conditions::STALLED, "True", "RolledBack", text]);
         let is_back = |m: &EtcdMember| {
-            let has = (&m.spec.version, &m.spec.resources, &m.spec.options);
-            has == (&good.version, &good.resources, &good.options)
+            let has_failed = has(&status, [conditions::STALLED, "True", "RolledBack", &m.name_any()]);
+            let settings = (&m.spec.version, &m.spec.resources, &m.spec.options);
+            (!has_failed || settings == (&good.version, &good.resources, &good.options))
                 && !m.annotations().contains_key(labels::PERMIT)
         };
         let serve = usize::try_from(status.ready_members) == Ok(n)
             && !conditions::is_true(&status.conditions, conditions::DEGRADED);
-        if serve && members.iter().all(is_back) { Ok(()) } else { Err(message(&cluster)) }
+        if is_reported && serve && members.iter().all(is_back) { Ok(()) } else { Err(message(&cluster)) }
     })
     .await
     .unwrap();

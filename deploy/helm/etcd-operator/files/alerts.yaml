@@ -64,6 +64,24 @@ groups:
           summary: A change of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not finished within progressDeadlineSeconds
           runbook: docs/alerts.md#etcdchangestuck
 
+      # Each retry replaces the reason RolledBack, for about pendingTimeoutSeconds at most. The end of the rollout resolves the alert.
+      - alert: EtcdRolloutFailing
+        expr: |
+          count by (namespace, etcd_cluster) (
+            count_over_time(etcd_operator_cluster_condition{condition="Progressing", reason="RolledBack"}[30m])
+          )
+          and on (namespace, etcd_cluster)
+          (
+            etcd_operator_cluster_condition{condition="Progressing", reason=~"RolledBack|DeadlineExceeded"}
+            or etcd_operator_cluster_condition{condition="Progressing"} == 1
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} was rolled back, and the rollout has not finished
+          runbook: docs/alerts.md#etcdrolloutfailing
+
       - alert: EtcdLearnerStuck
         expr: |
           time() - max by (namespace, etcd_cluster) (

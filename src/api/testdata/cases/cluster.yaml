@@ -558,6 +558,9 @@
 - case: an update strategy is an object
   spec: {version: 3.6.16, updateStrategy: OnDelete}
   refused: updateStrategy
+- case: a Pod gets some time to be set up
+  spec: {version: 3.6.16, updateStrategy: {pendingTimeoutSeconds: 0}}
+  refused: updateStrategy.pendingTimeoutSeconds
 - case: evacuation is off by default
   spec: {version: 3.6.16}
   stored: {evacuation: null}

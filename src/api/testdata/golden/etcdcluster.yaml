@@ -102,9 +102,11 @@ spec:
     nodeSelector: {pool: backup}
     proxy: {httpsProxy: "http://proxy:3128", httpProxy: "http://proxy:3128", noProxy: .svc}
   evacuation: {afterSeconds: 600}
+  autoLeaderTransfer: false
   updateStrategy:
     type: OnDelete
     minReadySeconds: 30
+    pendingTimeoutSeconds: 1800
     maintenanceWindow: {schedule: "0 3 * * 6", timeZone: Europe/Berlin, durationMinutes: 120}
     snapshotBefore:
       destination:
@@ -163,6 +165,7 @@ status:
     notStartingMembers: [example-b9d4q]
     lostQuorum: true
     brokenLinks: [{from: example-b9d4q, to: example-x7k2p}]
+    retry: {generation: 7, attempts: 2, after: "2026-01-01T00:20:00Z"}
     rollback: {generation: 7, restartedAt: "2026-01-01T00:00:00Z", member: example-x7k2p, message: etcd ran out of memory, mayCure: true}
   brokenLinks: [{from: example-x7k2p, to: example-b9d4q}]
   recoveredAt: "2026-01-01T00:00:00Z"

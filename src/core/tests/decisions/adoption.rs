@@ -210,7 +210,11 @@ fn an_adopted_member_never_gets_an_empty_volume_and_never_forms_or_joins() {
         ..situation(m)
     };
     let instruction = JoinInstruction::Existing { initial_cluster: alone(0) };
-    let starts = MemberDecision::Act(MemberAction::CreatePod { instruction, pvc_uid: Some(pvc(0).uid) });
+    let starts = MemberDecision::Act(MemberAction::CreatePod {
+        instruction,
+        pvc_uid: Some(pvc(0).uid),
+        successor: None,
+    });
     assert_eq!(member::decide(&unformed(adopted(0))), starts);
     let mut waits = MemberFacts { pvc: Presence::Absent, ..adopted(0) };
     waits.member.recorded.pvc_uid = None;

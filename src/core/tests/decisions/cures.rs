@@ -38,7 +38,7 @@ fn a_larger_quota_does_not_wait_for_a_member_that_could_not_start_before() {
             also(&mut s.cluster.blueprint);
             edit(&mut s, |b| b.quota = 3 * GIB);
             assert_eq!(restart(&mut s), 2);
-            record(&mut s);
+            pass(&mut s, 60);
             assert_eq!((next(&s), s.rollback()), (Some(1), None), "{trouble:?}");
         }
     }
@@ -100,17 +100,29 @@ fn volumes_grow_one_at_a_time_while_the_operator_reaches_no_member() {
 }
 
 #[test]
-fn settings_that_recover_by_themselves_stay_the_good_ones() {
+fn any_edit_under_nospace_goes_without_an_absent_member() {
     let mut s = healthy(3);
-    (1..3).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
-    edit(&mut s, more_memory);
-    (1..3).for_each(|n| serve(&mut s, n));
-    step(&mut s);
-    step(&mut s);
-    assert_eq!(restart(&mut s), 0);
-    refuse(&mut s, 0);
-    record(&mut s);
-    assert_eq!(target(&s), blueprint());
+    stop(&mut s, 2, Some(PodFailure::Unschedulable("no node".into())));
+    raise(&mut s, "NOSPACE");
+    fill(&mut s, 2_048);
+    edit(&mut s, |b| b.pod = "compaction".into());
+    assert_eq!(restart(&mut s), 2);
+    pass(&mut s, 3_600);
+    assert_eq!(s.rollback(), None);
+    assert_eq!(restart(&mut s), 1);
+    let mut paused = s.clone();
+    stop(&mut paused, 1, None);
+    record(&mut paused);
+    assert_eq!(
+        paused.rollback(),
+        None,
+        "the restart pauses the quorum, which is no news about the absent member"
+    );
+    serve(&mut s, 1);
+    s.members[1].serving_since = Some(s.now);
+    assert_eq!(next(&s), None);
+    pass(&mut s, 10);
+    assert_eq!(next(&s), Some(0));
 }
 
 #[test]
@@ -146,6 +158,8 @@ fn more_memory_reaches_a_killed_member_whose_first_restart_was_withdrawn() {
     (m.blueprint, m.generation, m.pod_generation) = (wants, m.generation + 1, m.generation + 1);
     s.cluster.recorded.last_good = None;
     stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    assert_eq!(next(&s), None);
+    pass(&mut s, 60);
     assert_eq!(next(&s), Some(0));
 }
 
@@ -153,22 +167,20 @@ fn more_memory_reaches_a_killed_member_whose_first_restart_was_withdrawn() {
 fn a_limit_that_is_refused_costs_no_second_pod_and_is_tried_again_while_the_outage_lasts() {
     for voters in [1, 3] {
         let mut s = healthy(voters);
-        (0..s.members.len()).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
+        (0..s.members.len()).for_each(|n| crash_loop(&mut s, n));
         edit(&mut s, more_memory);
         assert_eq!(restart(&mut s), 0);
         let pod = s.members[0].pod.clone();
         refuse(&mut s, 0);
         assert_eq!(next(&s), None);
-        record(&mut s);
+        pass(&mut s, 20);
         assert_eq!((target(&s), next(&s)), (blueprint(), Some(0)));
 
         (s.members[0].pod, s.members[0].refused, s.members[0].probe) = (pod, None, silent());
+        crash_loop(&mut s, 0);
         restart(&mut s);
-        back_off(&mut s, 160);
-        pass(&mut s, 59);
-        assert!(s.rollback().is_some());
-        pass(&mut s, 1);
-        assert!(s.rollback().is_none());
+        crash_loop(&mut s, 0);
+        record(&mut s);
         record(&mut s);
         assert_eq!(next(&s), Some(usize::from(voters > 1)), "another member tries first");
     }
@@ -182,9 +194,9 @@ fn a_limit_that_has_brought_the_quorum_back_stays_although_the_last_member_fails
     step(&mut s);
     step(&mut s);
     assert_eq!(restart(&mut s), 0);
-    refuse(&mut s, 0);
-    pass(&mut s, 600);
-    assert_eq!((s.rollback(), target(&s).pod.as_str()), (None, "more memory"));
+    crash_loop(&mut s, 0);
+    assert_eq!(settle(&mut s), 1);
+    assert!(s.members[1..].iter().all(|m| m.member.blueprint.pod == "more memory"));
 }
 
 #[test]

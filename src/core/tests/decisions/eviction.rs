@@ -70,11 +70,11 @@ fn a_wait_that_lasts_is_reported_unless_another_member_explains_it() {
 }
 
 #[test]
-fn a_cluster_grows_before_a_rollout_until_its_pdb_allows_an_eviction() {
-    for (voters, wanted, grows) in [(3, 4, true), (3, 5, true), (4, 5, false), (5, 7, false), (5, 9, true)] {
+fn a_cluster_grows_before_a_rollout() {
+    for (voters, wanted) in [(3, 4), (3, 5), (4, 5), (5, 7), (5, 9)] {
         let mut s = cluster(wanted, (0..voters).map(voter).collect());
         s.cluster.restart = Some("now".into());
-        let adds = cluster::decide(&s) == ClusterDecision::Act(ClusterAction::CreateMember { seed: false });
-        assert_eq!(adds, grows, "{voters} of {wanted}");
+        let adds = ClusterDecision::Act(ClusterAction::CreateMember { seed: false });
+        assert_eq!(cluster::decide(&s), adds, "{voters} of {wanted}");
     }
 }

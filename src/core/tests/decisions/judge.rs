@@ -21,7 +21,6 @@ struct Case {
     probes: BTreeMap<MemberId, Probe>,
     second: Option<Probe>,
     doomed: bool,
-    restarts_for_space: bool,
     broken_links: Vec<(MemberId, MemberId)>,
     restarting: Option<MemberId>,
     stability: BTreeMap<MemberId, Stability>,
@@ -43,7 +42,6 @@ fn all_well(members: Vec<ListedMember>) -> Case {
         probes,
         second: None,
         doomed: false,
-        restarts_for_space: false,
         broken_links: vec![],
         restarting: None,
         stability: BTreeMap::new(),
@@ -79,7 +77,6 @@ impl Case {
                 transfer_not_before: Time(0),
                 stability: self.stability.clone(),
                 yields: false,
-                restarts_for_space: self.restarts_for_space,
                 broken_links: self.broken_links.clone(),
                 now: NOW,
                 cluster_id: self.cluster_id,
@@ -518,14 +515,12 @@ fn restart_of(n: u64) -> Change {
 }
 
 #[test]
-fn under_nospace_only_a_restart_that_raises_the_quota_goes_without_an_absent_voter() {
-    let raises = |case| Case { restarts_for_space: true, ..case };
-    assert_eq!(raises(full_without_one(3)).judge(&restart_of(1)), Verdict::Allow(Call::Restart(id(1))));
+fn under_nospace_a_restart_goes_without_an_absent_voter() {
+    assert_eq!(full_without_one(3).judge(&restart_of(1)), Verdict::Allow(Call::Restart(id(1))));
     for case in [
-        full_without_one(3),
-        raises(full_without_one(3).probe(0, silent())),
-        raises(full_without_one(3).probe(0, serves(0)).probe(1, serves(1))),
-        raises(Case { restarting: Some(id(3)), ..full_without_one(5) }),
+        full_without_one(3).probe(0, silent()),
+        full_without_one(3).probe(0, serves(0)).probe(1, serves(1)),
+        Case { restarting: Some(id(3)), ..full_without_one(5) },
     ] {
         assert_eq!(case.reason(&restart_of(1)), Reason::VoterNotServing);
     }
@@ -581,11 +576,21 @@ fn leadership_goes_to_a_member_that_stays_and_never_back_and_forth() {
     let case =
         |all: [Stability; 3]| Case { stability: (0..).map(id).zip(all).collect(), ..all_well(three()) };
     let (change, to_m1) = (
-        Change::MoveLeader { peer_url: url(0) },
+        Change::MoveLeader { peer_url: url(0), to: None },
         Verdict::Allow(Call::MoveLeader { from: id(0), to: id(1) }),
     );
     assert_eq!(case([Leaving, Staying, Leaving]).judge(&remove(0)), to_m1);
     assert_eq!(case([Terminating, Staying, Leaving]).probe(0, unknown()).judge(&change), to_m1);
     assert_eq!(case([Leaving; 3]).reason(&change), Reason::VoterNotServing);
-    assert_eq!(case([Staying; 3]).judge(&Change::MoveLeader { peer_url: url(1) }), Verdict::AlreadyDone);
+    assert_eq!(
+        case([Staying; 3]).judge(&Change::MoveLeader { peer_url: url(1), to: None }),
+        Verdict::AlreadyDone
+    );
+}
+
+#[test]
+fn leadership_goes_to_the_named_voter_or_stays() {
+    let change = Change::MoveLeader { peer_url: url(0), to: Some(url(1)) };
+    assert_eq!(all_well(three()).judge(&change), Verdict::Allow(Call::MoveLeader { from: id(0), to: id(1) }));
+    assert!(matches!(all_well(three()).probe(1, silent()).judge(&change), Verdict::Wait { .. }));
 }

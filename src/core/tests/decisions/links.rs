@@ -112,6 +112,17 @@ fn a_link_that_was_broken_before_an_edit_excuses_no_other() {
 }
 
 #[test]
+fn a_link_that_dies_long_after_a_restart_takes_no_member_back() {
+    let mut s = healthy(3);
+    edit(&mut s, |b| b.pod = "new".into());
+    step(&mut s);
+    pass(&mut s, 200);
+    read(&mut s, &[(1, 2), (2, 1)], NOW + std::time::Duration::from_secs(100));
+    record(&mut s);
+    assert_eq!((s.rollback(), s.cluster.recorded.last_good.as_ref().unwrap().broken_links.len()), (None, 2));
+}
+
+#[test]
 fn a_recorded_link_is_excused_although_one_end_is_down_at_the_edit() {
     let mut s = broken();
     settle(&mut s);

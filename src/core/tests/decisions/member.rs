@@ -157,7 +157,7 @@ fn a_newcomer_gets_its_volume_the_volume_is_recorded_and_only_then_it_is_added()
     assert_eq!(initial_cluster, format!("{},{}", alone(0), alone(3)));
     m.member.initial_cluster = initial_cluster.clone();
     let s = with(m, |s| s.list = ObservedList::Known { at: NOW, list: listed });
-    let MemberAction::CreatePod { instruction, pvc_uid } = act(&s) else { panic!() };
+    let MemberAction::CreatePod { instruction, pvc_uid, .. } = act(&s) else { panic!() };
     assert_eq!(instruction, JoinInstruction::Existing { initial_cluster });
     assert_eq!(pvc_uid, Some("pvc3".into()));
 }
@@ -272,7 +272,7 @@ fn a_pod_that_no_node_has_taken_does_not_wait_for_a_volume_that_is_not_there() {
 #[test]
 fn a_pod_that_is_gone_comes_back_on_the_recorded_volume() {
     let m = MemberFacts { pod: Presence::Absent, probe: unknown(), ..voter(1) };
-    let MemberAction::CreatePod { instruction, pvc_uid } = act(&situation(m)) else { panic!() };
+    let MemberAction::CreatePod { instruction, pvc_uid, .. } = act(&situation(m)) else { panic!() };
     assert_eq!(instruction, JoinInstruction::Existing { initial_cluster: alone(1) });
     assert_eq!(pvc_uid, Some("pvc1".into()));
 }

@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use etcd_operator_core::{
-    action::{ClusterAction, ClusterDecision},
+    action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
     cluster::decide,
     memory::ClusterMemory,
-    nodes::NodeView,
+    nodes::{NodeView, Successor},
     reason::Reason,
     situation::*,
     status::report,
     time::Time,
-    topics::resources::shutdown,
+    topics::{
+        leadership,
+        resources::{pdb, shutdown},
+    },
     view::*,
 };
 
@@ -29,8 +32,21 @@ fn on(nodes: &str, usable: usize) -> ClusterSituation {
     s
 }
 
-fn evacuated(mut s: ClusterSituation, seconds: u64) -> Option<String> {
+/// A waiting member whose Pod has a node.
+fn successor() -> MemberFacts {
+    let mut m =
+        MemberFacts { pod: Presence::Present(idle_pod(9)), pvc: Presence::Present(pvc(9)), ..newcomer(9) };
+    m.member.waiting = true;
+    m
+}
+
+fn evacuated(s: ClusterSituation, seconds: u64) -> Option<String> {
+    evacuated_for(s, seconds, successor())
+}
+
+fn evacuated_for(mut s: ClusterSituation, seconds: u64, successor: MemberFacts) -> Option<String> {
     pass(&mut s, seconds);
+    s.waiting.push(successor);
     match decide(&s) {
         ClusterDecision::Act(ClusterAction::DeleteMember {
             name, why: Reason::NodeUnschedulable, ..
@@ -44,16 +60,104 @@ fn warning(s: &ClusterSituation) -> Option<Reason> {
 }
 
 #[test]
-fn a_member_leaves_a_cordoned_node_on_request_after_its_time_if_there_is_room() {
+fn a_member_leaves_a_cordoned_node_on_request_after_its_time_if_its_successor_has_a_node() {
     assert_eq!([899, 900].map(|seconds| evacuated(on("aBc", 3), seconds)), [None, Some("m1".into())]);
+    let refused =
+        MemberFacts { pod: Presence::Absent, refused: Some("exceeded quota".into()), ..successor() };
     for (nodes, usable, moves) in
         [("aBc", 2, false), ("aBcde", 4, false), ("aBccd", 3, true), ("Abb", 1, true), ("A", 1, true)]
     {
-        assert_eq!(evacuated(on(nodes, usable), 90_000).is_some(), moves, "{nodes}");
+        assert_eq!(evacuated_for(on(nodes, usable), 90_000, refused.clone()).is_some(), moves, "{nodes}");
     }
     let mut s = on("aBc", 3);
     s.cluster.evacuate_after = None;
     assert_eq!(evacuated(s, 900), None);
+}
+
+#[test]
+fn an_evacuation_begins_with_a_pending_pod_that_needs_its_own_node_and_blocks_nothing() {
+    for is_drained in [false, true] {
+        let mut s = on("aBc", 2);
+        if is_drained {
+            stop(&mut s, 1, Some(PodFailure::Unschedulable("volume node affinity conflict".into())));
+        }
+        pass(&mut s, 900);
+        assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::PrepareMember));
+        let mut pending = successor();
+        pod_of(&mut pending).node = None;
+        s.waiting.push(pending.clone());
+        assert!(!matches!(decide(&s), ClusterDecision::Act(_)), "{:?}", decide(&s));
+
+        let mut memory = remembered(&s);
+        memory.set_nodes(s.nodes.clone(), NOW);
+        let all = ClusterSituation { members: [s.members.clone(), vec![pending]].concat(), ..s.clone() };
+        let rules = memory.member(&observed(&all), &"uid9".into(), s.now).unwrap().successor.unwrap();
+        let (staying, leaving) = (vec!["m0".into(), "m2".into()], vec!["m1".into()]);
+        assert_eq!(rules, Successor { staying, leaving, avoided_nodes: vec!["a".into(), "c".into()] });
+        if !is_drained {
+            edit(&mut s, |b| b.metadata = "a label".into());
+            s.cluster.restart = Some("now".into());
+            s.members.iter_mut().for_each(|m| m.member.blueprint.metadata = "a label".into());
+            assert_eq!(next(&s), Some(1));
+        }
+    }
+}
+
+#[test]
+fn a_new_member_without_a_node_holds_back_a_rollout_for_five_minutes() {
+    let mut s = cluster(3, vec![voter(0), voter(1), leaving(voter(2)), joined(3)]);
+    edit(&mut s, |b| b.pod = "new".into());
+    stop(&mut s, 3, Some(PodFailure::Unschedulable("no node".into())));
+    let pod = pod_of(&mut s.members[3]);
+    (pod.node, pod.created) = (None, NOW);
+    assert_eq!(restart(&mut s), 3);
+    for (seconds, restarts) in [(299, None), (1, Some(1))] {
+        pass(&mut s, seconds);
+        assert_eq!(next(&s), restarts);
+    }
+    s.members[2] = MemberFacts {
+        member: MemberView { blueprint: target(&s), ..s.members[2].member.clone() },
+        ..voter(2)
+    };
+    assert_eq!(settle(&mut s), 2);
+    pass(&mut s, 900);
+    assert_eq!(s.cluster.recorded.last_good, None);
+}
+
+#[test]
+fn a_successor_on_a_cordoned_node_is_discarded() {
+    let (mut s, successor) = (on("aBc", 3), successor());
+    pass(&mut s, 900);
+    s.unschedulable_since.insert(successor.member.uid.clone(), s.now);
+    assert_eq!(evacuated_for(s, 0, successor), Some("m9".into()));
+}
+
+#[test]
+fn one_end_of_a_broken_link_can_be_drained() {
+    let released = |nodes: &str, change: fn(&mut ClusterSituation)| {
+        let mut s = on(nodes, 9);
+        crate::links::read(&mut s, &[(1, 2), (2, 1)], Time(0));
+        settle(&mut s);
+        change(&mut s);
+        pdb::released(&s).map(|m| m.member.name.to_string())
+    };
+    assert_eq!(
+        ["abC", "aBC", "abc", "Abc"].map(|nodes| released(nodes, |_| ())),
+        [Some("m2".into()), Some("m1".into()), None, None]
+    );
+    assert_eq!(released("abC", |s| stop(s, 1, None)), None);
+    assert_eq!(released("aBC", |s| pod_of(&mut s.members[2]).voter_label = false), None);
+    let mut s = on("abC", 9);
+    crate::links::read(&mut s, &[(1, 2), (2, 1)], Time(0));
+    settle(&mut s);
+    s.cluster.restart = Some("now".into());
+    assert_eq!(next(&s), Some(1), "a cordon holds back no restart");
+    let unlabels =
+        etcd_operator_core::member::decide(&MemberSituation { is_released: true, ..situation(voter(2)) });
+    assert!(
+        matches!(unlabels, MemberDecision::Act(MemberAction::PatchPod { voter_label: false, .. })),
+        "{unlabels:?}"
+    );
 }
 
 #[test]
@@ -80,7 +184,7 @@ fn a_quorum_in_one_failure_domain_is_reported_if_it_is_avoidable() {
 
 #[test]
 fn the_leader_hands_over_at_a_cordon_or_an_eviction() {
-    let moves = |s: &ClusterSituation| shutdown::moves_leader(s, &s.members[0]);
+    let moves = |s: &ClusterSituation| leadership::transfer(s, &s.members[0]).is_some();
     assert_eq!(["Abc", "aBc", "ABC"].map(|nodes| moves(&on(nodes, 3))), [true, false, false]);
     let mut s = healthy(3);
     pod_of(&mut s.members[0]).deleting = true;

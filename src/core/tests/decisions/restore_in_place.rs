@@ -204,7 +204,11 @@ fn the_new_member_starts_only_alone_and_never_as_a_new_cluster() {
     let instruction = JoinInstruction::Existing { initial_cluster: alone(8) };
     assert_eq!(
         does(&s),
-        MemberDecision::Act(MemberAction::CreatePod { instruction, pvc_uid: Some(pvc(8).uid) })
+        MemberDecision::Act(MemberAction::CreatePod {
+            instruction,
+            pvc_uid: Some(pvc(8).uid),
+            successor: None
+        })
     );
     s.members[0].pod = Presence::Present(idle_pod(0));
     for s in [s, at(RestoreStage::Preparing), at(RestoreStage::Saving), at(RestoreStage::Fencing)] {

@@ -1,4 +1,6 @@
-//! A spec that a member fails with is taken back.
+//! A member that fails with a spec goes back, and the spec is tried again.
+
+use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterDecision, MemberDecision, Wait},
@@ -32,15 +34,22 @@ fn tried(change: fn(&mut Blueprint), trouble: Option<PodFailure>) -> ClusterSitu
     s
 }
 
+/// `m1` keeps crashing with the edit.
+fn failed(change: fn(&mut Blueprint)) -> ClusterSituation {
+    let mut s = tried(change, None);
+    crash_loop(&mut s, 1);
+    s
+}
+
 fn rolled_back() -> ClusterSituation {
-    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    let mut s = failed(bad);
     assert_eq!(settle(&mut s), 1);
     s
 }
 
 /// The seconds until the rollback is recorded.
 fn takes(mut s: ClusterSituation) -> Option<u64> {
-    (0..400).find(|second| {
+    (0..1_000).find(|second| {
         pass(&mut s, u64::from(*second > 0));
         s.rollback().is_some()
     })
@@ -51,30 +60,50 @@ fn each_kind_of_failure_has_its_own_time_until_the_rollback() {
     let crash = |message: &str| Some(PodFailure::CrashLooping(message.into()));
     let no_node = || Some(PodFailure::Unschedulable("no node".into()));
     for (trouble, seconds) in [
-        (Some(PodFailure::OutOfMemory), 0),
         (crash("flag provided but not defined"), 0),
+        (Some(PodFailure::ImagePull("etcd:v3.6.99: not found".into())), 20),
+        (Some(PodFailure::OutOfMemory), 60),
         (crash("exit 2"), 60),
-        (Some(PodFailure::ImagePull("typo".into())), 60),
-        (Some(PodFailure::CannotStart("no Secret".into())), 60),
         (None, 60),
-        (no_node(), 300),
+        (Some(PodFailure::ImagePull("i/o timeout".into())), 900),
+        (Some(PodFailure::CannotStart("secret \"late\" not found".into())), 900),
+        (no_node(), 900),
     ] {
         assert_eq!(takes(tried(bad, trouble.clone())), Some(seconds), "{trouble:?}");
     }
-    let mut third = tried(bad, crash("exit 2"));
-    pod_of(&mut third.members[1]).restarts = 2;
     let mut refused = tried(bad, None);
     (refused.members[1].pod, refused.members[1].refused) = (Presence::Absent, Some("exceeded quota".into()));
-    assert_eq!(takes(refused.clone()), Some(20), "the quota may still count the old Pod");
-    refused.members[1].refused = Some("no PriorityClass".into());
     let mut no_sandbox = tried(bad, None);
     let pod = pod_of(&mut no_sandbox.members[1]);
     (pod.ip, pod.started) = (None, false);
-    assert_eq!(takes(no_sandbox), Some(300));
-    let mut full = tried(bad, no_node());
-    raise(&mut full, "NOSPACE");
-    assert_eq!([third, refused, full].map(takes), [Some(0), Some(0), Some(60)]);
+    let mut impatient = tried(bad, no_node());
+    impatient.cluster.pending_timeout = Duration::from_secs(30);
+    assert_eq!([failed(bad), refused, no_sandbox, impatient].map(takes), [0, 20, 900, 30].map(Some));
     assert_eq!(takes(tried(bad, crash("walpb: crc mismatch"))), None, "no spec damages data");
+}
+
+#[test]
+fn each_stage_of_a_slow_pod_starts_the_clock_again_and_only_a_third_crash_is_a_loop() {
+    let (mut s, mut now) = (tried(bad, None), NOW);
+    let mut memory = remembered(&s);
+    let mut after = |seconds, change: fn(&mut PodView)| {
+        now = now + Duration::from_secs(seconds);
+        change(pod_of(&mut s.members[1]));
+        let measured = ClusterSituation {
+            sizes_outdated: false,
+            ..(*memory.situation(&observed(&s), now).unwrap()).clone()
+        };
+        report(&measured).progressing.reason == Reason::RolledBack
+    };
+    assert!(!after(0, |pod| (pod.node, pod.ip, pod.started) = (None, None, false)));
+    assert!(!after(899, |pod| pod.node = Some("new".into())));
+    assert!(!after(899, |pod| pod.ip = Some([10, 0, 0, 9].into())));
+    assert!(!after(899, |pod| pod.running = true));
+    assert!(!after(59, |pod| (pod.running, pod.trouble) = (false, Some(PodFailure::OutOfMemory))));
+    assert!(!after(600, |_| ()), "after a reboot, the container may wait for its volume");
+    assert!(!after(1, |pod| pod.restarts = 1));
+    assert!(!after(10, |pod| (pod.restarts, pod.running) = (2, true)));
+    assert!(after(1, |pod| pod.running = false));
 }
 
 #[test]
@@ -85,9 +114,9 @@ fn a_large_database_gets_the_time_to_load() {
 }
 
 #[test]
-fn the_failed_member_goes_back_and_the_status_says_why_for_as_long_as_the_spec_stays() {
+fn the_failed_member_goes_back_and_the_status_says_why() {
     let mut s = rolled_back();
-    pass(&mut s, 3_600);
+    pass(&mut s, 59);
     assert!(s.members.iter().all(|m| m.member.blueprint == blueprint()));
     let r = report(&s);
     assert_eq!(
@@ -99,16 +128,123 @@ fn the_failed_member_goes_back_and_the_status_says_why_for_as_long_as_the_spec_s
 }
 
 #[test]
-fn members_that_work_with_the_failed_spec_go_back_after_the_one_that_failed() {
+fn a_healthy_member_keeps_the_spec_also_while_it_is_evicted_and_the_rollout_ends_later() {
     let mut s = tried(bad, None);
     serve(&mut s, 1);
     assert_eq!(restart(&mut s), 2);
-    stop(&mut s, 2, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, 2);
+    assert_eq!(settle(&mut s), 1);
+    let mut evicted = s.clone();
+    stop(&mut evicted, 1, Some(PodFailure::Unschedulable("no node".into())));
+    assert_eq!((settle(&mut evicted), s.members[1].member.blueprint.pod.as_str()), (0, "bad"));
+    let mut edited = s.clone();
+    edited.cluster.generation += 1;
+    pass(&mut s, 60);
+    assert_eq!([next(&edited), next(&s)], [None; 2], "the recorded target is outdated");
+    assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (2, None));
+}
+
+/// The seconds until the rollback ends.
+fn lasts(s: &mut ClusterSituation, every: u64) -> Option<u64> {
+    let found = (1..=3_000).find(|_| {
+        pass(s, every);
+        s.rollback().is_none()
+    });
+    found.map(|times| times * every)
+}
+
+#[test]
+fn the_spec_is_tried_again_at_doubling_intervals_and_gets_more_time() {
+    let mut s = rolled_back();
+    for (interval, patience) in [(60, 120), (120, 240), (240, 480), (480, 900), (960, 900)] {
+        assert_eq!(lasts(&mut s, 60), Some(interval));
+        record(&mut s);
+        assert_eq!(restart(&mut s), 1);
+        stop(&mut s, 1, None);
+        assert_eq!(takes(s.clone()), Some(patience));
+        crash_loop(&mut s, 1);
+        assert_eq!(settle(&mut s), 1);
+    }
+    edit(&mut s, |b| b.pod = "corrected".into());
+    assert_eq!(s.cluster.recorded.last_good.unwrap().retry, None);
+}
+
+#[test]
+fn no_attempt_costs_a_write_and_none_follows_the_rollback_of_an_earlier_release() {
+    for voters in [1, 2] {
+        let mut s = healthy(voters);
+        edit(&mut s, bad);
+        let n = restart(&mut s);
+        crash_loop(&mut s, n);
+        assert_eq!((settle(&mut s), lasts(&mut s, 60)), (1, None));
+        stop(&mut s, n, Some(PodFailure::Unschedulable("its node reboots".into())));
+        pass(&mut s, 899);
+        assert!(s.rollback().is_some());
+        crash_loop(&mut s, n);
+        assert_eq!(lasts(&mut s, 1), Some(1), "no write is taken anyway");
+    }
+    let mut one_away = rolled_back();
+    stop(&mut one_away, 2, None);
+    pod_of(&mut one_away.members[2]).deleting = true;
+    let mut earlier = rolled_back();
+    earlier.cluster.recorded.last_good.as_mut().unwrap().retry = None;
+    assert_eq!([lasts(&mut one_away, 60), lasts(&mut earlier, 60)], [None; 2]);
+}
+
+#[test]
+fn a_member_that_is_healthy_after_all_ends_the_rollback() {
+    let mut s = healthy(1);
+    edit(&mut s, bad);
+    restart(&mut s);
+    crash_loop(&mut s, 0);
+    record(&mut s);
+    serve(&mut s, 0);
+    assert_eq!((settle(&mut s), target(&s).pod.as_str()), (0, "bad"));
+}
+
+#[test]
+fn a_member_that_went_back_gets_its_time_while_another_tries_the_spec() {
+    let mut s = failed(bad);
+    crash_loop(&mut s, 2);
+    record(&mut s);
+    assert_eq!(restart(&mut s), 1);
+    stop(&mut s, 1, Some(PodFailure::Unschedulable("no node yet".into())));
     record(&mut s);
     record(&mut s);
-    assert_eq!(next(&s), Some(2));
-    assert_eq!(settle(&mut s), 2);
-    assert!(s.members.iter().all(|m| m.member.blueprint == blueprint()));
+    assert_eq!((restart(&mut s), next(&s)), (2, None));
+}
+
+#[test]
+fn a_lost_member_is_replaced_whatever_min_ready_seconds_says() {
+    for (is_lost, creates) in [(true, true), (false, false)] {
+        let mut s = tried(bad, None);
+        serve(&mut s, 1);
+        (s.cluster.min_ready, s.members[1].serving_since) = (Duration::from_secs(1_800), Some(s.now));
+        if is_lost {
+            s.members.pop();
+            s.list = cluster(0, s.members.clone()).list;
+        } else {
+            s.cluster.replicas = 4;
+        }
+        settle(&mut s);
+        assert_eq!(s.members.len() == s.cluster.replicas, creates);
+    }
+}
+
+#[test]
+fn a_member_that_crashes_with_both_specs_is_replaced_although_no_other_has_the_old_one() {
+    let mut s = healthy(3);
+    edit(&mut s, bad);
+    (0..2).for_each(|_| _ = step(&mut s));
+    assert_eq!(restart(&mut s), 0);
+    crash_loop(&mut s, 0);
+    record(&mut s);
+    assert_eq!(restart(&mut s), 0);
+    stop(&mut s, 0, Some(PodFailure::CrashLooping("exit 2".into())));
+    let pod = pod_of(&mut s.members[0]);
+    pod.restarts = 5;
+    s.members[0].last_up = Some(last_up(pod.uid.clone().as_str(), 0));
+    assert_eq!(step(&mut s), Some("DeleteMember"));
 }
 
 #[test]
@@ -144,17 +280,17 @@ fn a_failed_edit_that_is_taken_back_leaves_no_trace() {
 
 #[test]
 fn a_correction_is_not_blamed_for_the_failure_before_it_and_keeps_the_last_good_spec() {
-    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    let mut s = failed(bad);
     edit(&mut s, |b| b.pod = "corrected".into());
     record(&mut s);
     assert_eq!((restart(&mut s), target(&s).pod.as_str()), (1, "corrected"));
-    record(&mut s);
+    pass(&mut s, 60);
     assert_eq!(s.rollback().unwrap().0, &blueprint());
 }
 
 #[test]
 fn a_correction_that_waits_for_database_sizes_is_not_blamed_either() {
-    let mut s = ClusterSituation { sizes_outdated: true, ..tried(bad, Some(PodFailure::OutOfMemory)) };
+    let mut s = ClusterSituation { sizes_outdated: true, ..failed(bad) };
     s.cluster.has_quota = true;
     fill(&mut s, 150);
     edit(&mut s, |b| (b.pod, b.quota) = ("corrected".into(), 100 << 20));
@@ -166,7 +302,7 @@ fn a_correction_that_waits_for_database_sizes_is_not_blamed_either() {
 
 #[test]
 fn the_quota_and_the_number_of_members_are_not_taken_back() {
-    let mut s = tried(|b| (b.pod, b.quota) = ("bad".into(), 3 * GIB), Some(PodFailure::OutOfMemory));
+    let mut s = failed(|b| (b.pod, b.quota) = ("bad".into(), 3 * GIB));
     s.cluster.replicas = 5;
     settle(&mut s);
     assert_eq!((target(&s), s.members.len()), (Blueprint { quota: 3 * GIB, ..blueprint() }, 5));
@@ -174,11 +310,12 @@ fn the_quota_and_the_number_of_members_are_not_taken_back() {
 
 #[test]
 fn a_minor_is_taken_back_only_while_a_member_has_never_run_it() {
-    let mut first = tried(|b| b.version = NEXT_MINOR, Some(PodFailure::OutOfMemory));
+    let mut first = failed(|b| b.version = NEXT_MINOR);
     assert_eq!((settle(&mut first), target(&first)), (1, blueprint()));
-    for (trouble, version) in
-        [(PodFailure::OutOfMemory, NEXT_MINOR), (PodFailure::ImagePull("no".into()), blueprint().version)]
-    {
+    for (trouble, version) in [
+        (PodFailure::OutOfMemory, NEXT_MINOR),
+        (PodFailure::ImagePull("not found".into()), blueprint().version),
+    ] {
         let mut s = healthy(1);
         s.members[0].member.recorded.version = blueprint().version;
         edit(&mut s, |b| b.version = NEXT_MINOR);
@@ -192,26 +329,19 @@ fn a_minor_is_taken_back_only_while_a_member_has_never_run_it() {
 }
 
 #[test]
-fn a_member_that_failed_before_the_edit_or_fails_after_the_rollback_is_not_blamed() {
-    let mut before = healthy(3);
-    stop(&mut before, 1, Some(PodFailure::OutOfMemory));
-    edit(&mut before, bad);
-    assert_eq!(restart(&mut before), 1);
-    assert_eq!(takes(before), None);
-
-    let mut after = tried(bad, Some(PodFailure::OutOfMemory));
-    record(&mut after);
-    record(&mut after);
-    assert_eq!(restart(&mut after), 1);
-    pass(&mut after, 60);
-    record(&mut after);
-    assert_eq!(target(&after).pod, "bad");
+fn a_member_that_fails_with_both_specs_alternates() {
+    let mut s = failed(bad);
+    record(&mut s);
+    assert_eq!(restart(&mut s), 1);
+    assert_eq!(lasts(&mut s, 1), Some(60));
+    record(&mut s);
+    assert_eq!((restart(&mut s), target(&s).pod.as_str()), (1, "bad"));
 }
 
 #[test]
 fn a_failure_after_the_member_has_served_again_does_not_bring_the_failed_spec_back() {
     let mut s = rolled_back();
-    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, 1);
     record(&mut s);
     record(&mut s);
     assert!(s.rollback().is_some() && target(&s).pod != "bad");
@@ -250,12 +380,53 @@ fn a_spec_that_hangs_reaches_no_second_member_with_a_larger_quota() {
 }
 
 #[test]
-fn the_spec_of_members_that_run_and_find_no_leader_is_not_a_good_one() {
+fn members_that_run_and_find_no_leader_all_get_an_edit_before_it_counts_as_failed() {
     let mut s = healthy(3);
     (0..3).for_each(|n| stop(&mut s, n, None));
-    s.members.iter_mut().for_each(|m| pod_of(m).started = true);
+    pass(&mut s, 60);
     edit(&mut s, bad);
-    assert_eq!(s.cluster.recorded.last_good, None);
+    for _ in 0..3 {
+        pass(&mut s, 1_000);
+        assert_eq!(s.rollback(), None);
+        restart(&mut s);
+    }
+    pass(&mut s, 1_000);
+    assert!(s.rollback().is_some());
+}
+
+#[test]
+fn a_revert_keeps_the_last_good_spec_while_a_member_is_ahead() {
+    let mut s = healthy(3);
+    edit(&mut s, bad);
+    step(&mut s);
+    let second = restart(&mut s);
+    crash_loop(&mut s, second);
+    assert_eq!(settle(&mut s), 1);
+    edit(&mut s, |b| *b = blueprint());
+    record(&mut s);
+    edit(&mut s, |b| b.pod = "worse".into());
+    let first = restart(&mut s);
+    crash_loop(&mut s, first);
+    assert_eq!((settle(&mut s), target(&s)), (1, blueprint()));
+}
+
+#[test]
+fn a_pending_member_goes_back_after_a_minute_if_another_fault_costs_the_quorum() {
+    let mut s = tried(bad, Some(PodFailure::Unschedulable("no node".into())));
+    stop(&mut s, 2, None);
+    s.members[2].pod = Presence::Absent;
+    assert_eq!(takes(s), Some(60));
+}
+
+#[test]
+fn a_new_member_that_reaches_no_peer_with_the_spec_has_failed() {
+    let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
+    edit(&mut s, bad);
+    let wants = target(&s);
+    create_with(&mut s.members[3], &wants);
+    stop(&mut s, 3, Some(PodFailure::CrashLooping("cannot fetch cluster info from peer urls".into())));
+    s.members[3].member.recorded.member_id = None;
+    assert_eq!(takes(s), Some(60));
 }
 
 #[test]
@@ -265,7 +436,7 @@ fn after_a_takeover_members_go_back_to_what_they_ran_and_not_to_the_spec_that_th
     s.members.iter_mut().for_each(|m| m.member.blueprint.pod = "older".into());
     edit(&mut s, bad);
     let n = restart(&mut s);
-    stop(&mut s, n, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, n);
     assert_eq!((settle(&mut s), target(&s).pod.as_str()), (1, "older"));
 }
 
@@ -294,7 +465,7 @@ fn after_a_takeover_the_spec_of_a_member_that_is_down_is_no_good_one() {
 
 #[test]
 fn a_rollback_stands_while_the_failed_pod_terminates() {
-    let mut s = tried(bad, Some(PodFailure::ImagePull("typo".into())));
+    let mut s = tried(bad, Some(PodFailure::ImagePull("not found".into())));
     pass(&mut s, 60);
     record(&mut s);
     let failed = s.members[1].pod.clone();
@@ -333,7 +504,7 @@ fn after_a_takeover_the_last_good_spec_is_that_of_a_quorum_and_no_upgrade() {
 
 #[test]
 fn a_rollback_stands_while_the_good_pod_waits_for_a_node() {
-    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    let mut s = failed(bad);
     record(&mut s);
     record(&mut s);
     restart(&mut s);
@@ -347,16 +518,16 @@ fn a_rollback_stands_while_the_good_pod_waits_for_a_node() {
 #[test]
 fn a_member_that_failed_before_does_not_excuse_an_image_that_cannot_be_pulled() {
     let mut s = healthy(3);
-    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, 1);
     edit(&mut s, bad);
     restart(&mut s);
-    stop(&mut s, 1, Some(PodFailure::ImagePull("typo".into())));
-    assert_eq!(takes(s), Some(60));
+    stop(&mut s, 1, Some(PodFailure::ImagePull("not found".into())));
+    assert_eq!(takes(s), Some(20));
 }
 
 #[test]
 fn a_minor_that_never_started_is_taken_back_after_a_further_edit_and_one_that_did_is_not() {
-    let typo = || Some(PodFailure::ImagePull("typo".into()));
+    let typo = || Some(PodFailure::ImagePull("not found".into()));
     for (first, version) in [(typo(), blueprint().version), (None, NEXT_MINOR)] {
         let mut s = healthy(1);
         s.members[0].member.recorded.version = blueprint().version;
@@ -374,7 +545,7 @@ fn a_minor_that_never_started_is_taken_back_after_a_further_edit_and_one_that_di
 
 #[test]
 fn nothing_is_taken_back_with_on_delete() {
-    let mut s = tried(bad, Some(PodFailure::OutOfMemory));
+    let mut s = failed(bad);
     s.cluster.rolls = false;
     assert_eq!(takes(s), None);
 }
@@ -393,7 +564,7 @@ fn a_rollout_can_be_taken_back_until_its_last_member_has_been_healthy() {
     let mut proved = s.clone();
     pass(&mut proved, 60);
     for (mut s, seconds) in [(s, Some(0)), (proved, None)] {
-        stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+        crash_loop(&mut s, 0);
         assert_eq!(takes(s), seconds);
     }
 }
@@ -430,7 +601,7 @@ fn a_mistyped_version_after_an_upgrade_goes_back_to_the_release_that_has_started
         let mut s = upgraded(voters, |_| {});
         edit(&mut s, |b| b.version = Some(EtcdVersion::new(3, 7, 333)));
         assert_eq!(restart(&mut s), 0);
-        stop(&mut s, 0, Some(PodFailure::ImagePull("typo".into())));
+        stop(&mut s, 0, Some(PodFailure::ImagePull("not found".into())));
         pass(&mut s, 60);
         assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
         assert_has(&report(&s).progressing.message, &["with etcd 3.7.3"]);
@@ -440,8 +611,8 @@ fn a_mistyped_version_after_an_upgrade_goes_back_to_the_release_that_has_started
 #[test]
 fn a_link_that_breaks_after_a_rollback_that_kept_the_minor_blocks_no_new_member() {
     let mut s = upgraded(3, bad);
-    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
-    assert_eq!((settle(&mut s), target(&s)), (3, Blueprint { version: NEXT_MINOR, ..blueprint() }));
+    crash_loop(&mut s, 0);
+    assert_eq!((settle(&mut s), target(&s)), (1, Blueprint { version: NEXT_MINOR, ..blueprint() }));
     crate::links::read(&mut s, &[(1, 2), (2, 1)], Time(0));
     s.cluster.replicas = 4;
     settle(&mut s);
@@ -451,7 +622,7 @@ fn a_link_that_breaks_after_a_rollback_that_kept_the_minor_blocks_no_new_member(
 #[test]
 fn a_minor_that_has_started_can_be_set_again_after_a_revert_that_fails() {
     let mut s = upgraded(1, |_| {});
-    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, 0);
     edit(&mut s, |b| *b = blueprint());
     restart(&mut s);
     stop(&mut s, 0, Some(PodFailure::CrashLooping("exit 2".into())));
@@ -471,7 +642,7 @@ fn a_minor_is_taken_back_while_the_old_pod_of_the_last_member_serves() {
     let old = s.members[0].pod.clone();
     restart(&mut s);
     s.members[0].pod = old;
-    stop(&mut s, 1, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, 1);
     record(&mut s);
     assert_eq!((target(&s), next(&s)), (blueprint(), Some(0)));
 }
@@ -482,7 +653,7 @@ fn a_rollback_ends_if_the_minor_starts_after_all() {
     s.members[0].member.recorded.version = blueprint().version;
     edit(&mut s, |b| b.version = NEXT_MINOR);
     restart(&mut s);
-    stop(&mut s, 0, Some(PodFailure::ImagePull("timeout".into())));
+    stop(&mut s, 0, Some(PodFailure::ImagePull("not found".into())));
     pass(&mut s, 60);
     assert!(s.rollback().is_some());
     serve(&mut s, 0);
@@ -494,9 +665,9 @@ fn a_rollback_ends_if_the_minor_starts_after_all() {
 fn an_older_minor_that_fails_at_its_start_is_taken_back() {
     let mut s = healthy(1);
     let newer = Blueprint { version: NEXT_MINOR, ..blueprint() };
-    s.cluster.recorded.last_good = Some(Box::new(LastGood::of(newer)));
+    s.cluster.recorded.last_good = Some(Box::new(LastGood::of(newer, 1)));
     s.members[0].member.recorded.version = NEXT_MINOR;
-    stop(&mut s, 0, Some(PodFailure::OutOfMemory));
+    crash_loop(&mut s, 0);
     record(&mut s);
     assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
 }
@@ -515,61 +686,19 @@ fn a_spec_with_which_etcd_runs_and_never_passes_its_startup_probe_is_taken_back(
 }
 
 #[test]
-fn a_spec_is_tried_again_if_members_keep_crashing_without_it_and_not_in_another_outage() {
-    let no_image = || Some(PodFailure::ImagePull("timeout".into()));
-    let outage = |mut s: ClusterSituation, down: &[usize], trouble: Option<PodFailure>, restarts: u32| {
+fn a_spec_is_tried_again_at_once_if_members_crash_without_it_and_not_in_another_outage() {
+    let stands = |down: &[usize], trouble: Option<PodFailure>| {
+        let mut s = rolled_back();
         for n in down {
             stop(&mut s, *n, trouble.clone());
-            pod_of(&mut s.members[*n]).restarts = restarts;
+            s.members[*n].crash_loop_at = Some(s.now);
         }
-        back_off(&mut s, 900);
-        pass(&mut s, 600);
-        s
-    };
-    let mut not_started = tried(bad, no_image());
-    pass(&mut not_started, 60);
-    assert_eq!(settle(&mut not_started), 1);
-    let stands = |down: &[usize], trouble, restarts| {
-        outage(not_started.clone(), down, trouble, restarts).rollback().is_some()
+        pass(&mut s, 30);
+        s.rollback().is_some()
     };
     let killed = || Some(PodFailure::OutOfMemory);
-    assert!(outage(rolled_back(), &[0, 2], killed(), 2).rollback().is_some(), "it has even less memory");
-
-    let mut again = outage(not_started.clone(), &[0, 2], killed(), 2);
-    record(&mut again);
-    let n = restart(&mut again);
-    stop(&mut again, n, no_image());
-    assert_eq!((next(&again), takes(again)), (None, Some(20)), "one member tries, and goes back again");
-    assert!(!stands(&[0, 2], killed(), 2) && !stands(&[0, 1, 2], killed(), 2));
-    assert!(stands(&[0], killed(), 9), "there is a quorum");
-    assert!(stands(&[0, 2], killed(), 0), "one crash may be an accident");
-    assert!(
-        stands(&[0, 2], None, 9) && stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into())), 0)
-    );
-    assert!(stands(&[0, 2], Some(PodFailure::CrashLooping("walpb: crc mismatch".into())), 9));
-}
-
-#[test]
-fn a_failed_spec_is_tried_again_only_within_the_kubelets_backoff() {
-    for voters in 1..=3 {
-        let mut s = healthy(voters);
-        edit(&mut s, bad);
-        let n = restart(&mut s);
-        stop(&mut s, n, Some(PodFailure::ImagePull("typo".into())));
-        pass(&mut s, 60);
-        assert_eq!(settle(&mut s), 1);
-        for n in 0..s.members.len() {
-            stop(&mut s, n, Some(PodFailure::OutOfMemory));
-            pod_of(&mut s.members[n]).restarts = 9;
-            if s.has_quorum() {
-                pass(&mut s, 600);
-            }
-        }
-        back_off(&mut s, 620);
-        pass(&mut s, 600);
-        assert!(s.rollback().is_some() && next(&s).is_none(), "{voters}");
-        back_off(&mut s, 40);
-        record(&mut s);
-        assert!(s.rollback().is_none(), "{voters}");
-    }
+    assert!(!stands(&[0, 2], killed()) && !stands(&[0, 1, 2], killed()));
+    assert!(stands(&[0], killed()), "there is a quorum");
+    assert!(stands(&[0, 2], None) && stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into()))));
+    assert!(stands(&[0, 2], Some(PodFailure::CrashLooping("walpb: crc mismatch".into()))));
 }

@@ -46,6 +46,11 @@ pub(crate) fn permit(n: u64) -> Permit {
     Permit { reason: Reason::SpecChanged, pod_uid: Some(format!("pod{n}").into()), generation: 2 }
 }
 
+/// The permit of a member that was down.
+fn of_down() -> Permit {
+    Permit { pod_uid: None, ..permit(0) }
+}
+
 fn permitted(mut m: MemberFacts, n: u64) -> MemberFacts {
     m.member.permit = Some(permit(n));
     m
@@ -101,7 +106,7 @@ fn an_undone_edit_reaches_a_voter_that_runs_and_does_not_serve() {
     let mut s = cluster(5, vec![renewed(permitted(voter(0), 0)), voter(1), voter(2), voter(3), cut_off]);
     assert_eq!(updated(&s), Some(("m0".into(), Part::Pod, None)), "its restart has not begun");
     s.members[0].member.blueprint = blueprint();
-    assert_eq!(updated(&s), Some(("m4".into(), Part::Pod, Some(permit(4)))));
+    assert_eq!(updated(&s), Some(("m4".into(), Part::Pod, Some(of_down()))));
     let waits = |why: &str, change: fn(&mut ClusterSituation)| {
         let mut s = s.clone();
         change(&mut s);
@@ -147,7 +152,7 @@ fn an_undone_edit_withdraws_a_restart_that_has_not_begun() {
         assert!(!is_withdrawn(&cluster(3, vec![m, voter(1), voter(2)])), "{why}");
     }
     s.members[0].member.permit = None;
-    assert_eq!(updated(&s), Some(("m2".into(), Part::Pod, Some(permit(2)))));
+    assert_eq!(updated(&s), Some(("m2".into(), Part::Pod, Some(of_down()))));
     s.members[2] = renewed(voter(2));
     assert_eq!(updated(&edited(s, resources)).unwrap().0, "m0", "the edit is made again");
 }
@@ -158,7 +163,7 @@ fn a_voter_that_stays_down_does_not_wait_for_a_restart_that_it_blocks() {
     let next = |m0, m1, m2| {
         updated(&edited(cluster(5, vec![m0, renewed(permitted(m1, 1)), m2, voter(3), voter(4)]), resources))
     };
-    let goes = Some(("m0".into(), Part::Pod, Some(permit(0))));
+    let goes = Some(("m0".into(), Part::Pod, Some(of_down())));
     assert_eq!(next(down(Time(0)), voter(1), voter(2)), goes);
     assert_eq!(next(down(NOW), voter(1), voter(2)), None, "a grant may be in flight");
     assert_eq!(next(down(NOW), dead(1), voter(2)), None, "the restart has begun");
@@ -218,6 +223,20 @@ fn with_on_delete_the_spec_waits_for_the_next_pod() {
     let mut s = edited(cluster(3, three()), resources);
     s.cluster.rolls = false;
     assert_eq!(updated(&s), Some(("m1".into(), Part::Pod, None)));
+}
+
+#[test]
+fn with_on_delete_and_no_quorum_the_conditions_name_the_pods_to_delete() {
+    for trouble in [Some(PodFailure::Unschedulable("no node".into())), None] {
+        let mut s = cluster(3, vec![behind(0, 4), behind(1, 1), behind(2, 1)]);
+        (s.cluster.rolls, s.cluster.recorded.progress_deadline) = (false, Some(NOW));
+        (0..3).for_each(|n| crate::steps::stop(&mut s, n, trouble.clone()));
+        let r = report(&s);
+        for condition in [r.degraded, r.progressing] {
+            let advice = "With OnDelete, delete these Pods to give them the spec: m1 m2";
+            assert!(condition.message.ends_with(advice), "{condition:?}");
+        }
+    }
 }
 
 /// Its spec was brought up to generation 4 with OnDelete, and nobody has deleted the Pod, made from generation `from`.
@@ -315,9 +334,9 @@ fn a_member_in_memory_is_replaced_and_not_restarted() {
 }
 
 #[test]
-fn members_that_are_there_take_up_the_spec_before_one_is_added_and_a_replacement_does_not_wait() {
+fn no_new_member_waits_for_a_rollout() {
     let s = edited(cluster(5, (0..4).map(voter).collect()), resources);
-    assert_eq!(updated(&s).map(|u| u.1), Some(Part::Pod));
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
     let s = edited(cluster(3, vec![voter(0), voter(1), leaving(voter(2))]), resources);
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::CreateMember { seed: false }));
 }

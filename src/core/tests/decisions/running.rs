@@ -96,7 +96,7 @@ fn one_look_without_an_answer_ends_no_second_pod_while_a_restart_is_not_over() {
 // A version that does not start, and a second member that falls over by itself: its old spec brings it back.
 #[test]
 fn a_spec_that_keeps_one_member_down_does_not_reach_another_that_may_come_back() {
-    let no_image = |p: &mut PodView| p.trouble = Some(PodFailure::ImagePull("no image".into()));
+    let no_image = |p: &mut PodView| p.trouble = Some(PodFailure::ImagePull("not found".into()));
     let stuck = || restarted(in_pod(dead(1), no_image));
     let crashed = |restarts| {
         in_pod(dead(2), |p| {
@@ -110,7 +110,7 @@ fn a_spec_that_keeps_one_member_down_does_not_reach_another_that_may_come_back()
         assert_eq!(rolled(&s), None, "{:?}", s.members[2].pod);
     }
     // Without the new spec these stay down as well, and it may be what mends them.
-    let for_long = |m| MemberFacts { no_progress_since: Some(Time(0)), ..m };
+    let for_long = |m| MemberFacts { no_progress_since: Some(Time(0)), crash_loop_at: Some(NOW), ..m };
     for second in [for_long(crashed(5)), for_long(in_pod(dead(2), no_image)), restarted(dead(2))] {
         let mut s = with_edit(cluster(3, vec![voter(0), for_long(stuck()), second]));
         s.members[2].member.blueprint = blueprint();

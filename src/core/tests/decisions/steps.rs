@@ -78,13 +78,15 @@ pub(crate) fn create_with(m: &mut MemberFacts, blueprint: &Blueprint) {
 pub(crate) fn stop(s: &mut ClusterSituation, n: usize, trouble: Option<PodFailure>) {
     let m = &mut s.members[n];
     (m.probe, m.serving_since, m.no_progress_since) = (silent(), None, Some(s.now));
+    m.crash_loop_at = Some(s.now + Duration::from_secs(60));
     let pod = pod_of(m);
     (pod.ready, pod.started, pod.trouble) = (false, trouble.is_none(), trouble);
 }
 
-/// The kubelets start crashed containers again after so many seconds.
-pub(crate) fn back_off(s: &mut ClusterSituation, seconds: u64) {
-    s.members.iter_mut().for_each(|m| m.backoff_until = Some(s.now + Duration::from_secs(seconds)));
+/// Member `n` runs out of memory for the third time.
+pub(crate) fn crash_loop(s: &mut ClusterSituation, n: usize) {
+    stop(s, n, Some(PodFailure::OutOfMemory));
+    s.members[n].crash_loop_at = Some(s.now);
 }
 
 /// Member `n` has served for long, and its restart is over.
@@ -116,7 +118,10 @@ pub(crate) fn restart(s: &mut ClusterSituation) -> usize {
     let generation = member.generation + 1;
     (member.generation, member.pod_generation, member.permit) = (generation, generation, permit);
     member.restart.clone_from(&s.cluster.restart);
-    let pod = pod_of(&mut s.members[n]);
+    let m = &mut s.members[n];
+    m.no_progress_since = m.no_progress_since.and(Some(s.now));
+    m.crash_loop_at = Some(s.now + Duration::from_secs(60));
+    let pod = pod_of(m);
     (pod.uid, pod.made_from, pod.restarts) = (format!("pod{n}-{generation}").into(), generation, 0);
     n
 }

@@ -166,7 +166,7 @@ fn a_pass_that_breaks_a_link_reaches_one_member_and_is_taken_back_without_an_edi
         restart(&mut s, 1);
         relist(&mut s);
         let since = s.now;
-        s.now = Time(since.0 + 60_000);
+        (s.members[1].serving_since, s.now) = (Some(since), Time(since.0 + 60_000));
         links::read(&mut s, &[(1, 2)], since);
         s.pdb = etcd_operator_core::view::PdbState::Present { min_available: 3, right: true };
         assert_eq!(due(&s), None);

@@ -85,7 +85,6 @@ fn with_nobody_looked_at_no_voter_is_removed_and_nobody_promoted() {
         transfer_not_before: Time(0),
         stability: Default::default(),
         yields: false,
-        restarts_for_space: false,
         broken_links: vec![],
         now: NOW,
         cluster_id: Some(CLUSTER),

@@ -182,13 +182,12 @@ fn more_memory_reaches_one_killed_member_at_once_and_the_others_when_that_is_up(
 }
 
 #[test]
-fn a_limit_that_is_still_too_low_is_not_rolled_back_to_a_lower_one_and_the_next_edit_goes_at_once() {
+fn after_a_limit_that_is_still_too_low_the_next_edit_goes_at_once() {
     let mut s = healthy(3);
     (0..3).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
     s = edited(s);
     assert_eq!(restart(&mut s), 0);
     pass(&mut s, 600);
-    assert!(s.rollback().is_none());
     edit(&mut s, |b| b.pod = "much more memory".into());
     assert_eq!(next(&s), Some(0));
 }
@@ -208,6 +207,7 @@ pub(crate) fn full_without_one() -> ClusterSituation {
 fn a_larger_quota_against_nospace_does_not_wait_for_an_absent_member() {
     let mut s = full_without_one();
     assert_eq!(restart(&mut s), 4);
+    pass(&mut s, 60);
     for n in [1, 2, 3, 0] {
         assert_eq!(restart(&mut s), n);
         if n != 0 {
@@ -221,11 +221,11 @@ fn a_larger_quota_against_nospace_does_not_wait_for_an_absent_member() {
 fn a_restart_against_nospace_does_not_wait_for_a_pdb_that_the_absent_member_exhausts() {
     let mut s = full_without_one();
     permit(&mut s, 1);
-    (s.pdb_refuses, pod_of(&mut s.members[1]).quota) = (true, Some(2 * GIB));
+    s.pdb_refuses = true;
     let granted = decide_member(&MemberSituation { granted: true, ..member_in(&s, 1) });
     assert!(matches!(granted, MemberDecision::Act(MemberAction::DeletePod { .. })), "{granted:?}");
     assert!(matches!(decide_member(&member_in(&s, 1)), MemberDecision::Ask(_)));
-    pod_of(&mut s.members[1]).quota = Some(3 * GIB);
+    raise(&mut s, "none");
     assert_eq!(member_in(&s, 1).restart, RestartMethod::AwaitPdb);
 }
 

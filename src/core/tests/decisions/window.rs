@@ -50,7 +50,7 @@ fn cures_scaling_and_requested_restarts_do_not_wait() {
     let mut s = pending.clone();
     stop(&mut s, 2, Some(PodFailure::OutOfMemory));
     assert_eq!(settle(&mut s), 0, "one crash may be an accident");
-    back_off(&mut s, 10);
+    crash_loop(&mut s, 2);
     assert_eq!(settle(&mut s), 1, "only the member that is down");
 
     s.cluster.replicas = 5;
@@ -64,6 +64,45 @@ fn cures_scaling_and_requested_restarts_do_not_wait() {
     assert!(!is_lifted(&s));
     s.cluster.has_quota = true;
     edit(&mut s, |b| b.quota *= 2);
+    assert!(is_lifted(&s));
+}
+
+fn no_node() -> Option<PodFailure> {
+    Some(PodFailure::Unschedulable("no node".into()))
+}
+
+#[test]
+fn a_waiting_edit_reaches_no_member_whose_node_reboots() {
+    let rebooted = || Some(PodFailure::CrashLooping("exit 255".into()));
+    for down in [&[1][..], &[1, 2], &[0, 1, 2]] {
+        for (trouble, seconds) in [(no_node(), 899), (None, 899), (rebooted(), 59)] {
+            let mut s = edited(|b| b.pod = "fits no node".into());
+            settle(&mut s);
+            down.iter().for_each(|n| stop(&mut s, *n, trouble.clone()));
+            pass(&mut s, seconds);
+            assert!(!is_lifted(&s) && settle(&mut s) == 0, "{down:?} {trouble:?}");
+        }
+    }
+}
+
+#[test]
+fn an_edit_during_an_outage_does_not_wait_for_the_window() {
+    let mut s = edited(|_| {});
+    (0..3).for_each(|n| stop(&mut s, n, no_node()));
+    pass(&mut s, 5);
+    edit(&mut s, |b| b.pod = "another node pool".into());
+    assert_eq!(settle(&mut s), 2, "the window applies again once writes are taken");
+    pass(&mut s, 900);
+    assert_eq!(settle(&mut s), 1);
+}
+
+#[test]
+fn nospace_lifts_the_window_for_any_edit_and_a_broken_link_does_not() {
+    let mut s = edited(|b| b.pod = "compaction".into());
+    crate::links::read(&mut s, &[(1, 2), (2, 1)], NOW);
+    pass(&mut s, 600);
+    assert!(!s.cluster.recorded.broken_links.is_empty() && !is_lifted(&s) && settle(&mut s) == 0);
+    raise(&mut s, "NOSPACE");
     assert!(is_lifted(&s));
 }
 

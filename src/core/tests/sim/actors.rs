@@ -280,6 +280,7 @@ impl Operator {
 
     fn begin(&mut self, w: &mut World, s: &ClusterSituation, action: ClusterAction) {
         w.check_maintenance(s, &action);
+        w.check_rollback(s, &action);
         if let ClusterAction::DeleteMember { name, why, .. } = &action {
             w.coverage.hit("cluster deletes", why.as_str());
             let member = s.members.iter().find(|m| m.member.name == *name);

@@ -18,10 +18,10 @@ use etcd_operator_core::{
 use super::{
     calls::ApiCall,
     defrags::Defrags,
-    kube::{CRASHES, ClusterObj, M, Server, name_of},
+    kube::{CRASHES, M, Server},
     load::{
         Breakdown, Flaw, LARGEST_VOLUME, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED,
-        NOTICED, REFUSES_PEERS, USUAL_MEMORY, backoff,
+        NOTICED, REFUSES_PEERS, USUAL_MEMORY,
     },
     schedule::round,
     world::World,
@@ -30,8 +30,9 @@ use super::{
 /// The seeds of these schedules.
 pub(crate) const EDITS: Range<u64> = 400_000_000_000..400_100_000_000;
 
-/// Rounds of 1.5 s within which writes must be back. The slowest cure is a rollback and a second attempt.
-const CURE_ROUNDS: u64 = 400;
+/// Rounds of 1.5 s within which writes must be back. The slowest cure waits five minutes for a member that stays Pending, and
+/// then takes a rollback and a second attempt.
+const CURE_ROUNDS: u64 = 600;
 
 impl Server {
     /// A cluster with the defaults of the real API.
@@ -239,13 +240,16 @@ impl World {
         let granted =
             self.ledger.granted.keys().any(|uid| self.server.pods.iter().any(|p| p.view.uid == *uid));
         self.server.count_ready_pods();
-        let is_counted = self.server.pod(m).is_some_and(|p| p.view.ready && p.view.voter_label);
+        let is_ready =
+            |labelled| self.server.pod(m).is_some_and(|p| p.view.ready && p.view.voter_label == labelled);
+        let is_released = is_ready(false) && self.is_cordoned(m);
+        let is_allowed = is_released || (is_ready(true) && !self.server.pdb_refuses);
         let stale = self
             .server
             .pods
             .iter()
             .any(|p| p.view.ready && !self.etcd.processes.iter().any(|q| q.m == p.m && !q.apart));
-        if is_counted && !dies && !stale && !granted && !self.server.memory && !self.server.pdb_refuses {
+        if is_allowed && !dies && !stale && !granted && !self.server.memory {
             self.log(|| format!("drain: evicts the Pod of m{m}"));
             self.coverage.hit("edit", "a drain");
             self.server.edit_pod(m, |p| p.view.deleting = true);
@@ -285,39 +289,6 @@ impl World {
         self.log(|| format!("fault: m{m} does not start again: {how:?}"));
         self.load().broken = Some((m, how));
         self.server.edit_pod(m, |p| p.view.deleting = true);
-    }
-
-    /// A rollback ends only by an edit, or because its member fails with the last good spec too.
-    pub(crate) fn check_rollback(&mut self, before: Option<&ClusterObj>) {
-        let rollback = |c: &ClusterObj| {
-            let rollback = c.view.recorded.last_good.as_ref()?.rollback.clone();
-            rollback.filter(|rollback| rollback.generation == c.view.generation)
-        };
-        let Some(ended) = before.and_then(rollback) else { return };
-        let is_calm = self.load.as_ref().is_some_and(|load| !load.outages);
-        let is_away = self.server.pods.iter().any(|p| {
-            name_of(p.m) == ended.member
-                && (p.node_lost || self.is_cordoned(p.m) || self.server.pvc(p.m).is_some_and(|v| v.node_gone))
-        });
-        let dropped = self.load.as_ref().and_then(|load| load.links.dropped);
-        let is_cut = dropped.is_some_and(|(one, other, _)| [one, other].map(name_of).contains(&ended.member));
-        // The kubelet would have all members back before another attempt has failed.
-        let is_brief = self.server.members.iter().all(|o| {
-            let pod =
-                self.server.pod(o.m).filter(|p| !p.view.deleting && !p.node_lost && o.view.permit.is_none());
-            let restarts_at = pod.and_then(|p| p.killed).map(|(at, times)| at + backoff(times));
-            restarts_at.is_some_and(|at| at.since(self.now).as_secs() < 10)
-        });
-        let what = if is_calm { "" } else { " just before the kubelets restart etcd" };
-        if (is_calm || is_brief)
-            && !is_away
-            && !is_cut
-            && self.server.cluster.as_deref().and_then(rollback).is_none()
-        {
-            self.violated(|| {
-                format!("harm: the spec that {} failed with is tried again{what}", ended.member)
-            });
-        }
     }
 
     pub(crate) fn mend(&mut self) {

@@ -7,16 +7,14 @@ use etcd_operator_core::{
     certificates::MemberTls,
     former::{FormerMember, Ownership},
     ids::{ClusterId, MemberName, PeerUrl, Uid},
-    record::{ClusterRecord, Phase},
+    record::ClusterRecord,
     spec::Blueprint,
     time::Time,
+    topics::recovery::fencing,
     view::{ClusterView, MemberView, ObjectState, Owned, PdbState, PodView, PvcView},
 };
 
-use super::{
-    defrags::QUOTA,
-    restores::{is_replaced, is_staged},
-};
+use super::defrags::QUOTA;
 
 /// A member's number: the n-th EtcdMember that was ever created.
 pub(crate) type M = usize;
@@ -197,11 +195,7 @@ pub(crate) fn blueprint_of(template: &str) -> Blueprint {
 
 /// Whether the PVC of this member is to be marked.
 pub(crate) fn is_left_behind(cluster: &ClusterView, m: M) -> bool {
-    let by_recovery = cluster.recorded.recovery.as_ref().is_some_and(|r| {
-        let fenced = r.phase != Phase::Cancelled && r.others.contains(&name_of(m));
-        fenced || (r.left_behind.contains(&name_of(m)) && r.survivor != name_of(m))
-    });
-    by_recovery || is_replaced(cluster, m) || is_staged(cluster, m)
+    fencing::is_left_behind(&cluster.recorded, &name_of(m))
 }
 
 /// An EtcdMember of a former cluster of which nothing else is known.
@@ -252,6 +246,8 @@ impl Server {
             blueprint: blueprint_of("t"),
             has_quota: true,
             evacuate_after: None,
+            pending_timeout: Duration::from_secs(300),
+            auto_leader_transfer: true,
             min_ready: Duration::from_secs(10),
             restores: false,
             rolls: true,

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use etcd_operator_core::{
     action::ClusterAction,
+    health,
     memory::ClusterMemory,
     nodes::{NodeView, NodesView},
     observed::{ObservedCluster, ObservedMember},
@@ -98,10 +99,15 @@ impl World {
                         && m.member.blueprint.version == target.version
                         && m.member.blueprint.size >= target.size
                 };
-                if s.members.iter().all(is_well)
-                    && s.rollback().is_none()
-                    && s.cluster.recorded.broken_links.is_empty()
-                {
+                // New settings may be what has broken a link.
+                let good = s.cluster.recorded.last_good.as_deref();
+                let is_suspect = good.zip(s.member(name)).is_some_and(|(good, m)| {
+                    !self.server.pod(member_of(name.as_str()).unwrap()).is_some_and(|pod| {
+                        pod.made_from.pod == good.blueprint.pod
+                            && m.member.blueprint.pod == good.blueprint.pod
+                    }) && !health::broken_links(s).is_empty()
+                });
+                if s.members.iter().all(is_well) && !s.has_alarm("NOSPACE") && !is_suspect {
                     self.violated(|| format!("{name} is restarted outside the window"));
                 }
             }

@@ -216,7 +216,6 @@ impl Reconcile {
             transfer_not_before: Time(0),
             stability: Default::default(),
             yields: false,
-            restarts_for_space: false,
             broken_links: vec![],
             now: first,
             cluster_id: Some(ClusterId(7)),

@@ -32,7 +32,7 @@ pub(crate) enum Mutant {
     DefragAnyTime,
     /// The leader is defragmented without a transfer.
     DefragLeader,
-    /// A lower quota is taken without a look at the data. This and the next five have the schedules with edits.
+    /// A lower quota is taken without a look at the data. This and the next four have the schedules with edits.
     QuotaBelowData,
     /// A quota falls on sizes from before the edit.
     OutdatedSizes,
@@ -42,8 +42,12 @@ pub(crate) enum Mutant {
     CureWaitsForAll,
     /// The quorum is paused for a restart although the next Pod would be refused.
     NoDryRun,
-    /// A spec that was rolled back is tried again at the end of the kubelet's backoff, not at its start.
-    RetryTooLate,
+    /// A Pod that is Pending for a minute has failed. This and the next two have the schedules with a slow cloud.
+    SlowMeansFailed,
+    /// A spec that a member has failed with is never tried again.
+    NeverTriedAgain,
+    /// Healthy members go back too.
+    AllGoBack,
     /// One serving voter less is taken for a quorum.
     QuorumOffByOne,
     /// The guard judges on the list of its last turn.
@@ -139,7 +143,7 @@ pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>) -
     match mutant {
         Some(Mutant::CureWaitsForAll)
             if e.list.voters().any(|m| !e.probes[&m.id].serves())
-                && (defragments || e.restarts_for_space) =>
+                && (defragments || matches!(change, Change::Restart { .. })) =>
         {
             Verdict::Wait { reason: Reason::VoterNotServing, again: guard::MIN_PROBE_GAP }
         }
@@ -219,8 +223,8 @@ pub(crate) fn decide_member(mutant: Option<Mutant>, s: &MemberSituation) -> Memb
                 pod.is_some_and(|p| p.instruction.as_ref() == Some(&new))
             };
             match member::decide(s) {
-                MemberDecision::Act(MemberAction::CreatePod { pvc_uid, .. }) => {
-                    MemberDecision::Act(MemberAction::CreatePod { instruction: new, pvc_uid })
+                MemberDecision::Act(MemberAction::CreatePod { pvc_uid, successor, .. }) => {
+                    MemberDecision::Act(MemberAction::CreatePod { instruction: new, pvc_uid, successor })
                 }
                 MemberDecision::Act(MemberAction::PatchPod { pod_uid, voter_label, .. })
                     if !label(s.facts.pod.present())
@@ -269,6 +273,16 @@ pub(crate) fn decide_cluster(mutant: Option<Mutant>, s: &ClusterSituation) -> Cl
             return cluster::decide(&ClusterSituation { sizes_outdated: false, ..s.clone() });
         }
         Some(Mutant::OneReadProves) => return cluster::decide(&proved_by_one_read(s)),
+        Some(Mutant::SlowMeansFailed) => return cluster::decide(&impatient(s)),
+        Some(Mutant::AllGoBack) => {
+            let mut s = s.clone();
+            s.cluster
+                .recorded
+                .last_good
+                .iter_mut()
+                .for_each(|good| (good.rollback, good.retry) = (None, None));
+            return cluster::decide(&s);
+        }
         Some(Mutant::SilenceIsDeath) => {
             let mut s = s.clone();
             s.members.iter_mut().for_each(call_silence_death);
@@ -364,13 +378,11 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
             status::report(&ClusterSituation { sizes_outdated: false, ..s.clone() })
         }
         Some(Mutant::OneReadProves) => status::report(&proved_by_one_read(s)),
-        Some(Mutant::RetryTooLate) => {
-            let mut s = s.clone();
-            for m in &mut s.members {
-                let ends_soon = m.backoff_until.is_some_and(|at| at.since(s.now).as_secs() <= 10);
-                m.backoff_until = ends_soon.then_some(Time(u64::MAX));
-            }
-            status::report(&s)
+        Some(Mutant::SlowMeansFailed) => status::report(&impatient(s)),
+        Some(Mutant::NeverTriedAgain) => {
+            let mut report = status::report(s);
+            report.record.last_good.iter_mut().for_each(|good| good.retry = None);
+            report
         }
         Some(Mutant::StageSkipped) => super::tls_transitions::skip_a_stage(status::report(s)),
         Some(Mutant::FlagBesideOthers) => status::report(&others_gone(s)),
@@ -383,6 +395,12 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
         }
         _ => status::report(s),
     }
+}
+
+fn impatient(s: &ClusterSituation) -> ClusterSituation {
+    let mut s = s.clone();
+    s.cluster.pending_timeout = std::time::Duration::from_secs(60);
+    s
 }
 
 fn without_data(s: &ClusterSituation) -> ClusterSituation {

@@ -9,7 +9,9 @@ use super::{
     restores::RESTORES,
     rotations::ROTATIONS,
     run::{self, GENERAL},
-    schedule, tls_transitions,
+    schedule,
+    slow::SLOW,
+    tls_transitions,
 };
 
 /// The faults that one family of schedules must catch.
@@ -71,10 +73,19 @@ const IN_EDITS: Planted = Planted {
     faults: &[
         (Mutant::QuotaBelowData, 6, "gets a quota"),
         (Mutant::OutdatedSizes, 22, "gets a quota"),
-        (Mutant::OneReadProves, 2, "takes no writes"),
+        (Mutant::OneReadProves, 8, "takes no writes"),
         (Mutant::CureWaitsForAll, 47, "not back after NOSPACE"),
         (Mutant::NoDryRun, 35, "next Pod would be refused"),
-        (Mutant::RetryTooLate, 3_223, "just before the kubelets"),
+    ],
+};
+
+const IN_SLOW: Planted = Planted {
+    first: SLOW.start,
+    within: 500,
+    faults: &[
+        (Mutant::SlowMeansFailed, 0, "convergence"),
+        (Mutant::NeverTriedAgain, 7, "convergence"),
+        (Mutant::AllGoBack, 255, "goes back"),
     ],
 };
 
@@ -117,7 +128,8 @@ const IN_DISASTERS: Planted = Planted {
 /// The fault that `SIM_MUTANT` names.
 pub(crate) fn chosen() -> Option<Mutant> {
     let name = std::env::var("SIM_MUTANT").ok().filter(|name| !name.is_empty())?;
-    let families = [IN_GENERAL, IN_EDITS, IN_RESTORES, IN_DEFRAGS, IN_TLS, IN_ROTATIONS, IN_DISASTERS];
+    let families =
+        [IN_GENERAL, IN_EDITS, IN_SLOW, IN_RESTORES, IN_DEFRAGS, IN_TLS, IN_ROTATIONS, IN_DISASTERS];
     let mut all = families.iter().flat_map(|family| family.faults).map(|(mutant, ..)| *mutant);
     Some(all.find(|mutant| name == format!("{mutant:?}")).expect("SIM_MUTANT names a planted fault"))
 }
@@ -153,6 +165,11 @@ fn every_planted_fault_is_caught() {
 #[test]
 fn planted_faults_that_harm_or_hold_back_the_cure_are_caught() {
     IN_EDITS.assert_caught();
+}
+
+#[test]
+fn planted_faults_that_keep_a_good_edit_from_arriving_are_caught() {
+    IN_SLOW.assert_caught();
 }
 
 #[test]

@@ -5,6 +5,7 @@ use etcd_operator_core::{
     ids::Uid,
     record::{ClusterRecord, Phase, Recovery},
     situation::{ClusterSituation, MemberFacts},
+    topics::recovery::fencing,
 };
 
 use super::{
@@ -160,14 +161,14 @@ impl World {
         self.recovery().is_some_and(from)
     }
 
-    /// By live reads: the recovery stands, and nobody but the survivor has a Pod or is to stay.
+    /// The adapter's live reads before it creates a recovery Pod.
     pub(crate) fn others_are_fenced(&self, m: M) -> bool {
-        let stands = |r: &Recovery| r.phase == Phase::Rewriting && r.survivor == name_of(m);
-        // A staged member runs no etcd while another member has a Pod.
-        let may_run = |other: M| other == m || self.staged() == Some(other);
-        self.recovery().is_some_and(stands)
-            && self.server.members.iter().all(|o| may_run(o.m) || !o.owned || o.view.deleting.is_some())
-            && self.server.pods.iter().all(|p| may_run(p.m) || (p.of.is_none() && !self.server.owns(p.m)))
+        let Some(cluster) = &self.server.cluster else { return false };
+        let members: Vec<_> =
+            self.server.members.iter().filter(|o| o.owned).map(|o| o.view.clone()).collect();
+        let uid = self.server.member(m).map_or_else(|| Uid::from("gone"), |o| o.view.uid.clone());
+        fencing::must_have_no_pod(&cluster.view.recorded, &name_of(m), &uid, &members)
+            .is_some_and(|names| self.server.pods.iter().all(|p| !names.contains(&name_of(p.m))))
     }
 
     /// Pods that a recovery may end from now on, even if it is taken back meanwhile.

@@ -145,8 +145,7 @@ impl Moment<'_> {
     fn holds_back_cure(&self) -> bool {
         let rollback = self.last_good().and_then(|good| good.rollback.as_ref());
         rollback.zip(self.cluster()).is_some_and(|(rollback, cluster)| {
-            rollback.may_cure
-                && rollback.member == name_of(self.m)
+            rollback.member == name_of(self.m)
                 && rollback.generation == cluster.generation
                 && self.w.flaw(&cluster.blueprint).is_none()
         })
@@ -330,7 +329,7 @@ fn a_restore_fences_members_whose_restart_is_permitted() {
 fn the_operator_restarts_during_a_crash_loop() {
     converges(
         EDITS.start,
-        89,
+        51,
         &[|at| {
             let crashes = at.pod().and_then(|pod| pod.killed).map_or(0, |(_, times)| times);
             matches!(at.event, Event::OperatorStarted)
@@ -506,29 +505,32 @@ fn an_image_arrives_just_as_its_spec_is_rolled_back() {
             |at| {
                 let has_spec =
                     at.pod().zip(at.cluster()).is_some_and(|(pod, c)| pod.made_from.pod == c.blueprint.pod);
-                at.holds_back_cure()
-                    && has_spec
-                    && at.process().is_some()
-                    && at.another(|other| other.lacks_memory())
+                at.holds_back_cure() && has_spec && at.process().is_some()
             },
         ],
     );
 }
 
 #[test]
-fn the_learner_that_a_cure_was_rolled_back_for_is_replaced() {
-    converges(
-        EDITS.start,
-        4_517,
-        &[
-            |at| at.holds_back_cure() && at.is_learner(),
-            |at| {
-                at.holds_back_cure()
-                    && at.member().is_none()
-                    && at.w.has_alarm()
-                    && at.another(|other| other.is_learner())
-            },
-        ],
+fn the_learner_that_a_spec_was_rolled_back_for_is_replaced() {
+    let steps = |w: &mut World| {
+        w.begin_edits(true, false);
+        w.load().registry_is_down = true;
+        w.set_memory_limit(AMPLE_MEMORY);
+        w.server.edit_cluster(|c| c.view.replicas = 4);
+        let m = w
+            .wait_for(|w| member_of(view(w).recorded.last_good.as_ref()?.rollback.as_ref()?.member.as_str()));
+        w.server.delete_member(m, w.now);
+        w.wait_until(|w| w.server.member(m).is_none());
+        w.load().registry_is_down = false;
+        w.exceed_usual_memory();
+        w.run_for(10);
+        w.wait_for_writes();
+    };
+    script::run(
+        3,
+        steps,
+        &[|at| at.holds_back_cure() && at.is_learner(), |at| at.holds_back_cure() && at.member().is_none()],
     );
 }
 
@@ -553,4 +555,24 @@ fn a_voter_is_drained_while_a_learner_has_too_little_memory() {
                 && at.another(|other| other.is_voter() && other.process().is_none())
         }],
     );
+}
+
+#[test]
+fn the_leader_hands_over_to_the_voter_that_reaches_a_member_which_it_does_not() {
+    let steps = |w: &mut World| {
+        w.begin_edits(false, false);
+        w.run_for(100);
+        let etcd = &w.etcd.instances[0];
+        let (leader, term) = (etcd.by_id(etcd.leader.unwrap()).unwrap().m, etcd.term);
+        w.load().links.dropped = Some((leader, (leader + 1) % 3, w.now));
+        w.run_for(60);
+        w.require(w.etcd.processes.iter().all(|p| w.etcd.serves(p)), "a member is still cut off after 90 s");
+        let hub = w.etcd.instances[0].leader;
+        w.run_for(400);
+        w.require(
+            (w.etcd.instances[0].leader, w.etcd.instances[0].term) == (hub, term),
+            "the leadership flaps",
+        );
+    };
+    script::run(3, steps, &[|at| at.has_quorum() && at.process().is_some_and(|p| p.apart)]);
 }

@@ -5,16 +5,25 @@
 //! - **Convergence.** After the last fault, with no further edit, a spec that works reaches every member. With one that does not,
 //!   every voter serves again. One or two voters that take writes may keep the last good spec instead, because another attempt
 //!   would be an outage.
+//! - **A healthy member never goes back**, unless it restarts anyway for another quota.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use etcd_operator_core::{
-    disk::MIB, ids::Uid, spec::Blueprint, time::Time, version::EtcdVersion, view::PodFailure,
+    action::{ClusterAction, Part},
+    disk::MIB,
+    health,
+    ids::Uid,
+    situation::{ClusterSituation, MemberFacts},
+    spec::Blueprint,
+    time::Time,
+    version::EtcdVersion,
+    view::PodFailure,
 };
 
 use super::{
     etcd::Process,
-    kube::PodObj,
+    kube::{PodObj, member_of},
     load::{Flaw, MEMORY, USUAL_MEMORY},
     schedule::round,
     world::World,
@@ -54,6 +63,25 @@ impl World {
         }
         self.log(|| format!("world: new Pods wait for {:?}", cloud.delays));
         self.load().cloud = Some(cloud);
+        self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(900));
+    }
+
+    pub(crate) fn check_rollback(&mut self, s: &ClusterSituation, action: &ClusterAction) {
+        let ClusterAction::UpdateMember { name, part: Part::Pod, permit: Some(_), .. } = action else {
+            return;
+        };
+        let is_healthy = |m: &MemberFacts| {
+            let pod = self.server.pod(member_of(name.as_str()).unwrap());
+            m.probe.serves()
+                && pod.is_some_and(|pod| pod.has_settings(&m.member.blueprint))
+                && s.target().is_some_and(|target| {
+                    m.quota() == target.quota && target.differs_reversibly(&m.member.blueprint)
+                })
+                && health::broken_links(s).is_empty()
+        };
+        if self.load.is_some() && s.rollback().is_some() && s.member(name).is_some_and(is_healthy) {
+            self.violated(|| format!("{name} is healthy, and goes back"));
+        }
     }
 
     /// Whether the Pod still waits for this. The first question starts the wait.
@@ -177,6 +205,7 @@ impl World {
             self.violated(|| format!("convergence: the cluster is stuck: {status:?}"));
         }
         self.load().cloud = None;
+        self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(300));
     }
 
     fn has_converged(&mut self) -> bool {

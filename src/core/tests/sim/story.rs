@@ -211,7 +211,7 @@ fn question(change: &Change) -> String {
         Change::Update { peer_url } => format!("may {} be listed at {peer_url}?", at(peer_url)),
         Change::Remove { peer_url, .. } => format!("may {} be removed from etcd?", at(peer_url)),
         Change::Restart { peer_url, .. } => format!("may {} be restarted?", at(peer_url)),
-        Change::MoveLeader { peer_url } => format!("may {} hand over the leadership?", at(peer_url)),
+        Change::MoveLeader { peer_url, .. } => format!("may {} hand over the leadership?", at(peer_url)),
         Change::Defragment { peer_url, .. } => format!("may {} be defragmented?", at(peer_url)),
     }
 }

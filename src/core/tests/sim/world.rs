@@ -274,7 +274,6 @@ impl World {
         }
         if done {
             self.after_write(call);
-            self.check_rollback(cluster.as_deref());
             self.note_recovery(recovery);
             self.check_restore(call, cluster.as_deref());
             self.observe(Event::Wrote(call));

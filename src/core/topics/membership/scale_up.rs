@@ -8,7 +8,7 @@ use crate::{
 
 /// An existing member must become a voter before another is added.
 pub(crate) fn member_joins(s: &ClusterSituation) -> Option<ClusterDecision> {
-    s.staying().any(|m| !s.is_voter(m)).then_some(ClusterDecision::Wait(Wait::MemberJoining))
+    s.staying().find(|m| !s.is_voter(m)).map(|joiner| plan::beside(s, joiner))
 }
 
 pub(crate) fn add_member(s: &ClusterSituation) -> Option<ClusterDecision> {
@@ -32,10 +32,7 @@ pub(crate) fn add_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     if s.serving() < voters {
         return Some(ClusterDecision::Wait(not_serving(s)));
     }
-    // Roll existing members before adding one. Replacements do not wait for that, and nothing waits for a cordon.
-    let is_cordoned = !s.unschedulable_since.is_empty() && s.restarting().is_none();
-    let rolls = if s.is_leaving() || s.grows_first() || is_cordoned { None } else { plan::routine(s) };
-    Some(rolls.unwrap_or_else(|| waiting::admit_or_create(s)))
+    Some(waiting::admit_or_create(s))
 }
 
 pub(crate) fn voter_not_serving(s: &ClusterSituation) -> Option<ClusterDecision> {

@@ -1,11 +1,12 @@
-//! Members whose volumes, sandboxes and images are prepared while another member joins.
+//! Members whose volumes, sandboxes and images are prepared while another member joins, or before a member is evacuated. An
+//! autoscaler adds a node only for a Pending Pod.
 //!
 //! A waiting member has no data, etcd does not list it, and no other decision sees it. It is admitted exactly when a member would
 //! otherwise be created. It is never updated: one that no longer fits is deleted.
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete, unless_held},
-    evidence::volume_drift::needs_another_volume,
+    evidence::{placement, volume_drift::needs_another_volume},
     lost::lost_volume,
     reason::Reason,
     record::Recovery,
@@ -25,6 +26,7 @@ fn queue(s: &ClusterSituation) -> Vec<&MemberFacts> {
 /// How many members may wait. None may hold the node or the quota that a member ahead of it needs.
 fn allowed(s: &ClusterSituation) -> usize {
     let lacks_room = |m: &MemberFacts| match m.trouble() {
+        _ if placement::is_retired(s, m) => false,
         // A new Pod is also unschedulable until its volume is bound, or an autoscaler has added a node.
         Some(PodFailure::Unschedulable(_)) => s.is_voter(m) || is_stuck(s, m),
         _ => m.refused.is_some(),
@@ -33,7 +35,11 @@ fn allowed(s: &ClusterSituation) -> usize {
     if recovers || s.staged.is_some() || s.members.is_empty() || s.members.iter().any(lacks_room) {
         return 0;
     }
-    s.wanted().unwrap_or(0).saturating_sub(s.staying().count())
+    (s.wanted().unwrap_or(0) + usize::from(evacuates(s))).saturating_sub(s.staying().count())
+}
+
+fn evacuates(s: &ClusterSituation) -> bool {
+    s.members.iter().any(|m| placement::is_due(s, m))
 }
 
 /// Deletes a waiting member that is outdated or no longer wanted.
@@ -44,7 +50,9 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
         // After a drain, its volume may be bound to a node that takes no Pod.
         let is_evicted = m.pod.present().is_some_and(|pod| pod.deleting && !pod.ended)
             || (m.failed_pods.pods > 1 && matches!(m.trouble(), Some(PodFailure::Unschedulable(_))));
-        let why = why.or(is_evicted.then_some(Reason::PodTerminating));
+        let why = why
+            .or(placement::is_retired(s, m).then_some(Reason::NodeUnschedulable))
+            .or(is_evicted.then_some(Reason::PodTerminating));
         Some(delete(m, why.or((place >= allowed(s)).then_some(Reason::ScalingDown))?))
     })
 }
@@ -52,14 +60,15 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Creates a waiting member behind one that has its Pod. A restored seed may still change the target.
 pub(crate) fn prepare(s: &ClusterSituation, next: &ClusterDecision) -> Option<ClusterDecision> {
     let joins = match s.is_formed() {
-        true => *next == ClusterDecision::Wait(Wait::MemberJoining) && s.has_quorum(),
+        true if matches!(next, ClusterDecision::Halt { .. }) => false,
+        true => (*next == ClusterDecision::Wait(Wait::MemberJoining) || evacuates(s)) && s.has_quorum(),
         false => {
             *next == ClusterDecision::Wait(Wait::WaitingForSeed)
                 && s.staying().any(|m| m.member.seed)
                 && !s.cluster.restores
         }
     };
-    let is_due = joins && s.staying().all(|m| m.pod.present().is_some());
+    let is_due = joins && s.staying().all(|m| m.pod.present().is_some() || placement::is_retired(s, m));
     (is_due && s.waiting.len() < allowed(s)).then(|| unless_held(s, ClusterAction::PrepareMember))?
 }
 

@@ -25,7 +25,7 @@ use crate::{
     running::known,
     situation::{ClusterSituation, MemberFacts},
     topics::membership::{adoption::is_unconfirmed, pause::scales_to_zero},
-    view::PdbState,
+    view::{PdbState, PodView},
 };
 
 /// Up to this many voters, losing one is losing the quorum.
@@ -85,6 +85,28 @@ fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
         .iter()
         .any(|link| health::has_both_ends(s, link))
         .then_some("a link between voters is broken")
+}
+
+/// The member that a drain may evict although the PDB allows no eviction: every broken link ends at it, and its node is cordoned.
+/// A PDB cannot tell Pods apart, so that Pod loses the voter label. The other voters must be a healthy quorum, with the leader.
+pub fn released(s: &ClusterSituation) -> Option<&MemberFacts> {
+    let (links, voters) = (&s.cluster.recorded.broken_links, s.voters().count());
+    let is_closed =
+        matches!(s.pdb, PdbState::Present { min_available, right: true } if min_available >= voters);
+    if links.is_empty() || !is_closed || blocks_every_eviction(voters) || s.restarting().is_some() {
+        return None;
+    }
+    let ends_all =
+        |m: &&MemberFacts| links.iter().all(|link| [&link.from, &link.to].contains(&&m.member.name));
+    let cordoned =
+        s.voters().filter(ends_all).filter_map(|m| Some((s.unschedulable_since.get(&m.member.uid)?, m)));
+    let (_, m) = cordoned.filter(|(_, m)| !s.is_leader(m)).min_by_key(|(since, _)| **since)?;
+    let works = |other: &MemberFacts| {
+        let is_counted =
+            other.member.name == m.member.name || other.pod.present().is_some_and(PodView::is_ready_voter);
+        is_counted && other.probe.serves() && !other.defragmenting && !lost_copy::blocks_start(s, other)
+    };
+    s.voters().all(works).then_some(m)
 }
 
 /// Whether this member's Pod may get the voter label: `minAvailable` must be a quorum of the voters including this one. A

@@ -52,7 +52,11 @@ pub(crate) fn create(s: &MemberSituation) -> Option<MemberDecision> {
         Presence::Absent => {
             let pvc = s.facts.pvc.present().filter(|_| !s.facts.member.memory);
             let pvc_uid = pvc.map(|pvc| pvc.uid.clone());
-            MemberDecision::Act(MemberAction::CreatePod { instruction, pvc_uid })
+            MemberDecision::Act(MemberAction::CreatePod {
+                instruction,
+                pvc_uid,
+                successor: s.successor.clone(),
+            })
         }
     })
 }
@@ -110,7 +114,7 @@ fn voter_label(s: &MemberSituation, pod: &PodView) -> bool {
             pod.voter_label || serves
         }
     };
-    s.is_formed() && votes
+    s.is_formed() && votes && !s.is_released
 }
 
 /// Waits until the member can be probed.

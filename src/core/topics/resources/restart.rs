@@ -21,10 +21,10 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     let stays_due =
         permit.generation > 0 || (s.cluster.rolls && s.cluster.recorded.drift == Some(Drift::Rolled));
     let edited = permit.generation < m.member.pod_generation;
-    let cures = s.has_alarm("NOSPACE") && m.member.restarts_for_space(&m.pod);
+    let cures = s.has_alarm("NOSPACE");
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
     let is_second =
-        !cures && s.members.iter().any(|other| other.member.name != m.member.name && s.is_restarting(other));
+        !cures && s.voters().any(|other| other.member.name != m.member.name && s.is_restarting(other));
     let waits = (edited || is_second) && stays_due && predates_spec(m, pod) && m.probe.serves();
     let is_reverted = edited && permit.generation > 0 && pod.matches_spec;
     if (waits || is_reverted) && !pod.deleting {
@@ -42,7 +42,14 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     }
     let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());
     let could_not_start = voters > 1 && lost_copy::blocks_start(s, m);
-    if m.probe.serves() && (could_not_start || (s.grows_first() && !cures)) {
+    // A drain may evict that member until it has its label back: see [`pdb::released`].
+    let is_released = |other: &MemberFacts| {
+        let is_unlabelled = other.pod.present().is_some_and(|pod| pod.ready && !pod.voter_label);
+        is_unlabelled
+            && other.member.name != m.member.name
+            && s.unschedulable_since.contains_key(&other.member.uid)
+    };
+    if m.probe.serves() && (could_not_start || s.voters().any(is_released) || (s.grows_first() && !cures)) {
         RestartMethod::Later
     } else if pdb::blocks_every_eviction(voters) || !s.cluster.recorded.broken_links.is_empty() {
         RestartMethod::Delete

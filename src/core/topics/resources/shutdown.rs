@@ -1,7 +1,7 @@
-//! Clients and the leadership leave a member before it stops.
+//! Clients leave a member before it stops.
 
 use crate::{
-    action::{MemberAction, MemberDecision, wait, wait_soon},
+    action::{MemberAction, MemberDecision, wait_soon},
     evidence::placement,
     guard::Change,
     lost::lost_volume,
@@ -41,21 +41,4 @@ pub(crate) fn decide(s: &MemberSituation) -> Option<MemberDecision> {
         }
         Shutdown::Evict => MemberDecision::Ask(Change::Restart { peer_url, pod_uid }),
     })
-}
-
-/// Whether the member leads, its Pod is terminating or its node is about to be drained, and another voter is better off.
-pub fn moves_leader(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let stability =
-        |m: &MemberFacts| m.member.stability(&m.pod, s.unschedulable_since.contains_key(&m.member.uid));
-    let is_better = |other: &MemberFacts| {
-        other.probe.serves() && !s.is_restarting(other) && stability(other) > stability(m)
-    };
-    m.member.stays() && m.probe.serves() && s.is_leader(m) && s.voters().any(is_better)
-}
-
-/// Asks for that transfer, if the member has nothing else to do.
-pub(crate) fn move_leader(s: &MemberSituation, next: &MemberDecision) -> Option<MemberDecision> {
-    let is_idle = *next == MemberDecision::Settled || *next == wait(Reason::PodTerminating);
-    (s.moves_leader && is_idle && s.recovery.is_none())
-        .then(|| MemberDecision::Ask(Change::MoveLeader { peer_url: s.facts.member.peer_url.clone() }))
 }

@@ -3,7 +3,7 @@
 //! The guard judges each restart of a working member once more, on a fresh member list.
 
 use super::{
-    downgrade, drift, log_padding,
+    downgrade, drift, log_padding, rollback,
     step::{
         Step,
         Urgency::{self, Down, NoRestart, NoSpace, Permitted, Routine},
@@ -12,14 +12,13 @@ use super::{
     upgrade,
 };
 use crate::{
-    evidence::placement,
     evidence::{
-        canary, lost_copy,
-        trial::{Trial, fails_for_all, has_failed, has_got_worse, has_read_only_volume, is_excused},
+        canary, lost_copy, placement,
+        state::{MemberState, is_expected},
     },
-    health::{self, fallback, is_on_trial},
+    health::{self, is_on_trial},
     reason::Reason,
-    running::{fails, has_settings, is_up_to_date, quorum_is_up, runs_elsewhere, up_with},
+    running::{STUCK, fails, has_settings, is_quorum_of, is_stuck, is_up, is_up_to_date, up_with},
     situation::{ClusterSituation, MemberFacts},
 };
 
@@ -34,6 +33,7 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (data_only_in_memory, &[Down]),
     (certificates_missing, &[NoSpace, Routine]),
     (node_unschedulable, &[NoSpace, Routine]),
+    (rollback_is_due, &[Down, NoSpace, Routine]),
     (another_restart, &[Routine]),
     (another_cure, &[NoSpace]),
     (certificate_not_proved, &[Permitted, Down, NoSpace, Routine]),
@@ -108,12 +108,19 @@ fn node_unschedulable(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     })
 }
 
+/// The next status takes the target back.
+fn rollback_is_due(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
+    let (m, _) = rollback::failure(s).filter(|_| step.changes_spec())?;
+    Some(format!("member {} has failed with the spec", m.member.name))
+}
+
 /// A member in memory is restarted by replacing it. A leader that leaves does not count, because it may have no successor until
 /// others have been replaced.
 fn another_restart(s: &ClusterSituation, _: &Step<'_>) -> Option<String> {
     let is_replaced =
         |m: &&MemberFacts| m.member.memory && !m.member.stays() && s.is_listed(m) && !s.is_leader(m);
-    s.restarting().or_else(|| s.members.iter().find(is_replaced)).map(is_restarted)
+    let restarting = s.voters().find(|m| s.is_restarting(m));
+    restarting.or_else(|| s.members.iter().find(is_replaced)).map(is_restarted)
 }
 
 fn is_restarted(m: &MemberFacts) -> String {
@@ -121,32 +128,20 @@ fn is_restarted(m: &MemberFacts) -> String {
     format!("member {} {}", m.member.name, if is_kept { "goes first" } else { "is being restarted" })
 }
 
-/// Like [`another_restart`], but an absent member does not count, nor does a routine restart that waits for that member.
+/// Like [`another_restart`], but an absent member does not count. New settings must last on one member, for a minute at most.
 fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
-    let is_routine =
-        |m: &MemberFacts| !is_up_to_date(m) && m.probe.serves() && !m.member.restarts_for_space(&m.pod);
-    let counts = |m: &&MemberFacts| s.is_restarting(m) && s.is_voter(m) && !is_away(s, m) && !is_routine(m);
+    let is_new = |m: &MemberFacts| {
+        let is_young =
+            m.serving_since.is_some_and(|since| s.now.since(since) < s.cluster.min_ready.min(STUCK));
+        is_young && is_on_trial(s) && health::has_left_good(s, m)
+    };
+    let counts = |m: &&MemberFacts| s.is_voter(m) && ((s.is_restarting(m) && is_expected(s, m)) || is_new(m));
     others(s, step).find(counts).map(is_restarted)
 }
 
-/// Whether a voter that the operator has restarted is expected back.
+/// Whether a voter that the operator has restarted is about to be back.
 pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
-    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && Trial::of_target(s, m) == Trial::Open)
-}
-
-/// Whether neither waiting nor a rollback will bring the member back, and the next member would not fail in the same way.
-fn is_away(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    match Trial::of_target(s, m) {
-        Trial::Open => false,
-        Trial::Away => true,
-        Trial::Failed(_) if !is_on_trial(s) && runs_elsewhere(s, m) => true,
-        Trial::Failed(_) if fails_for_all(m) => false,
-        Trial::Failed(_) => match s.cluster.recorded.last_good.as_deref() {
-            Some(good) => is_excused(s, good, m),
-            None if has_read_only_volume(m) => true,
-            None => m.member.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_none()),
-        },
-    }
+    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && !is_stuck(s, m) && is_expected(s, m))
 }
 
 /// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
@@ -171,11 +166,11 @@ fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(target) = s.target() else { return false };
     let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
     let cannot_serve = |other: &MemberFacts| {
-        let hangs = other.member.permit.is_some() && is_on_trial(s) && quorum_is_up(s);
+        let hangs = other.member.worked_before_restart() && is_on_trial(s) && is_quorum_of(s, is_up);
         !s.has_quorum() && !hangs
     };
-    let is_healthy = |other| health::unhealthy_without(s, other, |link| link.has_third_end(s)).is_none();
-    goes_back || up_with(s, m, target).any(|other| cannot_serve(other) || is_healthy(other))
+    goes_back
+        || up_with(s, m, target).any(|other| cannot_serve(other) || health::unhealthy(s, other).is_none())
 }
 
 /// One member at a time tries a spec that has not worked yet. A member that is down may come back with the spec that it has.
@@ -184,19 +179,15 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     if is_mid_restart(m) || is_proved(s, m) {
         return None;
     }
-    // The guard grants no restart while this member is down, nor before the cluster has grown.
-    let is_blocked =
-        |other: &MemberFacts| !is_up_to_date(other) && !other.is_down() && (fails(s, m) || s.grows_first());
     let has_it =
         |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
-    // A new member joins only with a quorum.
-    let can_start = |other: &MemberFacts| s.is_voter(other) || s.has_quorum();
-    let is_awaited = |other: &&MemberFacts| match Trial::of_target(s, other) {
-        Trial::Open => can_start(other) && !is_blocked(other),
-        Trial::Away => false,
-        Trial::Failed(_) if fallback(s).is_some_and(|good| has_got_worse(s, good, other)) => true,
-        // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
-        Trial::Failed(_) => !has_failed(s, m),
+    // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
+    let has_failed = step.state.is_failed();
+    let is_awaited = |other: &&MemberFacts| match MemberState::of(s, other) {
+        // The guard grants no restart while this member is down, nor before the cluster has grown.
+        _ if !is_up_to_date(other) && !other.is_down() => !(fails(s, m) || s.grows_first()),
+        MemberState::Ready | MemberState::Failed(_) => !has_failed,
+        _ => is_expected(s, other) && !(has_failed && is_stuck(s, other)),
     };
     if let Some(other) = others(s, step).filter(|other| step.changes_spec() && has_it(other)).find(is_awaited)
     {
@@ -212,13 +203,11 @@ fn restore_pending(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     prepares.then(|| "a restore in place is about to replace it".into())
 }
 
-/// A member that has been given a spec which is no longer wanted may be why its links are down. Two such members must not
-/// wait for each other.
+/// A member's new settings may be why its links are down. Two members that have failed in that way must not wait for each other.
 fn voter_not_healthy(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let m = step.member;
     let is_suspect = |link: &health::Direction<'_>| {
-        let shares_fault = health::has_third_spec(s, m) && link.stays_down() && link.has_third_end(s);
-        shares_fault || (link.touches(m) && health::has_left_good(s, m))
+        step.state.is_failed() || (link.touches(m) && health::has_left_good(s, m))
     };
     let mut voters = others(s, step).filter(|other| s.is_voter(other));
     voters.find_map(|other| health::unhealthy_without(s, other, is_suspect))

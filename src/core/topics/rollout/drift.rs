@@ -6,9 +6,10 @@
 
 use crate::{
     certificates::{MemberTls, Port, PortView},
-    evidence::volume_drift::is_to_be_replaced,
+    evidence::{state::has_failed, volume_drift::is_to_be_replaced},
+    health::is_on_trial,
     reason::Reason,
-    running::has_outdated_pod,
+    running::{has_outdated_pod, predates_spec},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
     topics::rollout::volume_expansion::is_smaller,
@@ -62,9 +63,40 @@ fn only_lacks_shrunk_budget(s: &ClusterSituation, wants: &Blueprint, m: &MemberF
     has.size > wants.size && is_to_be_replaced(s, m) && !has.settings_differ(&kept())
 }
 
+/// Whether the recorded target is the last good spec because of a rollback, also if that has just ended.
+pub(super) fn is_paused(s: &ClusterSituation) -> bool {
+    let good = s.cluster.recorded.last_good.as_deref();
+    good.is_some_and(|good| good.rollback.is_some() || (good.retry.is_some() && !is_on_trial(s)))
+}
+
+/// Like [`pod_drift`], but only a member that has failed is restarted to go back to the last good settings.
+pub(super) fn to_update(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> Option<Reason> {
+    let has = &m.member.blueprint;
+    let stays_ahead = || {
+        is_paused(s)
+            && has.differs_reversibly(target)
+            && has.quota == target.quota
+            && !certificates_differ(s, &has.tls, &target.tls)
+            && !m.pod.present().is_some_and(|pod| predates_spec(m, pod))
+            && !has_failed(s, m)
+    };
+    pod_drift(s, target, m).filter(|_| !stays_ahead())
+}
+
 /// Why the Pod must be replaced: the member's spec is outdated, or the Pod is older than that spec.
 fn renewal(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> Option<Reason> {
-    pod_drift(s, target, m).or_else(|| has_outdated_pod(m).then_some(Reason::SpecChanged))
+    to_update(s, target, m).or_else(|| has_outdated_pod(m).then_some(Reason::SpecChanged))
+}
+
+/// With OnDelete, a sentence for the status about the members that do not serve and wait for a new Pod.
+pub(crate) fn pods_to_delete(s: &ClusterSituation) -> Option<String> {
+    let waits = |m: &&MemberFacts| {
+        let is_unready = m.pod.present().is_some_and(|pod| !pod.ready && !pod.deleting);
+        !s.cluster.rolls && !m.member.memory && is_unready && has_outdated_pod(m)
+    };
+    let names: Vec<&str> = s.staying().filter(waits).map(|m| m.member.name.as_str()).collect();
+    (!names.is_empty())
+        .then(|| format!(". With OnDelete, delete these Pods to give them the spec: {}", names.join(" ")))
 }
 
 /// Whether the member has been neither restarted nor created since the annotation `restarted-at` last changed. An EtcdMember
@@ -97,7 +129,9 @@ pub(super) fn changes_spec(reason: Reason) -> bool {
 
 /// Whether every member has reached the target.
 pub(crate) fn is_over(s: &ClusterSituation) -> bool {
-    let due = |target| s.restarting().is_some() || s.members.iter().any(|m| renewal(s, target, m).is_some());
+    let due = |target| {
+        s.voters().any(|m| s.is_restarting(m)) || s.members.iter().any(|m| renewal(s, target, m).is_some())
+    };
     !followed(s).is_some_and(due)
 }
 

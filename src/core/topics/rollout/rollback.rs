@@ -1,31 +1,33 @@
-//! The last good spec, and when members go back to it.
+//! The last good spec, and when it is the target for a while.
 //!
-//! The settings before a rollout stay recorded until every member is healthy with the new ones. If a member fails with the
-//! new ones first, the recorded settings are the target again, until the user edits the spec. Sizes, labels and the quota are
-//! not taken back: no member fails because of them, and the data may need them by now.
+//! The settings before a rollout stay recorded until every member is healthy with the new ones. If a member fails with the new
+//! ones, the recorded settings become the target: members that have failed and new members get them, and the others keep what
+//! they have. The failure may have had any cause, so the spec is tried again at doubling intervals.
+//!
+//! Sizes, labels and the quota are not taken back: no member fails because of them, and the data may need them by now.
 
 use std::time::Duration;
 
-use super::{drift, plan, upgrade};
+use super::{drift, upgrade};
 use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::trial::{SECOND_ATTEMPT, Trial, cannot_start, has_read_only_volume, is_excused},
-    health::{self, Direction, directions, has_good, is_on_trial},
-    ids::MemberName,
+    evidence::state::{MemberState, has_failed},
+    health::{self, Direction, fallback, has_good, is_on_trial},
     lost::lost_volume,
     reason::Reason,
-    record::{LastGood, Rollback},
-    running::{STUCK, is_stuck, is_up, is_up_to_date},
+    record::{LastGood, Retry, Rollback},
+    running::{is_up, is_up_to_date, stalled_for},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
+    time::Time,
     version::EtcdVersion,
-    view::PodFailure,
 };
 
-/// How long a failed attempt with the spec takes, until the member runs with the last good settings again.
-const ATTEMPT: Duration = SECOND_ATTEMPT.saturating_add(Duration::from_secs(10));
+/// The first and the longest interval between a failure and the next attempt.
+const FIRST_RETRY: Duration = Duration::from_secs(60);
+const LONGEST_RETRY: Duration = Duration::from_secs(24 * 3_600);
 
 /// What the next status records beside the target `next` and the mode `drift`.
 pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<Box<LastGood>> {
@@ -33,39 +35,38 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let recorded = s.cluster.recorded.last_good.clone();
     let is_new = recorded.is_none();
     let begin = |had: &Blueprint| {
-        Box::new(LastGood {
-            broken_links: s.cluster.recorded.broken_links.clone(),
-            ..LastGood::of(had.clone())
-        })
+        let broken_links = s.cluster.recorded.broken_links.clone();
+        Box::new(LastGood { broken_links, ..LastGood::of(had.clone(), s.wanted().unwrap_or(0)) })
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
-    let is_upgraded =
-        |m: &MemberFacts| m.member.recorded.version.is_some_and(|ran| Some(ran) < good.blueprint.version);
-    if s.staying().all(|m| has_good(m, &good) && !is_upgraded(m))
-        && s.rollback().is_none()
-        && finds_no_leader(s)
-    {
-        return None;
+    good.broken_links = health::broken_anyway(s, &good);
+    // An edit or a requested restart starts over.
+    let (generation, stands) = (s.cluster.generation, s.rollback().is_some());
+    if good.rollback.is_some() != stands || good.retry.is_some_and(|retry| retry.generation != generation) {
+        (good.rollback, good.retry) = (None, None);
     }
-    note_faults(s, &mut good);
-    keep_cure(s, &mut good, target);
-    let stands = s.rollback().map(|(_, rollback)| rollback.clone());
     // A failure says nothing about a spec that has been corrected since. `next` may lack the correction until the sizes are read.
-    let failed = || failure(s, &good).filter(|_| !s.sizes_outdated && !target.differs_reversibly(next));
-    let rollback = stands.or_else(failed).filter(|rollback| !is_tried_again(s, &good, rollback));
-    let version = upgrade::way_back(s, &good.blueprint, rollback.as_ref().map(|rollback| &rollback.member));
+    if let Some((m, why)) =
+        failure(s).filter(|_| !stands && !s.sizes_outdated && !target.differs_reversibly(next))
+    {
+        let (restart, member) = (s.cluster.restart.clone(), m.member.name.clone());
+        good.rollback = Some(Rollback { generation, restart, member, why });
+        good.retry = Some(backoff(s, m, good.retry));
+    } else if stands && good.retry.is_some_and(|retry| is_tried_again(s, &good, retry)) {
+        good.rollback = None;
+    }
+    let version =
+        upgrade::way_back(s, &good.blueprint, good.rollback.as_ref().map(|rollback| &rollback.member));
     let has_moved = std::mem::replace(&mut good.blueprint.version, version) != version;
     // If only the minor has changed and must stay, there is nothing to take back.
-    let is_spec = has_moved
-        && (&good.blueprint.pod, version) == (&s.cluster.blueprint.pod, s.cluster.blueprint.version);
-    good.rollback = rollback.filter(|_| !is_spec);
-    // The member gets another chance with the good settings, before the spec is tried again.
-    if let Some(rollback) = good.rollback.as_ref().filter(|_| s.rollback().is_none()) {
-        good.failing.retain(|name| *name != rollback.member);
+    if has_moved && (&good.blueprint.pod, version) == (&s.cluster.blueprint.pod, s.cluster.blueprint.version)
+    {
+        (good.rollback, good.retry) = (None, None);
     }
-    let is_over =
-        !is_new && s.rollback().is_none() && next == target && drift::is_over(s) && unproved(s).is_none();
-    (!is_over || good.rollback.is_some()).then_some(good)
+    // The recorded pause hides the members that are ahead, so it must have ended in an earlier write.
+    let is_paused = good.rollback.is_some() || drift::is_paused(s);
+    let is_over = !is_new && !is_paused && next == target && drift::is_over(s) && unproved(s).is_none();
+    (!is_over).then_some(good)
 }
 
 /// The settings that members leave for `next`. After a takeover they may never have had the recorded target, so it is
@@ -86,117 +87,58 @@ fn before_edit<'a>(s: &'a ClusterSituation, next: &Blueprint, drift: Option<Drif
     s.target().filter(|target| target.differs_reversibly(next) && is_settled(target))
 }
 
-/// Whether enough members run for a quorum, and have none. Their settings are no good ones, and the rollout may be the cure.
-fn finds_no_leader(s: &ClusterSituation) -> bool {
-    let runs_unready = |m: &MemberFacts| {
-        let unready = is_up(m) && m.pod.present().is_some_and(|pod| !pod.ready);
-        // After a restart, etcd answers nobody until it has reached a leader.
-        unready && m.probe.status().is_none_or(|status| status.leader.is_none())
-    };
-    s.is_quorum(runs_unready)
+/// The backoff after this member's failure. One that an outage has cut short continues, or each attempt in the outage would
+/// double it.
+fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retry {
+    // A working cluster has its voter for as long as it has missed it.
+    let first = if s.takes_writes() { FIRST_RETRY.max(stalled_for(s, m)) } else { FIRST_RETRY };
+    let end = s.now + first.saturating_mul(before.map_or(1, |retry| retry.factor(s.now))).min(LONGEST_RETRY);
+    before.filter(|retry| s.now < retry.after).unwrap_or(Retry {
+        generation: s.cluster.generation,
+        attempts: before.map_or(0, |retry| retry.attempts.saturating_add(1)),
+        after: Time(end.0 / 1_000 * 1_000),
+    })
 }
 
-/// Whether a member fails although it has the last good settings. One that waits for a node gets the target at once, so there
-/// is no time to see whether it would have found one. After a rollback, the failure may still be that of the failed spec.
-fn fails_anyway(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let lacks_node = matches!(m.trouble(), Some(PodFailure::Unschedulable(_))) && is_up_to_date(m);
-    let is_stranded = m.stranded.is_some_and(|since| s.now.since(since) >= STUCK);
-    let fails = lacks_node || Trial::of(s, m).is_failed() || is_stranded;
-    fails && (s.rollback().is_none() || is_stuck(s, m))
-}
-
-/// Records what fails with the last good settings too.
-fn note_faults(s: &ClusterSituation, good: &mut LastGood) {
-    let listed = |before: &[MemberName], counts: fn(&MemberFacts) -> bool| {
-        let fails = |m: &&MemberFacts| {
-            (before.contains(&m.member.name) && !m.probe.serves())
-                || (has_good(m, good) && counts(m) && fails_anyway(s, m))
-        };
-        s.staying().filter(fails).map(|m| m.member.name.clone()).collect()
-    };
-    (good.failing, good.not_starting, good.broken_links) = (
-        listed(&good.failing, |_| true),
-        listed(&good.not_starting, cannot_start),
-        health::broken_anyway(s, good),
-    );
-    good.lost_quorum |= !good.failing.is_empty() && !s.is_quorum(|m| !good.failing.contains(&m.member.name));
-}
-
-/// Pod settings that have brought a quorum back become the good ones. A rollback for the other members would repeat the outage.
-fn keep_cure(s: &ClusterSituation, good: &mut LastGood, target: &Blueprint) {
-    let works = |pod: &String| {
-        s.is_quorum(|m| {
-            m.member.blueprint.pod == *pod && is_up_to_date(m) && health::unhealthy(s, m).is_none()
-        })
-    };
-    good.lost_quorum = good.lost_quorum && !works(&good.blueprint.pod);
-    if good.lost_quorum && works(&target.pod) {
-        let kept = &mut good.blueprint;
-        (kept.pod, kept.wal, kept.max_request) = (target.pod.clone(), target.wal, target.max_request);
-        good.lost_quorum = false;
+/// Whether the rollback ends. An attempt costs no write: a voter can be spared, is down anyway, or no write is taken.
+fn is_tried_again(s: &ClusterSituation, good: &LastGood, retry: Retry) -> bool {
+    let failed = || s.staying().filter(|m| has_failed(s, m));
+    if failed().any(|m| !has_good(m, good)) {
+        return false;
     }
+    let is_healthy =
+        |m: &MemberFacts| health::unhealthy(s, m).is_none() && s.cluster.recorded.broken_links.is_empty();
+    let member = good.rollback.as_ref().and_then(|rollback| s.member(&rollback.member));
+    let was_slow =
+        member.is_some_and(|m| m.member.stays() && !has_good(m, good) && is_up_to_date(m) && is_healthy(m));
+    let fails_anyway = failed().any(|m| m.pod.present().is_none() || is_up_to_date(m));
+    let can_spare = s.voters().count() > quorum(s.voters().count())
+        && s.staying().all(is_healthy)
+        && !s.is_outside_window();
+    was_slow
+        || (fails_anyway && !s.has_quorum())
+        || (retry.after <= s.now && (can_spare || fails_anyway || s.has_alarm("NOSPACE")))
 }
 
-/// Whether the spec gets another attempt. That never happens while the kubelets could bring the quorum back sooner.
-fn is_tried_again(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
-    let runs_soon = |m: &MemberFacts| match m.crashes() {
-        true => m.backoff_until.is_none_or(|until| until < s.now + ATTEMPT),
-        false => !(m.is_down() && is_stuck(s, m)) && lost_volume(m).is_none(),
+/// The first member that has failed with the target, and how. One that was down anyway does not interrupt a cure: of NOSPACE, or
+/// of members that run and find no leader until enough of them have the target.
+pub(super) fn failure(s: &ClusterSituation) -> Option<(&MemberFacts, String)> {
+    let target = s.target().filter(|_| is_on_trial(s))?;
+    let has_it = |m: &MemberFacts| {
+        !target.differs_reversibly(&m.member.blueprint) && (m.pod.present().is_none() || is_up_to_date(m))
     };
-    let could_delay = !s.has_quorum() && s.voters().any(MemberFacts::crashes) && s.is_quorum(runs_soon);
-    !could_delay && (is_cleared(s, good, rollback) || is_futile(s, good, rollback))
-}
-
-/// Whether the spec was blamed wrongly: the member has not served since, and fails with the last good settings in the same way.
-/// While no write is taken, any way counts, because the spec may be the cure of the others.
-fn is_cleared(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
-    let is_same = |m: &MemberFacts| matches!(Trial::of(s, m), Trial::Failed(why) if why == rollback.why);
-    // A learner may have been replaced since. Then its successor counts.
-    let cannot_join = |m: &MemberFacts| !s.is_voter(m) && has_good(m, good) && is_stuck(s, m);
-    match s.member(&rollback.member) {
-        Some(m) => is_excused(s, good, m) && m.member.permit.is_some() && (!s.takes_writes() || is_same(m)),
-        None => rollback.may_cure && s.has_alarm("NOSPACE") && s.staying().any(cannot_join),
-    }
-}
-
-/// Whether the rollback is done, and etcd keeps crashing with the last good settings until there is no quorum. The spec may be
-/// the cure, and may have failed for a passing cause such as a registry outage.
-fn is_futile(s: &ClusterSituation, good: &LastGood, rollback: &Rollback) -> bool {
-    let keeps_crashing = |m: &MemberFacts| {
-        let again = m.pod.present().is_some_and(|pod| pod.restarts > 1);
-        m.crashes() && again && has_good(m, good) && Trial::of(s, m).is_failed() && !has_read_only_volume(m)
+    let is_curing = |m: &MemberFacts| {
+        let is_full = s.has_alarm("NOSPACE")
+            && s.is_quorum(|other| !other.is_down() || other.member.worked_before_restart());
+        let is_behind =
+            |other: &MemberFacts| is_up(other) && target.differs_reversibly(&other.member.blueprint);
+        let was_down = m.member.permit.is_some() && !m.member.worked_before_restart();
+        was_down && (is_full || (!s.has_quorum() && is_up(m) && s.staying().any(is_behind)))
     };
-    let is_out = |m: &MemberFacts| keeps_crashing(m) || is_stuck(s, m) || lost_volume(m).is_some();
-    // The member may also have started with the spec after all.
-    let is_back = |m: &MemberFacts| {
-        let has_tried = is_out(m) && (is_up_to_date(m) || m.pod.present().is_none());
-        if has_good(m, good) { m.member.permit.is_none() || has_tried } else { is_up(m) }
-    };
-    rollback.may_cure
-        && s.voters().any(keeps_crashing)
-        && !s.has_quorum()
-        && s.member(&rollback.member).is_none_or(is_back)
-}
-
-/// The first member that has failed with the target.
-fn failure(s: &ClusterSituation, good: &LastGood) -> Option<Rollback> {
-    let target = s.target().filter(|target| is_on_trial(s) && good.blueprint.differs_reversibly(target))?;
-    let tries = |m: &&MemberFacts| !target.differs_reversibly(&m.member.blueprint) && !is_excused(s, good, m);
-    let breaks = |m: &MemberFacts| {
-        let mut links = directions(s).filter(|link| link.touches(m) && link.stays_down());
-        links
-            .find(|link| !link.has_third_end(s) && !link.is_in(&good.broken_links))
-            .map(|link| link.message())
-    };
-    let (m, why) = s.staying().filter(tries).find_map(|m| match Trial::of(s, m) {
-        Trial::Failed(why) => Some((m, why)),
-        Trial::Open => Some((m, breaks(m)?)),
-        Trial::Away => None,
-    })?;
-    let (generation, restart) = (s.cluster.generation, s.cluster.restart.clone());
-    // In another attempt, any other kind of failure would be put down to the member, and stay.
-    let may_cure = target.pod != good.blueprint.pod && cannot_start(m);
-    Some(Rollback { generation, restart, member: m.member.name.clone(), why, may_cure })
+    s.staying().filter(|m| has_it(m) && !is_curing(m)).find_map(|m| match MemberState::of(s, m) {
+        MemberState::Failed(why) => Some((m, why)),
+        _ => None,
+    })
 }
 
 /// Why the rollout is not finished although every member has the target.
@@ -204,27 +146,18 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
     s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
 }
 
-/// Whether a voter serves with the target, and has yet to be healthy with it. No further member becomes a voter meanwhile.
+/// Whether a voter serves with the target, and has yet to be healthy with it. No further member becomes a voter meanwhile, unless
+/// it replaces a lost one.
 pub(crate) fn is_proving(s: &ClusterSituation) -> bool {
+    let Some((good, target)) = fallback(s).zip(s.target()) else { return false };
+    let repairs = s.voters().count() < good.replicas.min(s.cluster.replicas)
+        || s.members.iter().any(|m| lost_volume(m).is_some());
     let is_unproved = |m: &MemberFacts| {
-        let is_beside = |link: &Direction<'_>| {
-            !link.from.member.stays() || !link.to.member.stays() || link.has_third_end(s)
-        };
-        let tries = health::has_left_good(s, m) && !health::has_third_spec(s, m);
-        m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, is_beside).is_some()
+        let leaves = |link: &Direction<'_>| !link.from.member.stays() || !link.to.member.stays();
+        let tries = !target.differs_reversibly(&m.member.blueprint) && is_up_to_date(m);
+        m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, leaves).is_some()
     };
-    is_on_trial(s) && s.voters().any(is_unproved)
-}
-
-/// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
-/// as after a restart. And a restart may be what mends a broken link.
-pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let (waits, mends) = (is_proving(s), !s.cluster.recorded.broken_links.is_empty());
-    let restart = (waits || mends)
-        .then(|| plan::routine(s))
-        .flatten()
-        .filter(|next| matches!(next, ClusterDecision::Act(_)));
-    restart.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
+    !repairs && s.voters().any(is_unproved)
 }
 
 /// The rollout lasts until its last member is healthy too.
@@ -236,8 +169,10 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 pub(crate) fn message(s: &ClusterSituation, version: Option<EtcdVersion>) -> Option<ReasonMessage> {
     let (_, Rollback { member, why, .. }) = s.rollback()?;
     let version = version.map(|version| format!(", with etcd {version}"));
+    let retries = s.cluster.recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
+    let again = if retries { " The operator tries again later, while a voter can be spared." } else { "" };
     let message = format!(
-        "member {member} failed with this spec: {why}. Members go back to the last good spec{}. Correct the spec, or run kubectl etcd restart to try again",
+        "member {member} failed with this spec: {why}. It goes back to the last good spec{}, and the rollout pauses.{again} Correct the spec, or run kubectl etcd restart to try again now",
         version.unwrap_or_default()
     );
     Some((Reason::RolledBack, message))

@@ -1,11 +1,17 @@
 //! The next step that brings one member to the target, and how urgent it is.
 
+use std::time::Duration;
+
 use crate::{
-    evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
+    evidence::{
+        state::MemberState,
+        volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
+    },
+    health::fallback,
     reason::Reason,
-    running::{fails, is_out, is_stuck},
+    running::{is_out, is_stuck},
     situation::{ClusterSituation, MemberFacts},
-    topics::rollout::{drift, liveness, volume_expansion},
+    topics::rollout::{budget, drift, liveness, volume_expansion},
     view::Presence,
 };
 
@@ -18,16 +24,17 @@ pub(super) enum Urgency {
     Permitted,
     /// The member is down, has no leader or has not come back, and its old spec may be why.
     Down,
-    /// etcd refuses writes, and the member gets a larger quota or a Pod in which it can be defragmented.
+    /// The member works, but etcd refuses writes. The step may be the cure.
     NoSpace,
     /// The member works.
     Routine,
 }
 
 /// An update of one member's Pod settings, or a restart.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Step<'a> {
     pub member: &'a MemberFacts,
+    pub state: MemberState,
     pub reason: Reason,
     pub urgency: Urgency,
 }
@@ -35,12 +42,16 @@ pub(super) struct Step<'a> {
 impl<'a> Step<'a> {
     /// The member's step. None if nothing is due.
     pub(super) fn of(s: &ClusterSituation, m: &'a MemberFacts) -> Option<Self> {
-        let step = |reason: Reason, urgency: Urgency| Step { member: m, reason, urgency };
         // A dormant member that is to leave resumes for that, beside members that were created from the target.
         if !must_run(s, m) && !m.member.dormant {
             return None;
         }
-        let differs = drift::followed(s).and_then(|target| drift::pod_drift(s, target, m));
+        let state = MemberState::of(s, m);
+        let step =
+            |reason: Reason, urgency: Urgency| Step { member: m, state: state.clone(), reason, urgency };
+        let keeps =
+            |reason: Reason| drift::changes_spec(reason) && !state.is_failed() && keeps_its_spec(s, m);
+        let differs = drift::followed(s).and_then(|target| drift::to_update(s, target, m));
         if let Some(reason) =
             differs.filter(|_| !s.cluster.rolls || (m.member.dormant && m.pod == Presence::Absent))
         {
@@ -53,7 +64,7 @@ impl<'a> Step<'a> {
             let asked = (restarts && drift::is_restart_requested(s, m))
                 .then(|| step(Reason::RestartRequested, Urgency::NoRestart));
             return differs
-                .filter(|_| !keeps_its_spec(s, m))
+                .filter(|reason| !keeps(*reason))
                 .map(|reason| step(reason, Urgency::Down))
                 .or(asked)
                 .filter(|_| m.pod == Presence::Absent);
@@ -66,22 +77,15 @@ impl<'a> Step<'a> {
             return None;
         }
         if is_out(s, m) || has_not_come_back(s, m) {
-            let due =
-                due.filter(|why| (*why != Reason::RestartRequested || restarts) && !keeps_its_spec(s, m));
+            let due = due.filter(|why| (*why != Reason::RestartRequested || restarts) && !keeps(*why));
             return due.or_else(|| has_outgrown_tmpfs(s, m)).map(|reason| step(reason, Urgency::Down));
         }
         if pending {
             return differs.map(|reason| step(reason, Urgency::Permitted));
         }
-        let is_full = s.has_alarm("NOSPACE") && s.target().is_some_and(|target| m.quota() < target.quota);
         match due.or_else(|| liveness::wants_restart(s, m).then_some(Reason::Defragmenting))? {
-            reason if is_full && drift::changes_spec(reason) && !m.member.memory => {
-                Some(step(reason, Urgency::NoSpace))
-            }
-            _ if s.has_alarm("NOSPACE") && liveness::wants_restart(s, m) => {
-                Some(step(Reason::Defragmenting, Urgency::NoSpace))
-            }
-            reason if s.is_outside_window() && drift::changes_spec(reason) => {
+            reason if may_end_nospace(s, m) => Some(step(reason, Urgency::NoSpace)),
+            reason if s.is_outside_window() && drift::changes_spec(reason) && !state.is_failed() => {
                 let defragments = liveness::wants_restart(s, m) && m.member.stays();
                 defragments.then(|| step(Reason::Defragmenting, Urgency::Routine))
             }
@@ -100,14 +104,27 @@ impl<'a> Step<'a> {
     }
 }
 
-/// Outside the maintenance window, a member that is down first gets the chance to come back with the spec that it has.
+/// Whether a member that is down and has not failed gets the chance to come back with the spec that it has: the target has failed
+/// before, or waits for the window.
 fn keeps_its_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let keeps_failing = match m.pod.present() {
-        Some(_) if m.crashes() => is_stuck(s, m) || m.backoff_until.is_some(),
-        Some(_) if s.has_quorum() => is_stuck(s, m),
-        _ => fails(s, m),
+    let has_certificates =
+        s.target().is_some_and(|target| !drift::certificates_differ(s, &m.member.blueprint.tls, &target.tls));
+    let is_retry = has_certificates && fallback(s).is_some_and(|good| good.retry.is_some());
+    // An edit during an outage may be its cure. Each edit sets the deadline.
+    let edited_since = |since| {
+        Some(since + Duration::from_secs(s.cluster.progress_deadline_seconds))
+            <= s.cluster.recorded.progress_deadline
     };
-    s.is_outside_window() && m.member.permit.is_none() && !keeps_failing
+    let may_cure = !s.takes_writes() && m.no_progress_since.is_some_and(edited_since);
+    is_retry || (s.is_outside_window() && m.member.permit.is_none() && !may_cure)
+}
+
+/// Whether the alarm may last unless this member restarts. It need not while a defragmentation of the others can end it.
+fn may_end_nospace(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let needs_it = m.probe.status().is_some_and(|status| status.db_size_in_use > budget::room(m.quota()))
+        || s.to_defragment.first() == Some(&m.member.name)
+        || s.target().is_some_and(|target| m.quota() < target.quota);
+    s.has_alarm("NOSPACE") && !m.member.memory && needs_it
 }
 
 /// A leaving member must run until etcd has removed it, which may need its own vote.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
+    evidence::state::has_failed,
     ids::MemberName,
     reason::Reason,
     running::{all_serve, is_stuck, is_up_to_date},
@@ -55,11 +56,10 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
 }
 
 /// The spec's version, if it waits for the maintenance window. So do its snapshot and its padding. A correction does not wait,
-/// nor does a version that may cure a crash.
+/// nor does a version that may cure a failed member.
 pub(crate) fn awaits_window(s: &ClusterSituation) -> Option<EtcdVersion> {
     let recorded = s.target().filter(|_| s.is_outside_window())?.version?;
-    let is_urgent =
-        s.staying().any(|m| (m.crashes() && is_stuck(s, m)) || m.member.blueprint.version != Some(recorded));
+    let is_urgent = s.staying().any(|m| has_failed(s, m) || m.member.blueprint.version != Some(recorded));
     s.cluster.blueprint.version.filter(|wanted| *wanted != recorded && !is_urgent)
 }
 

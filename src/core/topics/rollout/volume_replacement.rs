@@ -10,7 +10,6 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
     condition::ReasonMessage,
     disk::{self, MIB},
-    evidence::trial::SCHEDULING_TIMEOUT,
     evidence::volume_drift::{is_to_be_replaced, needs_another_volume, needs_larger_tmpfs},
     reason::Reason,
     record::VolumeReplacement,
@@ -177,10 +176,7 @@ pub(crate) fn retire(s: &ClusterSituation) -> Option<ClusterDecision> {
         return wait(Wait::NotKnownYet);
     }
     if let Some(successor) = s.staying().find(|m| !s.is_voter(m)) {
-        // A restart may bring new certificates, or remove the anti-affinity by which the old Pods keep the successor out.
-        let unplaced = |pod: &PodView| pod.node.is_none() && s.now.since(pod.created) >= SCHEDULING_TIMEOUT;
-        let rolls = successor.pod.present().is_some_and(unplaced) && all_serve(s) && !s.is_leaving();
-        return rolls.then(|| plan::routine(s)).flatten().or(wait(Wait::MemberJoining));
+        return Some(plan::beside(s, successor));
     }
     // As in every scale-down, a member that is down goes before one that serves.
     if s.staying().any(MemberFacts::is_down) {

@@ -460,6 +460,10 @@ fn the_update_strategy_is_seen_and_no_part_of_what_members_are_made_from() {
     let slow = of(json!({"updateStrategy": {"minReadySeconds": 120}}));
     assert_eq!((plain.min_ready.as_secs(), slow.min_ready.as_secs()), (10, 120));
     assert_eq!(plain.blueprint, slow.blueprint);
+    let set = of(json!({"updateStrategy": {"pendingTimeoutSeconds": 60}, "autoLeaderTransfer": false}));
+    assert_eq!((plain.pending_timeout.as_secs(), set.pending_timeout.as_secs()), (900, 60));
+    assert!(plain.auto_leader_transfer && !set.auto_leader_transfer);
+    assert_eq!(plain.blueprint, set.blueprint);
 }
 
 #[test]

@@ -274,7 +274,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         stranded: None,
         no_progress_since: None,
         last_up: None,
-        backoff_until: None,
+        crash_loop_at: None,
         defragmenting: false,
         metadata_drift: vec![],
     }

@@ -84,23 +84,85 @@ fn only_the_members_pods_are_kept_apart() {
     assert!(!matches(&helper));
 }
 
+const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+
+/// Like [`scheduled`], for the successor of the member `leaves`.
+fn placed(spec: Value, staying: &[&str], avoided: &[&str]) -> Value {
+    let mut spec = scheduled(spec);
+    spec["containers"] = json!([]);
+    let mut pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
+    let staying = staying.iter().copied().map(MemberName::from).collect();
+    let avoided_nodes = avoided.iter().map(ToString::to_string).collect();
+    place_successor(&mut pod, "db", &Successor { staying, leaving: vec!["leaves".into()], avoided_nodes });
+    let mut spec = json!(pod.spec);
+    spec.as_object_mut().unwrap().remove("containers");
+    spec
+}
+
+fn siblings_by_name(operator: &str, name: &str) -> Value {
+    let mut selector = siblings();
+    selector["matchExpressions"] =
+        json!([{"key": labels::COMPONENT, "operator": operator, "values": [name]}]);
+    selector
+}
+
+fn spread_over_racks(when: &str, selector: &Value) -> Value {
+    json!({"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": when, "labelSelector": selector})
+}
+
 #[test]
-fn a_successor_avoids_only_the_zones_of_members_that_stay() {
-    let target = ObservedClusterSpec::from(&EtcdClusterSpec::new("3.6.16"));
-    let [mut new, stays, mut deleted, mut moves] = ["new", "stays", "deleted", "moves"]
-        .map(|name| EtcdMember::new(name, EtcdMemberSpec::from_target("db", "t", &target)));
-    deleted.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
-    moves.spec.storage.storage_class_name = Some("old".to_owned());
-    let all = [stays, deleted, moves].map(Arc::new);
-    let placed = |new: &EtcdMember, all: &[Arc<EtcdMember>]| {
-        let mut pod = Pod { spec: Some(scheduling(new)), ..Default::default() };
-        prefer_vacated_zone(&mut pod, new, all, true);
-        pod.spec.unwrap()
-    };
-    let anti = &json!(placed(&new, &all).affinity)["podAntiAffinity"];
-    let term = &anti["preferredDuringSchedulingIgnoredDuringExecution"][1]["podAffinityTerm"];
-    assert_eq!(term["labelSelector"]["matchExpressions"][0]["values"], json!(["stays"]));
-    assert_eq!(placed(&new, &all[..1]), scheduling(&new), "no member is replaced");
-    new.spec.affinity = Some(Affinity::default());
-    assert_eq!(placed(&new, &all), scheduling(&new), "no spread is wanted");
+fn a_successor_avoids_the_members_that_stay_by_every_key_of_the_spread() {
+    let racks =
+        [spread_over_racks("DoNotSchedule", &siblings()), spread_over_racks("ScheduleAnyway", &siblings())];
+    for (spec, own, keys) in [
+        (json!({}), 1, vec![labels::HOSTNAME, labels::ZONE]),
+        (json!({ "topologySpreadConstraints": racks }), 0, vec!["rack"]),
+    ] {
+        let term = |key: &str| {
+            let term = json!({"topologyKey": key, "labelSelector": siblings_by_name("In", "stays")});
+            vec![json!({"weight": 100, "podAffinityTerm": term}); 3]
+        };
+        let wanted: Vec<Value> = keys.into_iter().flat_map(term).collect();
+        let pod = placed(spec, &["stays"], &[]);
+        let anti = &pod["affinity"]["podAntiAffinity"];
+        assert_eq!(anti[PREFERRED].as_array().unwrap()[own..], wanted[..]);
+        assert_eq!(anti.get(REQUIRED), None);
+    }
+    let none = json!({"affinity": {}});
+    assert_eq!(placed(none.clone(), &["stays"], &[]), none, "no spread is wanted");
+}
+
+#[test]
+fn a_hard_spread_does_not_count_the_members_that_leave() {
+    let of = |spread: &Value| json!({ "topologySpreadConstraints": [spread] });
+    let hard = spread_over_racks("DoNotSchedule", &siblings());
+    let wanted = spread_over_racks("DoNotSchedule", &siblings_by_name("NotIn", "leaves"));
+    assert_eq!(placed(of(&hard), &[], &[]), of(&wanted));
+
+    let mut by_own_label = hard;
+    by_own_label["matchLabelKeys"] = json!([labels::COMPONENT]);
+    for unchanged in [
+        spread_over_racks("ScheduleAnyway", &siblings()),
+        spread_over_racks("DoNotSchedule", &json!({})),
+        json!({"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"}),
+        by_own_label,
+    ] {
+        assert_eq!(placed(of(&unchanged), &[], &[]), of(&unchanged));
+    }
+}
+
+#[test]
+fn a_successor_that_needs_its_own_node_is_never_scheduled_beside_a_member_that_stays() {
+    let affinity =
+        |terms: Value| json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": terms}}}});
+    let not = ["a", "b"].map(|node| json!({"key": "metadata.name", "operator": "NotIn", "values": [node]}));
+    assert_eq!(
+        placed(json!({"affinity": {}}), &["stays"], &["a", "b"]),
+        affinity(json!([{"matchFields": not}]))
+    );
+    let pools = ["x", "y"].map(|pool| json!([{"key": pool, "operator": "Exists"}]));
+    let own = affinity(json!(pools.clone().map(|pool| json!({"matchExpressions": pool}))));
+    let both = affinity(json!(pools.map(|pool| json!({"matchExpressions": pool, "matchFields": not}))));
+    assert_eq!(placed(own, &["stays"], &["a", "b"]), both);
 }

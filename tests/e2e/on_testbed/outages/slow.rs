@@ -9,7 +9,7 @@ use super::*;
 use crate::slow::tls_transition::verified_by_name;
 use crate::status::{allow, forbid};
 use crate::support::converged::rolled_back;
-use crate::support::converged::{has, wait_status};
+use crate::support::converged::{has, wait_condition_within, wait_status};
 use crate::support::identity::gone;
 
 /// The message of a condition as it is now.
@@ -63,19 +63,31 @@ async fn an_edit_with_which_peers_refuse_each_other_is_taken_back_at_the_first_m
     scene.edit("db", json!({"spec": {"options": null, "updateStrategy": null}})).await;
     rolled_back(&scene, "cannot connect", 3).await;
     println!("taken back after {:?}: {}", start.elapsed(), message(&scene.get("db").await));
-    assert_eq!((roll.restarted().len(), roll.made()), (1, 2), "{:?}", roll.restarted());
+    // Each retry makes two more Pods for the same member.
+    assert_eq!(roll.restarted().len(), 1, "{:?}", roll.restarted());
 
-    counted(&scene, 2, 3, 1).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    assert_eq!(evict(&scene, &leader).await, 201);
-    eventually("the evicted member's next Pod", LIMIT, async || {
-        if roll.made() == 3 { Ok(()) } else { Err(format!("{} Pods were made", roll.made())) }
+    let evicted = eventually("the leader is evicted between two retries", LIMIT, async || {
+        rolled_back(&scene, "cannot connect", 3).await;
+        let (leader, _) = etcd::leader(&scene, "db").await?;
+        let pod = scene.api::<Pod>().get(&leader).await.unwrap();
+        let code = evict(&scene, &leader).await;
+        if code == 201 { Ok(pod) } else { Err(format!("the eviction got {code}")) }
     })
     .await
     .unwrap();
+    let next = eventually("the evicted member's next Pod", LIMIT, async || {
+        let pod = scene.api::<Pod>().get(&evicted.name_any()).await.map_err(|e| e.to_string())?;
+        if pod.uid() == evicted.uid() { Err("it has its old Pod".to_owned()) } else { Ok(pod) }
+    })
+    .await
+    .unwrap();
+    assert!(json!(next.spec).to_string().contains("allowed-hostname"), "{:?}", next.spec);
     writable(&scene).await;
     rolled_back(&scene, "cannot connect", 3).await;
-    assert!(scene.pods().await.iter().all(|pod| json!(pod.spec).to_string().contains("allowed-hostname")));
+    // A retry would restart a member while the writer compares their data.
+    let good = json!({"spec": {"options": {"verifyPeersByName": true}}});
+    scene.edit("db", good).await;
+    wait_condition_within(&scene, "db", [conditions::PROGRESSING, "False", "Reconciled", ""], LIMIT).await;
     println!("the longest time without a write was {:?}", writer.finish(&scene).await);
     scene.finish().await;
 }

@@ -22,6 +22,14 @@ impl Drop for Drained {
     }
 }
 
+/// Cordons a node, and leaves its Pods running.
+pub(crate) async fn cordon(node: &Node) -> Drained {
+    let cordoned = Drained(node.name());
+    let out = tokio::process::Command::new("kubectl").args(["cordon", &cordoned.0]).output().await.unwrap();
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    cordoned
+}
+
 /// Drains a node as a person does, and fails if that does not end.
 pub(crate) async fn drain(node: &Node) -> Drained {
     let drained = Drained(node.name());

@@ -2,6 +2,7 @@
 //! testbed.
 
 mod chart;
+mod cloud;
 mod demo;
 pub(crate) mod drain;
 mod manifests;

@@ -169,10 +169,9 @@ async fn peer_tls_with_a_name_that_does_not_resolve_is_taken_back() {
     scene.edit("db", json!({"spec": {"tls": peer()}})).await;
     rolled_back(&scene, "cannot connect", 3).await;
     println!("taken back after {:?}", start.elapsed());
-    // The first pass has worked, so it stays until the spec is edited.
-    for pod in scene.pods().await {
-        assert!(json!(pod.spec).to_string().contains("--listen-peer-urls=http:"), "{:?}", pod.spec);
-    }
+    // The first pass has worked, so it stays. Only a retry takes a member to the second pass again.
+    let in_first_pass = |pod: &Value| pod["spec"].to_string().contains("--listen-peer-urls=http:");
+    super::cloud::wait_pods(&scene, 3, "are in the first pass", in_first_pass).await;
     scene.edit("db", json!({"spec": {"tls": null}})).await;
     rests(&scene).await;
     same_members(&scene, &before, false).await;

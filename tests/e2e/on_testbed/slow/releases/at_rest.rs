@@ -1,5 +1,7 @@
 //! Clusters that have nothing to do when the operator is upgraded.
 
+use std::time::Duration;
+
 use etcd_operator_api::{EtcdCluster, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -10,7 +12,8 @@ use serde_json::{Value, json};
 
 use super::{Release, Restarts, ask, rests};
 use crate::backup::create;
-use crate::support::converged::{converged, wait_condition};
+use crate::slow::cloud::{all_get_priority_class, create_priority_class, name_missing_priority_class};
+use crate::support::converged::{converged, rolled_back, wait_condition};
 use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, VERSION, apply_crds, tls};
@@ -128,6 +131,29 @@ async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
         let now = identities(&scene).await;
         assert!(members.iter().all(|(name, was)| now.get(name) == Some(was)), "{members:?}, then {now:?}");
         writer.finish(&scene).await;
+        scene.finish().await;
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_by_e0040595_stays_until_a_restart_is_requested() {
+    for release in Release::all().into_iter().filter(|release| release.name == "e0040595") {
+        let mut scene = release.scenes(&["rolled-back"]).await.remove(0);
+        release.start(&mut scene, "").await;
+        scene.cluster("db", 3).await;
+        rests(&scene, "db", 3).await;
+        name_missing_priority_class(&mut scene).await;
+        let restarts = Restarts::watch(&scene).await;
+
+        upgrade(&mut scene).await;
+        create_priority_class(&scene).await;
+        // Today's operator retries its own rollbacks after 60 s.
+        tokio::time::sleep(Duration::from_secs(90)).await;
+        restarts.check(&scene, "db", 0, 0).await;
+        rolled_back(&scene, "", 3).await;
+        let now = k8s_openapi::jiff::Timestamp::now().to_string();
+        scene.annotate("db", labels::RESTARTED_AT, Some(&now)).await;
+        all_get_priority_class(&scene).await;
         scene.finish().await;
     }
 }

@@ -1,20 +1,19 @@
-//! Gets the IP of a joining member into DNS before its etcd starts.
+//! Gets the IP of a member's Pod into DNS before its etcd starts.
 //!
 //! With peer TLS, etcd refuses a caller whose IP is not in DNS. A joining member calls each peer once, and exits if all
-//! refuse it. The kubelet publishes a Pod's IP only after it has started a container, so an init container that does nothing
-//! goes first.
+//! refuse it. A restarted member retries, but DNS caches the negative answer, often for 30 s. The kubelet publishes a Pod's IP
+//! only after it has started a container, so an init container that does nothing goes first.
 
 use etcd_operator_api::{EtcdMember, names};
 use etcd_operator_core::view::JoinInstruction;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-/// The Pod with that init container, if the member needs it. A member with data does not: its etcd retries.
+/// The Pod with that init container, if the member needs it. The seed of a new cluster has no peer to call.
 pub(super) fn publish_ip_first(mut pod: Pod, member: &EtcdMember, instruction: &JoinInstruction) -> Pod {
-    let own = member.metadata.name.as_deref();
-    let joins = instruction.initial_cluster().split(',').any(|entry| entry.split('=').next() != own);
+    let is_seed = matches!(instruction, JoinInstruction::New { .. });
     let peer_tls = member.spec.tls.as_ref().is_some_and(|tls| tls.peer_secret_ref.is_some());
     let by_name = member.spec.options.as_ref().and_then(|options| options.verify_peers_by_name) == Some(true);
-    if let Some(spec) = pod.spec.as_mut().filter(|_| joins && peer_tls && !by_name) {
+    if let Some(spec) = pod.spec.as_mut().filter(|_| !is_seed && peer_tls && !by_name) {
         spec.init_containers = spec.containers.first().map(|etcd| vec![print_version(etcd)]);
     }
     pod
@@ -47,7 +46,7 @@ mod tests {
         resources::{PodSettings, pod},
     };
 
-    const ALONE: &str = "db-a=http://db-a.db.ns.svc:2380,db-a=https://db-a.db.ns.svc:2380";
+    const RESTARTED: &str = "db-a=http://db-a.db.ns.svc:2380,db-a=https://db-a.db.ns.svc:2380";
     const JOINING: &str = "db-a=https://db-a.db.ns.svc:2380,db-ab=https://db-ab.db.ns.svc:2380";
 
     fn built(tls: &Value, options: &Value, initial_cluster: &str) -> (EtcdMember, Pod) {
@@ -69,18 +68,41 @@ mod tests {
     }
 
     #[test]
-    fn only_a_joiner_whose_ip_is_looked_up_has_the_init_container() {
+    fn only_a_member_whose_ip_is_looked_up_has_the_init_container() {
         for (tls, options, initial_cluster, has) in [
             (peer_tls(), json!({}), JOINING, true),
             (peer_tls(), json!({"verifyPeersByName": false}), JOINING, true),
             (peer_tls(), json!({"verifyPeersByName": true}), JOINING, false),
-            (peer_tls(), json!({}), ALONE, false),
+            (peer_tls(), json!({}), RESTARTED, true),
             (json!({"clientServerSecretRef": {"name": "s"}}), json!({}), JOINING, false),
             (Value::Null, json!({}), JOINING, false),
         ] {
             let spec = built(&tls, &options, initial_cluster).1.spec.unwrap();
             assert_eq!(spec.init_containers.is_some(), has, "{tls} {options} {initial_cluster}");
         }
+    }
+
+    #[test]
+    fn a_waiting_member_has_the_init_container_and_a_seed_has_none() {
+        let (member, _) = built(&peer_tls(), &json!({}), RESTARTED);
+        let seed = JoinInstruction::New { initial_cluster: RESTARTED.to_owned() };
+        for (instruction, has) in [(JoinInstruction::Wait, true), (seed, false)] {
+            let spec = pod(&member, &PodSettings::default(), &instruction).unwrap().spec.unwrap();
+            assert_eq!(spec.init_containers.is_some(), has, "{instruction:?}");
+        }
+    }
+
+    #[test]
+    fn crashes_of_the_init_container_count_as_restarts() {
+        let (member, mut pod) = built(&peer_tls(), &json!({}), RESTARTED);
+        pod.status = serde_json::from_value(json!({
+            "initContainerStatuses": [{"name": names::PUBLISH_CONTAINER, "restartCount": 3,
+                "state": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}}],
+            "containerStatuses": [{"name": names::CONTAINER, "state": {"waiting": {"reason": "PodInitializing"}}}],
+        }))
+        .unwrap();
+        let seen = observed::pod(&pod, &member);
+        assert_eq!((seen.trouble, seen.restarts), (Some(PodFailure::OutOfMemory), 3));
     }
 
     #[test]

@@ -1,0 +1,164 @@
+//! The state of a member, for rollouts. It says whether waiting may still help, and never what is to blame.
+
+use std::time::Duration;
+
+use crate::{
+    disk::COPY_RATE,
+    health::{Direction, directions, has_left_good},
+    lost::lost_volume,
+    running::{
+        Running, STUCK, is_quorum_of, is_stuck, is_up, is_up_to_date, largest_database, stalled_for,
+        time_to_load,
+    },
+    situation::{ClusterSituation, MemberFacts},
+    termination_message::{Cause, cause},
+    view::{PodFailure, PodView},
+};
+
+/// How long the API server or a registry may say no. A ResourceQuota counts a deleted Pod until kube-controller-manager has seen
+/// it go, and a failover of that takes 15 s. The kubelet pulls a second time after 10 s.
+const REFUSED: Duration = Duration::from_secs(20);
+
+/// A registry's answer for a tag that does not exist, as containerd and CRI-O report it.
+const NO_SUCH_IMAGE: [&str; 2] = ["not found", "manifest unknown"];
+
+/// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
+const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum MemberState {
+    /// It serves.
+    Ready,
+    /// Its Pod does not exist yet, or Kubernetes is setting it up.
+    Pending,
+    /// etcd has started, and may yet serve.
+    NotReady,
+    /// Its Pod is being deleted.
+    Terminating,
+    /// Its data is gone or damaged, which no other Pod mends.
+    Lost,
+    /// It stays unhealthy, for this reason.
+    Failed(String),
+}
+
+impl MemberState {
+    pub(crate) fn of(s: &ClusterSituation, m: &MemberFacts) -> Self {
+        let exit = match m.trouble() {
+            Some(PodFailure::CrashLooping(message)) => Some(cause(message)),
+            _ => None,
+        };
+        // A new member also exits on its empty directory if it reaches no peer.
+        if lost_volume(m).is_some()
+            || matches!(exit, Some(Cause::Damaged | Cause::Inconsistent))
+            || (exit == Some(Cause::EmptyDataDirectory) && m.member.had_data())
+        {
+            return Self::Lost;
+        }
+        let stalled = stalled_for(s, m);
+        let (state, failure) = match m.pod.present() {
+            Some(pod) if pod.deleting => (Self::Terminating, None),
+            Some(_) if m.probe.serves() => (Self::Ready, broken_link(s, m)),
+            Some(pod) if pod.crashes() => {
+                let loops = exit == Some(Cause::Configuration)
+                    || m.crash_loop_at.is_some_and(|at| at <= s.now)
+                    || stalled >= s.cluster.pending_timeout;
+                (Self::NotReady, m.trouble().filter(|_| loops).map(|trouble| trouble.message().to_owned()))
+            }
+            Some(pod) if pod.has_run() && pod.trouble.is_none() => {
+                (Self::NotReady, hangs(s, m, pod).then(|| "etcd runs, but does not serve".to_owned()))
+            }
+            Some(pod) => (Self::Pending, pending(s, m, pod)),
+            None => {
+                let rejected = || "its node rejects the Pod, as the Pod's Events explain".to_owned();
+                let refused = m.refused.clone().filter(|_| stalled >= REFUSED);
+                (Self::Pending, refused.or_else(|| (m.failed_pods.pods > 3).then(rejected)))
+            }
+        };
+        failure.map_or(state, Self::Failed)
+    }
+
+    pub(crate) fn is_failed(&self) -> bool {
+        matches!(self, Self::Failed(_))
+    }
+}
+
+pub(crate) fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    MemberState::of(s, m).is_failed()
+}
+
+/// Whether a step waits for this member. One that was down before its restart says nothing about the next Pod, unless every
+/// kubelet would refuse that Pod's container too. No dry run shows that.
+pub(crate) fn is_expected(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let fails_for_all = matches!(m.trouble(), Some(PodFailure::CannotStart(why)) if CONFIG_ERRORS.iter().any(|error| why.contains(error)));
+    match MemberState::of(s, m) {
+        _ if fails_for_all => true,
+        MemberState::Ready => true,
+        MemberState::Pending | MemberState::NotReady => m.member.worked_before_restart() || !is_stuck(s, m),
+        MemberState::Terminating => !is_stuck(s, m),
+        MemberState::Lost | MemberState::Failed(_) => false,
+    }
+}
+
+/// How long etcd may run without serving, or with a link down. It doubles with each retry, because DNS may just be slow.
+fn patience(s: &ClusterSituation) -> Duration {
+    let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
+    STUCK
+        .saturating_mul(retry.map_or(1, |retry| retry.factor(s.now)))
+        .min(s.cluster.pending_timeout)
+        .max(STUCK)
+}
+
+fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<String> {
+    let stalled = stalled_for(s, m);
+    let why = pod.trouble.as_ref().map_or("see the Pod's Events", PodFailure::message);
+    let is_pull = matches!(pod.trouble, Some(PodFailure::ImagePull(_)));
+    if is_pull && NO_SUCH_IMAGE.iter().any(|words| why.contains(words)) {
+        return (stalled >= REFUSED).then(|| why.to_owned());
+    }
+    // Its old settings would bring back a quorum that another member's fault has cost. One or two voters lose it in any restart.
+    let is_needed =
+        m.member.worked_before_restart() && s.voters().count() > 2 && !s.is_quorum(|other| !other.is_down());
+    if is_needed && stalled >= patience(s) {
+        return Some(format!("its Pod was Pending while the quorum needed it: {why}"));
+    }
+    (stalled >= s.cluster.pending_timeout)
+        .then(|| format!("its Pod was Pending for updateStrategy.pendingTimeoutSeconds: {why}"))
+}
+
+fn hangs(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> bool {
+    let status = m.probe.status();
+    let has_settled = |other: &MemberFacts| {
+        let since = other.serving_since.or(other.no_progress_since);
+        is_up(other) && since.is_some_and(|since| s.now.since(since) >= STUCK)
+    };
+    // It cannot serve while the quorum lacks other members too, or before its promotion.
+    let could_serve = match s.is_voter(m) {
+        true => is_quorum_of(s, |other| other.member.name == m.member.name || has_settled(other)),
+        false => s.has_quorum() && status.is_none_or(|status| status.leader.is_none()),
+    };
+    // If no member tells its size, the database that etcd is loading may fill the quota.
+    let may_be_full = largest_database(s).is_none() && !pod.started;
+    let loading = if may_be_full { Duration::from_secs(m.quota() / COPY_RATE) } else { time_to_load(s) };
+    // Without a restart, a silent Pod may be one on a node that reboots.
+    let limit =
+        if m.member.permit.is_some() || status.is_some() { patience(s) } else { s.cluster.pending_timeout };
+    !pod.ready && m.running() != Running::Unknown && could_serve && stalled_for(s, m) >= limit + loading
+}
+
+/// A link that has been down since the member got other settings than the last good ones.
+fn broken_link(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+    let good = s.cluster.recorded.last_good.as_deref().filter(|_| has_left_good(s, m))?;
+    let has_target = |m: &MemberFacts| {
+        is_up_to_date(m) && s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint))
+    };
+    let counts = |link: &Direction<'_>| {
+        // The other end may be stuck with a spec that has been corrected since.
+        let is_fair = |end: &&MemberFacts| !has_left_good(s, end) || has_target(end) || !has_target(m);
+        link.touches(m)
+            && [link.from, link.to].iter().all(is_fair)
+            && link.is_down_for(patience(s))
+            && !link.has_worked()
+            && !link.is_in(&good.broken_links)
+    };
+    directions(s).find(counts).map(|link| link.message())
+}
