@@ -55,6 +55,11 @@ fn spare(volume: u64, quota: u64, wal: u64) -> u64 {
     held(volume, wal).saturating_sub(quota) * 2
 }
 
+/// The size in bytes up to which a database has room. A tenth of the quota stays free, or the next writes would raise NOSPACE.
+pub(crate) fn room(quota: u64) -> u64 {
+    quota / 10 * 9
+}
+
 /// Bytes that the entries since the last raft snapshot may take. etcd purges no WAL file that holds such an entry.
 pub fn room_for_entries(volume: u64, quota: u64, wal: u64) -> u64 {
     kept_entries(wal).saturating_add(spare(volume, quota, wal))

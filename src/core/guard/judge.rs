@@ -138,6 +138,8 @@ pub struct Evidence<'a> {
     /// Whether the affected member's data is lost or about to be: its volume is gone or being deleted (see
     /// [`crate::volume::is_volume_doomed`]), or the Pod that had the data in memory is.
     pub doomed: bool,
+    /// Whether the database of every serving member has room, so that a NOSPACE alarm is about to be disarmed.
+    pub has_room: bool,
     /// The links that the status records as broken, from the member that dials to its peer.
     pub broken_links: Vec<(MemberId, MemberId)>,
     /// The voter whose restart was granted and whose Pod still exists. It may stop at any moment, so it counts as not
@@ -291,7 +293,9 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             leader_leaves,
             remove,
         ],
-        Change::Restart { .. } if evidence.is_full() => &[not_listed, leader_can_leave, restart],
+        Change::Restart { .. } if evidence.is_full() && !evidence.has_room => {
+            &[not_listed, leader_can_leave, restart]
+        }
         Change::Defragment { .. } if evidence.is_full() => {
             &[not_listed, members_differ, not_serving, below_threshold, leader_can_leave, defragment]
         }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::judge::{AmbiguousCall, Change, Evidence};
 use crate::{
     backoff::Backoff,
+    disk,
     etcd::{MemberList, Probe},
     ids::{MemberId, MemberName, PeerUrl, Uid},
     observed::{ObservedCluster, ObservedMember},
@@ -105,6 +106,7 @@ impl GuardMemory {
             probes: etcd.probes,
             second_probe: etcd.second_probe,
             doomed: affected.is_some_and(is_doomed),
+            has_room: cached.members.iter().all(|m| has_room(m, etcd)),
             broken_links: broken_links(cached),
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),
@@ -151,6 +153,12 @@ impl GuardMemory {
         let there = cached.members.iter().any(|m| m.pod.present().is_some_and(|pod| pod.uid == grant.pod));
         (there && began < grant.until).then_some(grant.member)
     }
+}
+
+fn has_room(m: &ObservedMember, etcd: &Observation<'_>) -> bool {
+    let probe = m.member.recorded.member_id.and_then(|id| etcd.probes.get(&id));
+    let status = probe.filter(|probe| probe.serves()).and_then(Probe::status);
+    status.is_none_or(|status| status.db_size <= disk::room(m.member.quota_in(&m.pod)))
 }
 
 /// Whether the member's data is lost or about to be, according to the cache.

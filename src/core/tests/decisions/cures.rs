@@ -243,3 +243,13 @@ fn a_member_that_runs_in_silence_gets_raft_entries() {
         assert_eq!(due_in(&s), expected);
     }
 }
+
+#[test]
+fn no_dry_run_keeps_a_pod_that_has_been_pending_for_too_long() {
+    let mut s = healthy(3);
+    (0..2).for_each(|n| stop(&mut s, n, Some(PodFailure::Unschedulable("no node".into()))));
+    for (seconds, is_kept) in [(899, true), (1, false)] {
+        pass(&mut s, seconds);
+        assert_eq!(etcd_operator_core::topics::resources::dry_run::is_needed(&s, &s.members[0]), is_kept);
+    }
+}

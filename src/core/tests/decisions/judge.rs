@@ -21,6 +21,7 @@ struct Case {
     probes: BTreeMap<MemberId, Probe>,
     second: Option<Probe>,
     doomed: bool,
+    has_room: bool,
     broken_links: Vec<(MemberId, MemberId)>,
     restarting: Option<MemberId>,
     stability: BTreeMap<MemberId, Stability>,
@@ -42,6 +43,7 @@ fn all_well(members: Vec<ListedMember>) -> Case {
         probes,
         second: None,
         doomed: false,
+        has_room: false,
         broken_links: vec![],
         restarting: None,
         stability: BTreeMap::new(),
@@ -84,6 +86,7 @@ impl Case {
                 probes: &self.probes,
                 second_probe: self.second.as_ref(),
                 doomed: self.doomed,
+                has_room: self.has_room,
                 restarting: self.restarting,
                 ambiguous_call: self.ambiguous_call.as_ref(),
             },
@@ -521,6 +524,7 @@ fn under_nospace_a_restart_goes_without_an_absent_voter() {
         full_without_one(3).probe(0, silent()),
         full_without_one(3).probe(0, serves(0)).probe(1, serves(1)),
         Case { restarting: Some(id(3)), ..full_without_one(5) },
+        Case { has_room: true, ..full_without_one(3) },
     ] {
         assert_eq!(case.reason(&restart_of(1)), Reason::VoterNotServing);
     }

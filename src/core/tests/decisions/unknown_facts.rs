@@ -91,6 +91,7 @@ fn with_nobody_looked_at_no_voter_is_removed_and_nobody_promoted() {
         list: &members,
         probes: &probes,
         second_probe: Some(&Probe::Unknown { since: Time(0) }),
+        has_room: false,
         doomed: false,
         restarting: None,
         ambiguous_call: None,

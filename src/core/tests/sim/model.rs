@@ -222,6 +222,7 @@ impl Reconcile {
             list: &list,
             probes: &probes,
             second_probe: second_probe.as_ref(),
+            has_room: false,
             doomed: false,
             restarting: None,
             ambiguous_call: ambiguous_call.as_ref(),

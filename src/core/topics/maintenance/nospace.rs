@@ -30,7 +30,7 @@ pub enum NospaceStep<'a> {
 
 /// The size in bytes up to which the member's database has room.
 pub fn room(m: &MemberFacts) -> u64 {
-    budget::room(m.quota())
+    disk::room(m.quota())
 }
 
 /// Why a defragmentation would fill the member's volume: etcd copies all data in use to a second file. None if the copy

@@ -8,7 +8,7 @@ use crate::{
     action::{MemberAction, MemberDecision},
     ids::MemberName,
     reason::Reason,
-    running::is_up_to_date,
+    running::{is_up_to_date, stalled_for},
     situation::{ClusterSituation, MemberFacts, MemberSituation},
 };
 
@@ -20,7 +20,10 @@ pub fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_spare = s.takes_writes()
         && s.cluster.recorded.broken_links.is_empty()
         && s.is_quorum(|other| other.member.name != m.member.name && other.probe.serves());
-    s.is_voter(m) && !is_spare
+    // Keeping such a Pod would hide the refusal from the rollback.
+    let never_starts =
+        m.pod.present().is_some_and(|pod| !pod.has_run()) && stalled_for(s, m) >= s.cluster.pending_timeout;
+    s.is_voter(m) && !is_spare && !never_starts
 }
 
 /// The other members whose failing Pods are about to be deleted too. They make room for this member only if it fails as well,

@@ -7,18 +7,13 @@
 use super::log_padding;
 use crate::{
     condition::ReasonMessage,
-    disk::{self, DEFAULT_QUOTA, MIB, UNPURGED},
+    disk::{self, DEFAULT_QUOTA, MIB, UNPURGED, room},
     reason::Reason,
     record::Derived,
     running::largest_database,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
 };
-
-/// The size in bytes up to which a database has room. A tenth of the quota stays free, or the next writes would raise NOSPACE.
-pub(crate) fn room(quota: u64) -> u64 {
-    quota / 10 * 9
-}
 
 /// Whether a database takes more than 80 % of the quota.
 pub(crate) fn is_near(size: u64, quota: u64) -> bool {

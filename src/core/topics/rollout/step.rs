@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    disk,
     evidence::{
         state::MemberState,
         volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
@@ -11,7 +12,7 @@ use crate::{
     reason::Reason,
     running::{is_out, is_stuck},
     situation::{ClusterSituation, MemberFacts},
-    topics::rollout::{budget, drift, liveness, volume_expansion},
+    topics::rollout::{drift, liveness, volume_expansion},
     view::Presence,
 };
 
@@ -121,7 +122,7 @@ fn keeps_its_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether the alarm may last unless this member restarts. It need not while a defragmentation of the others can end it.
 fn may_end_nospace(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let needs_it = m.probe.status().is_some_and(|status| status.db_size_in_use > budget::room(m.quota()))
+    let needs_it = m.probe.status().is_some_and(|status| status.db_size_in_use > disk::room(m.quota()))
         || s.to_defragment.first() == Some(&m.member.name)
         || s.target().is_some_and(|target| m.quota() < target.quota);
     s.has_alarm("NOSPACE") && !m.member.memory && needs_it
