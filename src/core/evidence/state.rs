@@ -104,8 +104,7 @@ fn patience(s: &ClusterSituation) -> Duration {
     let retry = s.cluster.recorded.last_good.as_ref().and_then(|good| good.retry);
     STUCK
         .saturating_mul(retry.map_or(1, |retry| retry.factor(s.now)))
-        .min(s.cluster.pending_timeout)
-        .max(STUCK)
+        .min(s.cluster.pending_timeout.max(STUCK))
 }
 
 fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<String> {

@@ -85,7 +85,7 @@ const IN_SLOW: Planted = Planted {
     faults: &[
         (Mutant::SlowMeansFailed, 0, "convergence"),
         (Mutant::NeverTriedAgain, 7, "convergence"),
-        (Mutant::AllGoBack, 255, "goes back"),
+        (Mutant::AllGoBack, 294, "goes back"),
     ],
 };
 
