@@ -173,6 +173,11 @@ pub(crate) fn has_good(m: &MemberFacts, good: &LastGood) -> bool {
     !good.blueprint.differs_reversibly(&m.member.blueprint)
 }
 
+/// Whether the member's Pod has the target's settings, as far as they can be taken back.
+pub(crate) fn has_target(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    is_up_to_date(m) && s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint))
+}
+
 /// Whether the member's Pod may have other settings than the last good ones.
 pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good))

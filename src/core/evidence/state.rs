@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use crate::{
     disk::COPY_RATE,
-    health::{Direction, directions, has_left_good},
+    health::{Direction, directions, has_left_good, has_target},
     lost::lost_volume,
-    running::{
-        Running, STUCK, is_quorum_of, is_stuck, is_up, is_up_to_date, largest_database, stalled_for,
-        time_to_load,
-    },
+    running::{Running, STUCK, is_quorum_of, is_stuck, is_up, largest_database, stalled_for, time_to_load},
     situation::{ClusterSituation, MemberFacts},
     termination_message::{Cause, cause},
     view::{PodFailure, PodView},
@@ -147,12 +144,9 @@ fn hangs(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> bool {
 /// A link that has been down since the member got other settings than the last good ones.
 fn broken_link(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     let good = s.cluster.recorded.last_good.as_deref().filter(|_| has_left_good(s, m))?;
-    let has_target = |m: &MemberFacts| {
-        is_up_to_date(m) && s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint))
-    };
     let counts = |link: &Direction<'_>| {
         // The other end may be stuck with a spec that has been corrected since.
-        let is_fair = |end: &&MemberFacts| !has_left_good(s, end) || has_target(end) || !has_target(m);
+        let is_fair = |end: &&MemberFacts| !has_left_good(s, end) || has_target(s, end) || !has_target(s, m);
         link.touches(m)
             && [link.from, link.to].iter().all(is_fair)
             && link.is_down_for(patience(s))

@@ -101,12 +101,16 @@ pub(crate) fn routine(s: &ClusterSituation) -> Option<ClusterDecision> {
     next.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
+/// Like [`routine`], without the wait.
+fn next_restart(s: &ClusterSituation) -> Option<ClusterDecision> {
+    routine(s).filter(|next| matches!(next, ClusterDecision::Act(_)))
+}
+
 /// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
 /// as after a restart. And a restart may be what mends a broken link.
 pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
     let (waits, mends) = (rollback::is_proving(s), !s.cluster.recorded.broken_links.is_empty());
-    let restart =
-        (waits || mends).then(|| routine(s)).flatten().filter(|next| matches!(next, ClusterDecision::Act(_)));
+    let restart = (waits || mends).then(|| next_restart(s)).flatten();
     restart.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
@@ -115,7 +119,7 @@ pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision>
 pub(crate) fn beside(s: &ClusterSituation, joiner: &MemberFacts) -> ClusterDecision {
     let lacks_node = |pod: &PodView| pod.node.is_none() && s.now.since(pod.created) >= UNSCHEDULED;
     let rolls = joiner.pod.present().is_some_and(lacks_node) && !s.grows_first();
-    let restart = rolls.then(|| routine(s)).flatten().filter(|next| matches!(next, ClusterDecision::Act(_)));
+    let restart = rolls.then(|| next_restart(s)).flatten();
     restart.unwrap_or(ClusterDecision::Wait(Wait::MemberJoining))
 }
 

@@ -149,12 +149,12 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
 /// Whether a voter serves with the target, and has yet to be healthy with it. No further member becomes a voter meanwhile, unless
 /// it replaces a lost one.
 pub(crate) fn is_proving(s: &ClusterSituation) -> bool {
-    let Some((good, target)) = fallback(s).zip(s.target()) else { return false };
+    let Some(good) = fallback(s) else { return false };
     let repairs = s.voters().count() < good.replicas.min(s.cluster.replicas)
         || s.members.iter().any(|m| lost_volume(m).is_some());
     let is_unproved = |m: &MemberFacts| {
         let leaves = |link: &Direction<'_>| !link.from.member.stays() || !link.to.member.stays();
-        let tries = !target.differs_reversibly(&m.member.blueprint) && is_up_to_date(m);
+        let tries = health::has_target(s, m);
         m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, leaves).is_some()
     };
     !repairs && s.voters().any(is_unproved)
