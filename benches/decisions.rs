@@ -143,6 +143,7 @@ fn facts(n: u64) -> MemberFacts {
         peers: None,
         serving_since: Some(Time(0)),
         receiving: false,
+        state: Default::default(),
         pod: Presence::Present(pod),
         pvc: Presence::Present(PvcView {
             uid: pvc,

@@ -24,8 +24,9 @@ pub mod memory;
 pub mod status;
 pub mod topics;
 
-pub use evidence::{endpoint, health, lost, lost_node, running, termination_message, volume};
+pub use evidence::{endpoint, health, lost, lost_node, running, state::assess, termination_message, volume};
 pub use facts::{
     accounts, backoff, certificates, clients, condition, disk, etcd, former, history, ids, links, login,
-    nodes, observed, reason, record, revision, situation, spec, stage, time, version, view, wal, window,
+    nodes, observed, reason, record, revision, situation, spec, stage, state, time, version, view, wal,
+    window,
 };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     links::{Link, LinkState},
     record::{BrokenLink, LastGood},
-    running::{is_stuck, is_up, is_up_to_date},
+    running::{is_up, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
@@ -118,7 +118,7 @@ pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
 
 /// Whether neither end has been down for long. Such a member is a visible loss, and its node must be free to drain.
 pub(crate) fn has_both_ends(s: &ClusterSituation, link: &BrokenLink) -> bool {
-    [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && is_stuck(s, m))))
+    [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && m.is_stalled())))
 }
 
 /// The links that broke between two members with the last good settings, or while their ends kept their settings.

@@ -3,7 +3,7 @@
 use crate::{
     certificates::{BACKDATED, Ca, Issuer, PortView, Source},
     lost::lost_volume,
-    running::{has_ended, is_stuck},
+    running::has_ended,
     situation::{ClusterSituation, MemberFacts},
     view::PodView,
 };
@@ -42,7 +42,7 @@ pub(crate) fn blocks_start(s: &ClusterSituation, m: &MemberFacts) -> bool {
 pub(crate) fn costs_quorum(s: &ClusterSituation) -> bool {
     // A Pod that has an IP has its files too, so it may be back at any moment.
     let has_no_sandbox =
-        |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ip.is_none()) && is_stuck(s, m);
+        |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.ip.is_none()) && m.is_stalled();
     let has_node = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.node.is_some());
     let is_out = |m: &MemberFacts| has_no_sandbox(m) || m.stranded.is_some() || lost_volume(m).is_some();
     s.voters().any(|m| has_node(m) && has_no_sandbox(m) && blocks_start(s, m)) && !s.is_quorum(|m| !is_out(m))

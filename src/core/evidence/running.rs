@@ -107,14 +107,7 @@ pub(crate) fn has_settings(m: &MemberFacts, blueprint: &Blueprint) -> bool {
 
 /// Whether etcd has started in the member's Pod and has not exited.
 pub(crate) fn is_up(m: &MemberFacts) -> bool {
-    m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none())
-}
-
-/// Whether the members for which `counts` holds are a quorum. Without a member list, a learner may have been promoted.
-pub(crate) fn is_quorum_of(s: &ClusterSituation, counts: impl Fn(&MemberFacts) -> bool) -> bool {
-    let may_vote = |m: &&MemberFacts| s.is_voter(m) || (s.list.list().is_none() && s.is_listed(m));
-    let voters = || s.members.iter().filter(may_vote);
-    voters().filter(|m| counts(m) && m.stranded.is_none()).count() >= crate::etcd::quorum(voters().count())
+    m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none()) && m.stranded.is_none()
 }
 
 /// The other members in whose Pods etcd is up with the settings of `blueprint`.
@@ -135,11 +128,6 @@ pub(crate) fn runs_elsewhere(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// How long a member must make no progress before its spec or its certificates are suspected.
 pub(crate) const STUCK: Duration = Duration::from_secs(60);
 
-/// Whether the member has come no closer to serving for that long.
-pub(crate) fn is_stuck(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    stalled_for(s, m) >= STUCK
-}
-
 /// How long the member has come no closer to serving.
 pub(crate) fn stalled_for(s: &ClusterSituation, m: &MemberFacts) -> Duration {
     m.no_progress_since.map_or(Duration::ZERO, |since| s.now.since(since))
@@ -155,18 +143,11 @@ pub(crate) fn largest_database(s: &ClusterSituation) -> Option<(&MemberFacts, u6
     s.members.iter().filter_map(|m| Some((m, m.probe.status()?.db_size))).max_by_key(|(_, bytes)| *bytes)
 }
 
-/// Whether the member shows a fault of its own, and is not just starting.
-pub(crate) fn fails(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    // The API server refuses the Pod, or the node rejects one Pod after another.
-    let gets_no_pod = m.pod == Presence::Absent && (m.refused.is_some() || m.failed_pods.pods > 1);
-    gets_no_pod || m.trouble().is_some() || is_stuck(s, m)
-}
-
 /// Whether no quorum counts on the member now: it is down, or both it and its kubelet say that it has no leader.
-pub(crate) fn is_out(s: &ClusterSituation, m: &MemberFacts) -> bool {
+pub(crate) fn is_out(m: &MemberFacts) -> bool {
     let leaderless = m.probe.status().is_some_and(|status| status.leader.is_none())
         && m.pod.present().is_some_and(|pod| !pod.ready);
-    m.is_down() || (leaderless && (is_stuck(s, m) || m.member.permit.is_some()))
+    m.is_down() || (leaderless && (m.is_stalled() || m.member.permit.is_some()))
 }
 
 /// Whether every voter serves. None while none is known not to, and the state of some is unknown.

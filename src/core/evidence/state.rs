@@ -1,4 +1,4 @@
-//! The state of a member, for rollouts. It says whether waiting may still help, and never what is to blame.
+//! Derives the state of each member, once for all decisions of a reconcile.
 
 use std::time::Duration;
 
@@ -6,8 +6,9 @@ use crate::{
     disk::COPY_RATE,
     health::{Direction, directions, has_left_good, has_target},
     lost::lost_volume,
-    running::{Running, STUCK, is_quorum_of, is_stuck, is_up, largest_database, stalled_for, time_to_load},
+    running::{Running, STUCK, is_up, largest_database, stalled_for, time_to_load},
     situation::{ClusterSituation, MemberFacts},
+    state::MemberState::{self, BackOff, Failed, Lost, Progressing, Ready, Stalled},
     termination_message::{Cause, cause},
     view::{PodFailure, PodView},
 };
@@ -16,83 +17,49 @@ use crate::{
 /// it go, and a failover of that takes 15 s. The kubelet pulls a second time after 10 s.
 const REFUSED: Duration = Duration::from_secs(20);
 
-/// A registry's answer for a tag that does not exist, as containerd and CRI-O report it.
-const NO_SUCH_IMAGE: [&str; 2] = ["not found", "manifest unknown"];
-
-/// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
-const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum MemberState {
-    /// It serves.
-    Ready,
-    /// Its Pod does not exist yet, or Kubernetes is setting it up.
-    Pending,
-    /// etcd has started, and may yet serve.
-    NotReady,
-    /// Its Pod is being deleted.
-    Terminating,
-    /// Its data is gone or damaged, which no other Pod mends.
-    Lost,
-    /// It stays unhealthy, for this reason.
-    Failed(String),
+/// Sets [`MemberFacts::state`] of the members.
+pub fn assess(s: &mut ClusterSituation) {
+    for n in 0..s.members.len() {
+        s.members[n].state = state(s, &s.members[n]);
+    }
 }
 
-impl MemberState {
-    pub(crate) fn of(s: &ClusterSituation, m: &MemberFacts) -> Self {
-        let exit = match m.trouble() {
-            Some(PodFailure::CrashLooping(message)) => Some(cause(message)),
-            _ => None,
-        };
-        // A new member also exits on its empty directory if it reaches no peer.
-        if lost_volume(m).is_some()
-            || matches!(exit, Some(Cause::Damaged | Cause::Inconsistent))
-            || (exit == Some(Cause::EmptyDataDirectory) && m.member.had_data())
-        {
-            return Self::Lost;
+fn state(s: &ClusterSituation, m: &MemberFacts) -> MemberState {
+    let exit = match m.trouble() {
+        Some(PodFailure::CrashLooping(message)) => Some(cause(message)),
+        _ => None,
+    };
+    // A new member also exits on its empty directory if it reaches no peer.
+    let is_lost = lost_volume(m).is_some()
+        || matches!(exit, Some(Cause::Damaged | Cause::Inconsistent))
+        || (exit == Some(Cause::EmptyDataDirectory) && m.member.had_data());
+    let stalled = stalled_for(s, m);
+    let failure = match m.pod.present() {
+        _ if is_lost => return Lost,
+        Some(pod) if pod.deleting && stalled >= STUCK => return Lost,
+        Some(pod) if pod.deleting => None,
+        Some(_) if m.probe.serves() => return broken_link(s, m).map_or(Ready, Failed),
+        Some(pod) if pod.crashes() => {
+            let loops = exit == Some(Cause::Configuration)
+                || m.crash_loop_at.is_some_and(|at| at <= s.now)
+                || stalled >= s.cluster.pending_timeout;
+            m.trouble().filter(|_| loops).map(|trouble| trouble.message().to_owned())
         }
-        let stalled = stalled_for(s, m);
-        let (state, failure) = match m.pod.present() {
-            Some(pod) if pod.deleting => (Self::Terminating, None),
-            Some(_) if m.probe.serves() => (Self::Ready, broken_link(s, m)),
-            Some(pod) if pod.crashes() => {
-                let loops = exit == Some(Cause::Configuration)
-                    || m.crash_loop_at.is_some_and(|at| at <= s.now)
-                    || stalled >= s.cluster.pending_timeout;
-                (Self::NotReady, m.trouble().filter(|_| loops).map(|trouble| trouble.message().to_owned()))
-            }
-            Some(pod) if pod.has_run() && pod.trouble.is_none() => {
-                (Self::NotReady, hangs(s, m, pod).then(|| "etcd runs, but does not serve".to_owned()))
-            }
-            Some(pod) => (Self::Pending, pending(s, m, pod)),
-            None => {
-                let rejected = || "its node rejects the Pod, as the Pod's Events explain".to_owned();
-                let refused = m.refused.clone().filter(|_| stalled >= REFUSED);
-                (Self::Pending, refused.or_else(|| (m.failed_pods.pods > 3).then(rejected)))
-            }
-        };
-        failure.map_or(state, Self::Failed)
-    }
-
-    pub(crate) fn is_failed(&self) -> bool {
-        matches!(self, Self::Failed(_))
-    }
-}
-
-pub(crate) fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    MemberState::of(s, m).is_failed()
-}
-
-/// Whether a step waits for this member. One that was down before its restart says nothing about the next Pod, unless every
-/// kubelet would refuse that Pod's container too. No dry run shows that.
-pub(crate) fn is_expected(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let fails_for_all = matches!(m.trouble(), Some(PodFailure::CannotStart(why)) if CONFIG_ERRORS.iter().any(|error| why.contains(error)));
-    match MemberState::of(s, m) {
-        _ if fails_for_all => true,
-        MemberState::Ready => true,
-        MemberState::Pending | MemberState::NotReady => m.member.worked_before_restart() || !is_stuck(s, m),
-        MemberState::Terminating => !is_stuck(s, m),
-        MemberState::Lost | MemberState::Failed(_) => false,
+        Some(pod) if pod.has_run() && pod.trouble.is_none() => {
+            hangs(s, m, pod).then(|| "etcd runs, but does not serve".to_owned())
+        }
+        Some(pod) => pending(s, m, pod),
+        None if m.refused.is_some() && stalled >= REFUSED => m.refused.clone(),
+        None => {
+            (m.failed_pods.pods > 3).then(|| "its node rejects the Pod, as the Pod's Events explain".into())
+        }
+    };
+    let gets_no_pod = m.pod.present().is_none() && (m.refused.is_some() || m.failed_pods.pods > 1);
+    match failure {
+        Some(why) => Failed(why),
+        None if stalled >= STUCK => Stalled,
+        None if gets_no_pod || m.trouble().is_some() => BackOff,
+        None => Progressing,
     }
 }
 
@@ -108,7 +75,7 @@ fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<Strin
     let stalled = stalled_for(s, m);
     let why = pod.trouble.as_ref().map_or("see the Pod's Events", PodFailure::message);
     let is_pull = matches!(pod.trouble, Some(PodFailure::ImagePull(_)));
-    if is_pull && NO_SUCH_IMAGE.iter().any(|words| why.contains(words)) {
+    if is_pull && PodFailure::NO_SUCH_IMAGE.iter().any(|words| why.contains(words)) {
         return (stalled >= REFUSED).then(|| why.to_owned());
     }
     // Its old settings would bring back a quorum that another member's fault has cost. One or two voters lose it in any restart.
@@ -129,7 +96,7 @@ fn hangs(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> bool {
     };
     // It cannot serve while the quorum lacks other members too, or before its promotion.
     let could_serve = match s.is_voter(m) {
-        true => is_quorum_of(s, |other| other.member.name == m.member.name || has_settled(other)),
+        true => s.is_quorum(|other| other.member.name == m.member.name || has_settled(other)),
         false => s.has_quorum() && status.is_none_or(|status| status.leader.is_none()),
     };
     // If no member tells its size, the database that etcd is loading may fill the quota.

@@ -36,9 +36,8 @@ pub(crate) fn needs_larger_tmpfs(m: &MemberFacts, wanted: &Blueprint) -> bool {
 
 /// Whether an accepted edit of `storage` requires replacing this member. Without such an edit no member is replaced.
 pub(crate) fn is_to_be_replaced(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let recorded = &s.cluster.recorded;
-    let target = recorded.target.as_ref().filter(|_| recorded.volume_replacement.is_some());
-    target.is_some_and(|target| needs_another_volume(s, m, &target.blueprint))
+    let target = s.cluster.recorded.volume_replacement.as_ref().and(s.target());
+    target.is_some_and(|target| needs_another_volume(s, m, target))
 }
 
 fn class_of(m: &MemberFacts) -> Option<&String> {

@@ -21,6 +21,7 @@ pub mod revision;
 pub mod situation;
 pub mod spec;
 pub mod stage;
+pub mod state;
 pub mod time;
 pub mod version;
 pub mod view;

@@ -52,6 +52,11 @@ pub struct ClusterRecord {
 }
 
 impl ClusterRecord {
+    /// The target's settings, if existing members are to be rolled to them.
+    pub(crate) fn followed(&self) -> Option<&Blueprint> {
+        self.target.as_ref().filter(|_| self.drift == Some(Drift::Rolled)).map(|target| &target.blueprint)
+    }
+
     /// When the last recovery began that gave up members. Every volume records this time: a recovery keeps the cluster ID,
     /// so nothing else tells the data before it from the data after it.
     pub fn last_recovered(&self) -> Option<Time> {

@@ -15,6 +15,7 @@ use crate::{
     reason::Reason,
     record::Rollback,
     spec::Blueprint,
+    state::MemberState,
     time::Time,
     view::{
         ClusterView, MemberView, MetadataDrift, ObjectState, Owned, PdbState, PodFailure, PodView, Presence,
@@ -32,6 +33,8 @@ pub struct MemberFacts {
     pub pod: Presence<PodView>,
     /// Its PVC.
     pub pvc: Presence<PvcView>,
+    /// What follows from the other facts.
+    pub state: MemberState,
     /// The last probe of the member.
     pub probe: Probe,
     /// The member's links to its peers. None until its metrics have been read.
@@ -73,6 +76,16 @@ impl MemberFacts {
     /// Why the member's Pod does not run.
     pub fn trouble(&self) -> Option<&PodFailure> {
         self.pod.present()?.trouble.as_ref()
+    }
+
+    /// Whether its state is [`MemberState::Failed`].
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(self.state, MemberState::Failed(_))
+    }
+
+    /// Whether it does not serve, and is [`MemberState::Stalled`] or worse.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.state >= MemberState::Stalled && !self.probe.serves()
     }
 
     /// See [`PodView::crashes`].
@@ -358,6 +371,11 @@ impl ClusterSituation {
     /// The settings in the recorded target.
     pub fn target(&self) -> Option<&Blueprint> {
         self.cluster.recorded.target.as_ref().map(|target| &target.blueprint)
+    }
+
+    /// See [`crate::record::ClusterRecord::followed`].
+    pub(crate) fn followed(&self) -> Option<&Blueprint> {
+        self.cluster.recorded.followed()
     }
 
     /// The rollback that holds for the present spec. An edit or a requested restart ends it.

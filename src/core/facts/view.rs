@@ -454,6 +454,9 @@ pub enum PodFailure {
 }
 
 impl PodFailure {
+    /// A registry's answers for a tag that does not exist, as containerd and CRI-O report them.
+    pub const NO_SUCH_IMAGE: [&str; 2] = ["manifest unknown", "not found"];
+
     /// The reason for conditions.
     pub fn reason(&self) -> Reason {
         match self {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{idle, member::MemberMemory, sizes::Sizes};
 use crate::{
     etcd::{Heartbeat, KvHash, Probe},
-    evidence::{placement, volume_drift::size_for},
+    evidence::{placement, state::assess, volume_drift::size_for},
     guard::Change,
     ids::{MemberId, Uid},
     kinds::defrag::{self, DefragQueue, DefragView},
@@ -108,6 +108,7 @@ impl ClusterMemory {
             let situation = Arc::make_mut(&mut situation);
             self.held.retain(|_, until| now < *until);
             (situation.now, situation.held) = (now, self.held.keys().cloned().collect());
+            assess(situation);
         }
         if !observed.metadata_drift.is_empty() {
             let due = observed.metadata_drift.iter().filter(|entry| self.drift_repairs.is_due(entry, now));
@@ -167,6 +168,7 @@ impl ClusterMemory {
             lost_node_after: self.lost_node_after,
             padding: 0,
         };
+        assess(&mut s);
         while let Some(at) = s.members.iter().position(|m| lingers(&s, m)) {
             s.removed.push(s.members.remove(at));
         }

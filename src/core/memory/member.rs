@@ -127,6 +127,7 @@ impl MemberMemory {
             peers: self.peers.as_ref().map(|(_, peers)| peers.clone()),
             serving_since: self.serving_since,
             receiving,
+            state: Default::default(),
             member: observed.member.clone(),
             pod: observed.pod.clone(),
             pvc: observed.pvc.clone(),

@@ -62,11 +62,8 @@ impl Kubernetes {
         self.check_secret_keys(&key.cluster.namespace, next).await?;
         let own = Reservation { member: key.clone(), running, next: next.spec.clone(), at: Instant::now() };
         let others = self.0.reservations.add(own);
-        let mut result = self.0.writer.dry_run_pod(next).await;
-        if let Some(pod) = pre_stop::fallback(next, &result) {
-            result = self.0.writer.dry_run_pod(&pod).await;
-        }
-        let verdict = match result {
+        let dry_run = |pod: Pod| async move { self.0.writer.dry_run_pod(&pod).await };
+        let verdict = match pre_stop::or_without(next, dry_run).await {
             Ok(()) if others.is_empty() => Ok(None),
             Ok(()) => match self.exceeded_quota(key, next, leaving, &others, "").await {
                 Err(ApiFailure::Forbidden(_)) => Ok(None),

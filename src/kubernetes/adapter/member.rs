@@ -249,11 +249,8 @@ impl Kubernetes {
     }
 
     async fn create_pod(&self, key: &MemberKey, wanted: &Pod) -> ActionResult {
-        let mut created = self.0.writer.create(Failpoint::CreatePod, wanted).await;
-        if let Some(pod) = pre_stop::fallback(wanted, &created) {
-            created = self.0.writer.create(Failpoint::CreatePod, &pod).await;
-        }
-        match created? {
+        let create = |pod: Pod| async move { self.0.writer.create(Failpoint::CreatePod, &pod).await };
+        match pre_stop::or_without(wanted, create).await? {
             Created::New(_) => {
                 let message = format!("created Pod {}", key.name);
                 self.publish_event(&key.cluster, Reason::PodCreated, Some(&key.name), message);

@@ -1,7 +1,7 @@
 //! Creates the staged member that a restore in place fills with a snapshot, and checks when it may start.
 
 use etcd_operator_api::{EtcdCluster, EtcdMember};
-use etcd_operator_core::record::RestoreStage;
+use etcd_operator_core::topics::recovery::fencing;
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -40,19 +40,19 @@ impl Kubernetes {
         }
         let (reader, namespace) = (&self.0.reader, &key.cluster.namespace);
         let cluster = reader.get::<EtcdCluster>(namespace, &key.cluster.name).await?;
-        let record = cluster.as_ref().and_then(restore_in_place::recorded);
-        if record.is_none_or(|r| r.stage != RestoreStage::Starting || r.member != key.name) {
-            return Ok(true);
-        }
+        let record = cluster.as_ref().map(observed::cluster_record).unwrap_or_default();
         let cached = self.0.stores.members_of(&key.cluster.uid);
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &cached).await?;
-        for other in members.iter().filter(|other| observed::member(other).may_run()) {
-            let name = other.name_any();
-            if name != key.name.as_str() && reader.get::<Pod>(namespace, &name).await?.is_some() {
+        let members: Vec<_> = members.iter().map(observed::member).collect();
+        let Some(others) = fencing::before_restored_start(&record, &key.name, &members) else {
+            return Ok(true);
+        };
+        for name in others {
+            if reader.get::<Pod>(namespace, name.as_str()).await?.is_some() {
                 tracing::warn!(
                     target: LOG_TARGET,
                     namespace,
-                    pod = name,
+                    pod = name.as_str(),
                     "the restore waits until this Pod is gone. If the Pod stays, delete it with kubectl delete pod"
                 );
                 return Ok(true);

@@ -84,7 +84,7 @@ fn pull_cause(message: &str) -> Option<String> {
         return Some("a layer is missing on the node or in the registry".to_owned());
     }
     // Some registries append their own text to these.
-    let missing = ["manifest unknown", "not found"].into_iter().find(|&words| message.contains(words));
+    let missing = PodFailure::NO_SUCH_IMAGE.into_iter().find(|&words| message.contains(words));
     let innermost = message.rsplit_once(": ").map(|(_, last)| last);
     missing.or(innermost).map(|why| first_sentence(Some(why)))
 }

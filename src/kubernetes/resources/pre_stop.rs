@@ -13,11 +13,17 @@ pub(super) fn with(pod: Pod) -> Pod {
     set(pod, Some(Lifecycle { pre_stop: Some(sleep), ..Default::default() }))
 }
 
-/// The Pod without the hook, if the API server or a policy has refused that. Kubernetes 1.29 does by default, and etcd's
-/// image has no `sleep`.
-pub(crate) fn fallback<T>(pod: &Pod, result: &Result<T, ApiFailure>) -> Option<Pod> {
-    matches!(result, Err(ApiFailure::Invalid(why) | ApiFailure::Forbidden(why)) if why.contains("preStop"))
-        .then(|| set(pod.clone(), None))
+/// Sends the Pod, and again without the hook if the API server or a policy refuses that. Kubernetes 1.29 does by default, and
+/// etcd's image has no `sleep`.
+pub(crate) async fn or_without<T, F: Future<Output = Result<T, ApiFailure>>>(
+    pod: &Pod,
+    send: impl Fn(Pod) -> F,
+) -> Result<T, ApiFailure> {
+    match send(pod.clone()).await {
+        Err(ApiFailure::Invalid(why) | ApiFailure::Forbidden(why)) if why.contains("preStop") => {}
+        result => return result,
+    }
+    send(set(pod.clone(), None)).await
 }
 
 fn set(mut pod: Pod, lifecycle: Option<Lifecycle>) -> Pod {

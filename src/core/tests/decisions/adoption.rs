@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
-    cluster::decide,
     condition::ConditionStatus,
     former::{
         AdoptionBlocker, FormerMember,
@@ -13,7 +12,6 @@ use etcd_operator_core::{
     reason::Reason,
     record::*,
     situation::*,
-    status::report,
     time::Time,
     version::EtcdVersion,
     view::*,

@@ -2,14 +2,12 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     disk::{DEFAULT_QUOTA, MIB},
     reason::Reason,
     record::{ClusterRecord, Derived, VolumeReplacement},
     situation::ClusterSituation,
     spec::{Blueprint, Drift},
-    status::report,
     view::PodFailure,
 };
 

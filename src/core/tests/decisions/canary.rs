@@ -3,9 +3,7 @@
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
     certificates::*,
-    cluster::decide,
     reason::Reason,
-    status::report,
     time::Time,
     view::Presence,
 };

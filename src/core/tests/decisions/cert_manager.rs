@@ -3,11 +3,9 @@
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
     certificates::*,
-    cluster::decide,
     condition::ConditionStatus,
     reason::Reason,
     situation::*,
-    status::report,
     view::*,
 };
 

@@ -1,8 +1,11 @@
 //! How long members keep trusting a client CA that is no longer in the Secrets.
 
-use etcd_operator_core::{certificates::*, reason::Reason, status::report, time::Time};
+use etcd_operator_core::{certificates::*, reason::Reason, time::Time};
 
-use crate::tls_rotation::{DAY, World, by, renewed};
+use crate::{
+    fixtures::report,
+    tls_rotation::{DAY, World, by, renewed},
+};
 
 fn swapped() -> World {
     let mut world = World::running(Port::Client, by("o", "o"));

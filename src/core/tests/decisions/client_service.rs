@@ -2,12 +2,10 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
-    cluster::decide,
     condition::ConditionStatus,
     login::*,
     reason::Reason,
     situation::*,
-    status::report,
     view::*,
 };
 

@@ -6,13 +6,12 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
     certificates::*,
     clients::*,
-    cluster::decide,
     login::RootView,
     reason::Reason,
-    status::report,
 };
 
 use crate::{
+    fixtures::{decide, report},
     steps::assert_has,
     tls_rotation::{World, by},
 };

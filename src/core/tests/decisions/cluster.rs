@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::ListedMember,
     ids::ClusterId,
@@ -10,7 +9,6 @@ use etcd_operator_core::{
     record::*,
     situation::*,
     spec::*,
-    status::report,
     time::Time,
     view::*,
 };

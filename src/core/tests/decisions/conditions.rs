@@ -4,7 +4,6 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     reason::Reason,
     situation::ClusterSituation,
-    status::report,
     view::{ObjectState, Owned, PodFailure, ServiceKind},
 };
 

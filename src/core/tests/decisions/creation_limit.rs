@@ -5,11 +5,9 @@ use std::time::Duration;
 use etcd_operator_core::{
     action::{ClusterDecision, Wait},
     certificates::{PortView, Source},
-    cluster::decide,
     condition::ConditionStatus,
     reason::Reason,
     situation::ClusterSituation,
-    status::report,
     time::Time,
     topics::{creation_limit::creation, rollout_limit::Phase},
 };

@@ -264,14 +264,13 @@ fn a_larger_quota_counts_when_every_pod_runs_with_it() {
     assert_eq!(relief(&s, &DefragMemory::default()), Some(DefragAction::EndAlarm));
     crate::steps::pod_of(&mut s.members[1]).quota = Some(2 * GIB);
     assert_eq!(relief(&s, &DefragMemory::default()), Some(DefragAction::Recount));
-    let message = etcd_operator_core::status::report(&s).degraded.message;
+    let message = crate::fixtures::report(&s).degraded.message;
     assert!(message.contains("member m1 takes 2048 MiB of a quota of 2048 MiB"), "{message}");
 }
 
 #[test]
 fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write() {
-    let warning =
-        |m| etcd_operator_core::status::report(&cluster(3, vec![voter(0), m, voter(2)])).spec_warnings;
+    let warning = |m| crate::fixtures::report(&cluster(3, vec![voter(0), m, voter(2)])).spec_warnings;
     let takes = |mib: u64| {
         let status = MemberStatus { db_size: mib * MIB, ..status(1) };
         warning(MemberFacts { probe: Probe::Answered { at: NOW, status, linearizable: true }, ..voter(1) })
@@ -285,7 +284,7 @@ fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write()
 #[test]
 fn a_full_database_is_told_with_its_numbers_and_both_ways_out() {
     let s = cluster(3, vec![full(0, 1_000, 900), full(1, 2_047, 1_950), full(2, 1_000, 900)]);
-    let told = etcd_operator_core::status::report(&s).degraded;
+    let told = crate::fixtures::report(&s).degraded;
     assert_eq!(told.reason, Reason::NoSpaceAlarm);
     for part in ["m1", "2047 MiB", "2048 MiB", "1950 MiB", "options.quotaBackendBytes", "delete keys"] {
         assert!(told.message.contains(part), "{part}: {}", told.message);
@@ -321,7 +320,7 @@ fn a_full_database_is_not_defragmented_on_a_volume_without_room_for_the_copy() {
     let of = |in_use, volume| cluster(1, vec![on_volume(full(0, 2_048, in_use), volume)]);
     let defragments =
         |s| matches!(relief(&s, &DefragMemory::default()), Some(DefragAction::Defragment { .. }));
-    let told = |s| etcd_operator_core::status::report(&s).degraded.message;
+    let told = |s| crate::fixtures::report(&s).degraded.message;
     assert_eq!(
         relief(&of(1_024, 2_432), &DefragMemory::default()),
         Some(DefragAction::Recount),

@@ -2,12 +2,10 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Part, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::{Downgrade, MemberStatus, Probe},
     reason::Reason,
     situation::*,
-    status::report,
     time::Time,
     topics::rollout::{downgrade::awaits_status, upgrade},
     version::EtcdVersion,

@@ -7,7 +7,6 @@ use etcd_operator_core::{
     member::decide,
     reason::Reason,
     situation::*,
-    status::report,
     topics::resources::dry_run::{failing_beside, is_needed},
     view::PodFailure,
 };

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberDecision},
-    cluster, member,
+    member,
     reason::Reason,
     situation::*,
     spec::Permit,
-    status::{report, stuck_in},
+    status::stuck_in,
     view::*,
 };
 
@@ -75,6 +75,6 @@ fn a_cluster_grows_before_a_rollout() {
         let mut s = cluster(wanted, (0..voters).map(voter).collect());
         s.cluster.restart = Some("now".into());
         let adds = ClusterDecision::Act(ClusterAction::CreateMember { seed: false });
-        assert_eq!(cluster::decide(&s), adds, "{voters} of {wanted}");
+        assert_eq!(crate::fixtures::decide(&s), adds, "{voters} of {wanted}");
     }
 }

@@ -184,6 +184,7 @@ pub(crate) fn voter(n: u64) -> MemberFacts {
         peers: None,
         serving_since: Some(Time(0)),
         receiving: false,
+        state: Default::default(),
         member: MemberView {
             name: format!("m{n}").into(),
             uid: format!("uid{n}").into(),
@@ -422,6 +423,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
 
 /// Member `n` of this cluster, which decides how its permit is carried out.
 pub(crate) fn member_in(s: &ClusterSituation, n: usize) -> MemberSituation {
+    let s = &assessed(s);
     let restart = etcd_operator_core::topics::resources::restart::method(s, &s.members[n]);
     MemberSituation { now: s.now, list: s.list.clone(), restart, ..situation(s.members[n].clone()) }
 }
@@ -453,7 +455,7 @@ pub(crate) fn observed(s: &ClusterSituation) -> std::sync::Arc<ObservedCluster> 
 
 /// All certificates and passwords that are due have just failed, one after the other.
 pub(crate) fn hold_all(s: &mut ClusterSituation) {
-    let due = |s: &ClusterSituation| match etcd_operator_core::cluster::decide(s) {
+    let due = |s: &ClusterSituation| match decide(s) {
         etcd_operator_core::action::ClusterDecision::Act(action) => action.non_blocking_key(),
         _ => None,
     };
@@ -470,4 +472,19 @@ pub(crate) fn remembered(s: &ClusterSituation) -> ClusterMemory {
         memory.probed(&m.member.uid, m.pod.present().unwrap().uid.clone(), m.probe.clone());
     }
     memory
+}
+
+/// The situation with the states that follow from its other facts.
+pub(crate) fn assessed(s: &ClusterSituation) -> ClusterSituation {
+    let mut s = s.clone();
+    etcd_operator_core::assess(&mut s);
+    s
+}
+
+pub(crate) fn decide(s: &ClusterSituation) -> etcd_operator_core::action::ClusterDecision {
+    etcd_operator_core::cluster::decide(&assessed(s))
+}
+
+pub(crate) fn report(s: &ClusterSituation) -> etcd_operator_core::status::Report {
+    etcd_operator_core::status::report(&assessed(s))
 }

@@ -8,7 +8,6 @@ use etcd_operator_core::{
     memory::idle::{is_idle, to_monitor},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts, ObservedList},
-    status::report,
     view::Presence,
 };
 

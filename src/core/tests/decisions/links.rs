@@ -2,12 +2,10 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
-    cluster::decide,
     condition::ConditionStatus,
     links::{PeerMetrics, Peers},
     reason::Reason,
     situation::*,
-    status::report,
     time::Time,
 };
 

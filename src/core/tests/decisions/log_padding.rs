@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
-    cluster::decide,
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::log_padding::{BATCH, Padding},
     view::Presence,

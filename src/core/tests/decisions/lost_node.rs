@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
-    cluster::decide,
     condition::ConditionStatus,
     lost_node::is_stranded,
     reason::Reason,
     situation::*,
-    status::report,
     time::Time,
     view::*,
 };

@@ -5,7 +5,6 @@ use etcd_operator_core::{
     reason::Reason,
     record::MtlsRecord,
     situation::ClusterSituation,
-    status::report,
 };
 
 use crate::{fixtures::*, tls_rotation::by};

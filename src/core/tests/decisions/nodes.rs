@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
-    cluster::decide,
     memory::ClusterMemory,
     nodes::{NodeView, Successor},
     reason::Reason,
     situation::*,
-    status::report,
     time::Time,
     topics::{
         leadership,

@@ -9,7 +9,7 @@ use etcd_operator_core::{
     member,
     memory::ClusterMemory,
     situation::*,
-    status::{is_provisional, report},
+    status::is_provisional,
     view::*,
 };
 

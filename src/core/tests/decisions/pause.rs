@@ -2,13 +2,11 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     member::decide as decide_member,
     reason::Reason,
     situation::*,
     spec::*,
-    status::report,
     topics::membership::{pause::is_paused, removal_check::departure},
     view::*,
 };

@@ -2,13 +2,11 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     guard::Change,
     member,
     reason::Reason,
     situation::*,
-    status::report,
     time::Time,
     topics::resources::pdb::covers_label,
     view::*,

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::{MemberStatus, Probe},
     former::{AdoptionBlocker, FormerMember},
@@ -13,7 +12,6 @@ use etcd_operator_core::{
     reason::Reason,
     record::*,
     situation::*,
-    status::report,
     time::Time,
     topics::{
         membership::removal_check::departure,

@@ -2,14 +2,12 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::{MemberStatus, Probe},
     lost::MANY_RESTARTS,
     member::decide as decide_member,
     reason::Reason,
     situation::*,
-    status::report,
     topics::membership::removal_check::departure,
     view::*,
 };

@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
-    cluster::decide,
     condition::ConditionStatus,
     ids::ClusterId,
     member,
@@ -11,7 +10,6 @@ use etcd_operator_core::{
     revision,
     situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList, RecoveryRole, RemovalCheck},
     spec::Blueprint,
-    status::report,
     time::Time,
     topics::{
         membership::removal_check::departure,

@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterDecision, MemberDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::Probe,
     reason::Reason,
     record::LastGood,
     situation::*,
     spec::{Blueprint, Drift},
-    status::report,
     time::Time,
     version::EtcdVersion,
     view::*,

@@ -3,7 +3,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Part, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::Probe,
     guard::Change,
@@ -11,7 +10,6 @@ use etcd_operator_core::{
     reason::Reason,
     situation::*,
     spec::*,
-    status::report,
     time::Time,
     topics::rollout::upgrade,
     version::EtcdVersion,

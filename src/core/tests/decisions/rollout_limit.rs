@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterDecision, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     etcd::{MemberStatus, Probe},
     reason::Reason,
     situation::*,
     spec::Permit,
-    status::report,
     time::Time,
     topics::rollout_limit::{Phase, rollout},
     view::*,

@@ -2,13 +2,11 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
-    cluster::decide,
     condition::{Condition, ConditionStatus},
     etcd::Probe,
     login::*,
     reason::Reason,
     situation::*,
-    status::report,
     view::*,
 };
 

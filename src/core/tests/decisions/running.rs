@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberDecision, Wait},
-    cluster::decide,
     etcd::Probe,
     guard::Change,
     member::decide as decide_member,

@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
-    cluster::decide,
     reason::Reason,
     situation::*,
     spec::*,

@@ -5,11 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
     certificates::*,
-    cluster::decide,
     reason::Reason,
     situation::ClusterSituation,
     spec::RefusedField,
-    status::report,
     time::Time,
     topics::tls::self_signed::{CA_VALIDITY_FACTOR, next, only_bundle},
 };

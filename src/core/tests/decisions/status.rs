@@ -7,7 +7,6 @@ use etcd_operator_core::{
     reason::Reason,
     situation::*,
     spec::*,
-    status::report,
     time::Time,
     view::*,
 };
@@ -421,7 +420,7 @@ fn what_the_spec_asks_for_and_may_do_harm_is_told_and_makes_nothing_degraded() {
         ((ConditionStatus::True, Reason::MemoryLimitTooSmall), "a. b")
     );
     assert_eq!(warned, calm);
-    assert_eq!(etcd_operator_core::cluster::decide(&s), etcd_operator_core::action::ClusterDecision::Settled);
+    assert_eq!(crate::fixtures::decide(&s), etcd_operator_core::action::ClusterDecision::Settled);
     // Also where nothing is done for another reason.
     s.cluster.refused = vec![RefusedField { field: "spec.x".into(), why: "no".into() }];
     assert!(report(&s).spec_warnings.is_some());

@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Part},
-    cluster::decide,
     disk::MIB,
     etcd::{MemberStatus, Probe},
     situation::*,
     spec::Blueprint,
-    status::report,
     view::*,
 };
 

@@ -8,7 +8,6 @@ use etcd_operator_core::{
     reason::Reason,
     record::MemberRecord,
     situation::{ClusterSituation, MemberFacts, ObservedList},
-    status::report,
     time::Time,
     view::{PodView, Presence},
 };

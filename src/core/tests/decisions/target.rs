@@ -6,7 +6,6 @@ use etcd_operator_core::{
     reason::Reason,
     situation::ClusterSituation,
     spec::{Blueprint, Target},
-    status::report,
     version::EtcdVersion,
 };
 

@@ -1,8 +1,8 @@
 //! A cluster with mTLS on both ports.
 
 use etcd_operator_core::{
-    action::ClusterDecision, certificates::*, cluster::decide, etcd::Probe, reason::Reason,
-    situation::ClusterSituation, status::report, time::Time,
+    action::ClusterDecision, certificates::*, etcd::Probe, reason::Reason, situation::ClusterSituation,
+    time::Time,
 };
 
 use crate::{fixtures::*, tls_rotation::by};

@@ -3,14 +3,12 @@
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
     certificates::*,
-    cluster::decide,
     condition::ConditionStatus,
     etcd::Probe,
     member,
     memory::ClusterMemory,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts, MemberSituation},
-    status::report,
     time::Time,
     view::{PodFailure, PodView, Presence},
 };

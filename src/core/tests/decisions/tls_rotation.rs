@@ -6,12 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Part},
     certificates::*,
-    cluster::decide,
     condition::ConditionStatus,
     reason::Reason,
     situation::*,
     spec::RefusedField,
-    status::report,
     time::Time,
     view::{PdbState, PodView, Presence},
 };

@@ -3,14 +3,12 @@
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberDecision, Wait},
     certificates::{Ca, Certificates, Port, PortView, Source},
-    cluster::decide,
     etcd::ListedMember,
     guard::Change,
     ids::PeerUrl,
     reason::Reason,
     situation::{ClusterSituation, ObservedList},
     stage::Stage::{self, Auto, Both, ListensPlain, ListensTls, Plain, Tls, Unverified},
-    status::report,
     time::Time,
     topics::rollout::log_padding::Padding,
 };

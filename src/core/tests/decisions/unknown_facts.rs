@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
-    cluster::decide,
     etcd::Probe,
     guard::{Call, Change, Evidence, Verdict, judge},
     member,

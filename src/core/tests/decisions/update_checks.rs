@@ -2,13 +2,11 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
-    cluster::decide,
     member::decide as decide_member,
     reason::Reason,
     record::BrokenLink,
     situation::*,
     spec::Permit,
-    status::report,
     version::EtcdVersion,
     view::*,
 };

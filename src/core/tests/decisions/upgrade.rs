@@ -1,8 +1,8 @@
 //! The snapshot before a change of version: what waits for it, and what does not.
 
 use etcd_operator_core::{
-    action::ClusterDecision, cluster::decide, condition::ConditionStatus, reason::Reason, situation::*,
-    spec::*, status::report, time::Time, version::EtcdVersion, view::*,
+    action::ClusterDecision, condition::ConditionStatus, reason::Reason, situation::*, spec::*, time::Time,
+    version::EtcdVersion, view::*,
 };
 
 use crate::fixtures::*;

@@ -7,7 +7,6 @@ use etcd_operator_core::{
     reason::Reason,
     situation::*,
     spec::*,
-    status::report,
     time::Time,
     view::*,
 };

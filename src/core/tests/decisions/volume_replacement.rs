@@ -2,7 +2,6 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Part, Wait},
-    cluster::decide,
     condition::ConditionStatus,
     disk::MIB,
     etcd::Probe,
@@ -10,7 +9,6 @@ use etcd_operator_core::{
     record::VolumeReplacement,
     situation::*,
     spec::*,
-    status::report,
     time::Time,
     version::EtcdVersion,
     view::*,

@@ -2,11 +2,9 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision, Wait},
-    cluster::decide,
     member,
     reason::Reason,
     situation::*,
-    status::report,
     view::*,
 };
 

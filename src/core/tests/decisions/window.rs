@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterDecision, Wait},
-    cluster::decide,
     memory::idle::is_idle,
     reason::Reason,
     situation::ClusterSituation,
     spec::Blueprint,
-    status::report,
     topics::window::is_lifted,
     version::EtcdVersion,
     view::PodFailure,

@@ -516,7 +516,9 @@ impl World {
             let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
             // The operator needs a minute to see that this member fails with the last good spec too.
             let is_cursed = |name| self.server.pvcs.iter().any(|v| v.cursed && name_of(v.m) == name);
-            rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
+            // With three voters the operator tries again by itself.
+            c.view.replicas < 3
+                && rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
         };
         if self.server.cluster.as_deref().is_some_and(rollback) {
             self.log(|| "person: tries the spec again that was rolled back".into());

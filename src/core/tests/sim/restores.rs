@@ -14,6 +14,7 @@ use etcd_operator_core::{
     ids::ClusterId,
     record::{InPlace, RestoreStage},
     spec::Blueprint,
+    topics::recovery::fencing,
     view::{ClusterView, InPlaceRequest, PodFailure, Restore, SnapshotState},
 };
 
@@ -239,8 +240,11 @@ impl World {
 
     /// The adapter's live reads before the staged member's etcd gets a Pod: it is due, and no other member has a Pod.
     pub(crate) fn may_start(&self, m: M) -> bool {
-        let alone = self.server.pods.iter().all(|p| p.m == m || !self.server.owns(p.m));
-        self.is_at(RestoreStage::Starting) && self.staged() == Some(m) && alone
+        let Some(cluster) = &self.server.cluster else { return false };
+        let owned = self.server.members.iter().filter(|o| self.server.owns(o.m));
+        let members: Vec<_> = owned.map(|o| o.view.clone()).collect();
+        fencing::before_restored_start(&cluster.view.recorded, &name_of(m), &members)
+            .is_some_and(|others| self.server.pods.iter().all(|p| !others.contains(&name_of(p.m))))
     }
 
     /// Whether the client refuses this process for its cluster ID. Other schedules leave that check to the judge.

@@ -9,7 +9,7 @@ use crate::{
     ids::MemberName,
     reason::Reason,
     record::Recovery,
-    running::{STUCK, is_stuck},
+    running::STUCK,
     situation::{ClusterSituation, MemberFacts, RemovalCheck},
     view::Presence,
 };
@@ -67,7 +67,7 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
 /// the leader it may still vote, so the guard removes it only if all others serve.
 fn is_dead(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_spare = |status: &MemberStatus| status.leader.is_none() || s.serving() + 1 == s.voters().count();
-    m.is_down() || (!m.probe.serves() && is_stuck(s, m) && m.probe.status().is_some_and(is_spare))
+    m.is_down() || (m.is_stalled() && m.probe.status().is_some_and(is_spare))
 }
 
 /// A dead voter leaves only while the other voters have a quorum. Otherwise its Pod is started again, because it may bring

@@ -10,7 +10,6 @@ use crate::{
     lost::lost_volume,
     reason::Reason,
     record::Recovery,
-    running::is_stuck,
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::drift,
     view::PodFailure,
@@ -28,7 +27,7 @@ fn allowed(s: &ClusterSituation) -> usize {
     let lacks_room = |m: &MemberFacts| match m.trouble() {
         _ if placement::is_retired(s, m) => false,
         // A new Pod is also unschedulable until its volume is bound, or an autoscaler has added a node.
-        Some(PodFailure::Unschedulable(_)) => s.is_voter(m) || is_stuck(s, m),
+        Some(PodFailure::Unschedulable(_)) => s.is_voter(m) || m.is_stalled(),
         _ => m.refused.is_some(),
     };
     let recovers = s.cluster.recorded.recovery.as_ref().is_some_and(Recovery::is_under_way);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     ids::{MemberName, Uid},
-    record::{ClusterRecord, Phase, Recovery},
+    record::{ClusterRecord, Phase, Recovery, RestoreStage},
     view::MemberView,
 };
 
@@ -31,6 +31,17 @@ pub fn must_have_no_pod(
         names.extend(other.may_run().then(|| other.name.clone()));
     }
     Some(names)
+}
+
+/// The members that must have no Pod when the restored etcd of `staged` starts. None if it is not due to start. `record` and
+/// `members` must come from live reads.
+pub fn before_restored_start(
+    record: &ClusterRecord,
+    staged: &MemberName,
+    members: &[MemberView],
+) -> Option<Vec<MemberName>> {
+    record.in_place.as_ref().filter(|r| r.stage == RestoreStage::Starting && r.member == *staged)?;
+    Some(members.iter().filter(|m| m.name != *staged && m.may_run()).map(|m| m.name.clone()).collect())
 }
 
 /// Whether this member's PVC is marked as left behind: the cluster continues without its data, or is about to. The survivor

@@ -5,9 +5,9 @@ use crate::{
     evidence::lost_copy,
     guard::Change,
     reason::Reason,
-    running::{fails, is_out, predates_spec, runs_elsewhere},
+    running::{is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
-    spec::Drift,
+    state::MemberState::BackOff,
     topics::resources::{dry_run, pdb},
 };
 
@@ -18,8 +18,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     };
     // The old spec may be what blocks the restart, while the permit keeps the correction from the other members. The Pod's
     // generation still shows that it is due.
-    let stays_due =
-        permit.generation > 0 || (s.cluster.rolls && s.cluster.recorded.drift == Some(Drift::Rolled));
+    let stays_due = permit.generation > 0 || (s.cluster.rolls && s.followed().is_some());
     let edited = permit.generation < m.member.pod_generation;
     let cures = s.has_alarm("NOSPACE");
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
@@ -36,8 +35,9 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     }
     // A Pod that has served will probably serve again. The quorum may need it, and the next Pod may not start.
     let served = m.last_up.as_ref().is_some_and(|up: &LastUp| up.served && up.pod_uid == pod.uid);
-    let is_needed = || served && s.is_voter(m) && !s.has_quorum() && !fails(s, m) && !runs_elsewhere(s, m);
-    if is_out(s, m) && !is_needed() {
+    let is_needed =
+        || served && s.is_voter(m) && !s.has_quorum() && m.state < BackOff && !runs_elsewhere(s, m);
+    if is_out(m) && !is_needed() {
         return RestartMethod::Unguarded;
     }
     let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());

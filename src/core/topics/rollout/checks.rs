@@ -12,14 +12,13 @@ use super::{
     upgrade,
 };
 use crate::{
-    evidence::{
-        canary, lost_copy, placement,
-        state::{MemberState, is_expected},
-    },
+    evidence::{canary, lost_copy, placement},
     health::{self, is_on_trial},
     reason::Reason,
-    running::{STUCK, fails, has_settings, is_quorum_of, is_stuck, is_up, is_up_to_date, up_with},
+    running::{STUCK, has_settings, is_up, is_up_to_date, up_with},
     situation::{ClusterSituation, MemberFacts},
+    state::MemberState::{BackOff, Failed, Ready, Stalled},
+    view::PodFailure,
 };
 
 type Check = fn(&ClusterSituation, &Step<'_>) -> Option<String>;
@@ -42,6 +41,9 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (voter_not_healthy, &[Routine]),
 ];
 
+/// In the kubelet's errors about a container's configuration. Its other errors come from the runtime of one node.
+const CONFIG_ERRORS: [&str; 4] = ["secret \"", "configmap \"", "couldn't find key", "runAsNonRoot"];
+
 /// The first problem that holds the step back.
 pub(super) fn holds(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     CHECKS.iter().filter(|(_, applies)| applies.contains(&step.urgency)).find_map(|(check, _)| check(s, step))
@@ -49,6 +51,15 @@ pub(super) fn holds(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
 
 fn others<'a>(s: &'a ClusterSituation, step: &'a Step<'_>) -> impl Iterator<Item = &'a MemberFacts> {
     s.members.iter().filter(|other| other.member.name != step.member.member.name && must_run(s, other))
+}
+
+/// Whether a step waits for this member. One that was down before its restart says nothing about the next Pod, unless every
+/// kubelet would refuse that Pod's container too. No dry run shows that.
+fn is_expected(m: &MemberFacts) -> bool {
+    let fails_for_all = |why: &str| CONFIG_ERRORS.iter().any(|error| why.contains(error));
+    m.state < Stalled
+        || (m.state == Stalled && m.member.worked_before_restart())
+        || matches!(m.trouble(), Some(PodFailure::CannotStart(why)) if fails_for_all(why))
 }
 
 fn downgrade_not_enabled(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
@@ -79,7 +90,7 @@ fn snapshot_in_transfer(_: &ClusterSituation, step: &Step<'_>) -> Option<String>
 fn data_only_in_memory(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let m = step.member;
     let loses_data = m.member.memory && s.is_voter(m) && m.pod.present().is_some();
-    let spare = || s.has_quorum() && (fails(s, m) || is_proved(s, m));
+    let spare = || s.has_quorum() && (m.state >= BackOff || is_proved(s, m));
     (loses_data && !spare())
         .then(|| "a new Pod would lose its data in memory, which may still be needed".into())
 }
@@ -135,13 +146,13 @@ fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
             m.serving_since.is_some_and(|since| s.now.since(since) < s.cluster.min_ready.min(STUCK));
         is_young && is_on_trial(s) && health::has_left_good(s, m)
     };
-    let counts = |m: &&MemberFacts| s.is_voter(m) && ((s.is_restarting(m) && is_expected(s, m)) || is_new(m));
+    let counts = |m: &&MemberFacts| s.is_voter(m) && ((s.is_restarting(m) && is_expected(m)) || is_new(m));
     others(s, step).find(counts).map(is_restarted)
 }
 
 /// Whether a voter that the operator has restarted is about to be back.
 pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
-    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && !is_stuck(s, m) && is_expected(s, m))
+    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && m.state < Stalled)
 }
 
 /// Whether the member has been restarted and has not served since. It will not recover with the spec that it has.
@@ -152,8 +163,9 @@ fn is_mid_restart(m: &MemberFacts) -> bool {
 /// A member that fails gets new certificates with the rest of the target, which may be its cure.
 fn certificate_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let m = step.member;
-    let may_cure =
-        || is_mid_restart(m) || (fails(s, m) && s.target().is_some_and(|target| !has_settings(m, target)));
+    let may_cure = || {
+        is_mid_restart(m) || (m.state >= BackOff && s.target().is_some_and(|target| !has_settings(m, target)))
+    };
     let canary = canary::awaited(s, m).filter(|_| !(step.urgency == Down && may_cure()))?;
     Some(format!(
         "member {} has a new certificate. The others get it when its handshakes succeed",
@@ -166,7 +178,7 @@ fn is_proved(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let Some(target) = s.target() else { return false };
     let goes_back = s.cluster.recorded.last_good.is_some() && !is_on_trial(s);
     let cannot_serve = |other: &MemberFacts| {
-        let hangs = other.member.worked_before_restart() && is_on_trial(s) && is_quorum_of(s, is_up);
+        let hangs = other.member.worked_before_restart() && is_on_trial(s) && s.is_quorum(is_up);
         !s.has_quorum() && !hangs
     };
     goes_back
@@ -182,18 +194,17 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let has_it =
         |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
     // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
-    let has_failed = step.state.is_failed();
-    let is_awaited = |other: &&MemberFacts| match MemberState::of(s, other) {
+    let is_awaited = |other: &&MemberFacts| match other.state {
         // The guard grants no restart while this member is down, nor before the cluster has grown.
-        _ if !is_up_to_date(other) && !other.is_down() => !(fails(s, m) || s.grows_first()),
-        MemberState::Ready | MemberState::Failed(_) => !has_failed,
-        _ => is_expected(s, other) && !(has_failed && is_stuck(s, other)),
+        _ if !is_up_to_date(other) && !other.is_down() => m.state < BackOff && !s.grows_first(),
+        Ready | Failed(_) => !m.has_failed(),
+        _ => is_expected(other) && !(m.has_failed() && other.is_stalled()),
     };
     if let Some(other) = others(s, step).filter(|other| step.changes_spec() && has_it(other)).find(is_awaited)
     {
         return Some(format!("the spec has not worked on member {} yet", other.member.name));
     }
-    let is_needed = s.is_voter(m) && !s.has_quorum() && !fails(s, m);
+    let is_needed = s.is_voter(m) && !s.has_quorum() && m.state < BackOff;
     is_needed.then(|| "the quorum needs it, and it may come back with its current spec".into())
 }
 
@@ -206,9 +217,8 @@ fn restore_pending(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
 /// A member's new settings may be why its links are down. Two members that have failed in that way must not wait for each other.
 fn voter_not_healthy(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     let m = step.member;
-    let is_suspect = |link: &health::Direction<'_>| {
-        step.state.is_failed() || (link.touches(m) && health::has_left_good(s, m))
-    };
+    let is_suspect =
+        |link: &health::Direction<'_>| m.has_failed() || (link.touches(m) && health::has_left_good(s, m));
     let mut voters = others(s, step).filter(|other| s.is_voter(other));
     voters.find_map(|other| health::unhealthy_without(s, other, is_suspect))
 }

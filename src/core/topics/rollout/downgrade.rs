@@ -11,18 +11,16 @@
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
     etcd::Downgrade,
-    running::{fails, is_up_to_date},
+    running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
-    spec::Drift,
+    state::MemberState::BackOff,
     version::EtcdVersion,
     view::{ClusterView, PodFailure, PodView},
 };
 
 /// The minor that members are to run.
 fn target(cluster: &ClusterView) -> Option<EtcdVersion> {
-    let recorded = &cluster.recorded;
-    let target = recorded.target.as_ref().filter(|_| recorded.drift == Some(Drift::Rolled))?;
-    Some(target.blueprint.version?.minor_release())
+    Some(cluster.recorded.followed()?.version?.minor_release())
 }
 
 /// The minor that a member's process last reported.
@@ -32,10 +30,10 @@ fn ran(m: &MemberFacts) -> Option<EtcdVersion> {
 }
 
 /// The newest minor that a member may have run. Unless it fails, a new Pod starts the version of its spec at any moment.
-pub(super) fn may_run(s: &ClusterSituation, m: &MemberFacts) -> Option<EtcdVersion> {
+pub(super) fn may_run(m: &MemberFacts) -> Option<EtcdVersion> {
     let starts = match m.pod.present().filter(|pod| !pod.deleting) {
-        Some(pod) => is_up_to_date(m) && (pod.ready || !fails(s, m)),
-        None => !m.member.dormant && !fails(s, m),
+        Some(pod) => is_up_to_date(m) && (pod.ready || m.state < BackOff),
+        None => !m.member.dormant && m.state < BackOff,
     };
     ran(m).max(m.member.blueprint.version.map(EtcdVersion::minor_release).filter(|_| starts))
 }
@@ -55,11 +53,11 @@ fn listed(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
 /// The target's minor, while that minor cannot start in this cluster yet.
 fn pending(s: &ClusterSituation) -> Option<EtcdVersion> {
     let to = target(&s.cluster)?;
-    if !listed(s).any(|m| may_run(s, m) > Some(to)) {
+    if !listed(s).any(|m| may_run(m) > Some(to)) {
         return None;
     }
     // A member on the older minor keeps the cluster version low, as in the middle of an upgrade.
-    let is_older = |m: &MemberFacts| ran(m).is_some() && may_run(s, m) <= Some(to);
+    let is_older = |m: &MemberFacts| ran(m).is_some() && may_run(m) <= Some(to);
     let mixed = listed(s).any(is_older) && listed(s).all(|m| storage(m) <= Some(to));
     let migrated = listed(s).all(|m| enabled(m) == Some(to) && storage(m) == Some(to));
     (!mixed && !migrated).then_some(to)
@@ -109,7 +107,7 @@ fn step(s: &ClusterSituation, to: EtcdVersion) -> DowngradeStep<'_> {
         return DowngradeStep::Migrate(m);
     }
     let has = listed(s).filter_map(|m| m.probe.status()?.version).max().unwrap_or(to);
-    let wanted = s.cluster.recorded.target.as_ref().and_then(|t| t.blueprint.version).unwrap_or(to);
+    let wanted = s.target().and_then(|target| target.version).unwrap_or(to);
     unconfirmed(&s.cluster, has, wanted).map_or(DowngradeStep::Enable, DowngradeStep::Confirm)
 }
 

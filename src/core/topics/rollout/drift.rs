@@ -6,19 +6,14 @@
 
 use crate::{
     certificates::{MemberTls, Port, PortView},
-    evidence::{state::has_failed, volume_drift::is_to_be_replaced},
+    evidence::volume_drift::is_to_be_replaced,
     health::is_on_trial,
     reason::Reason,
     running::{has_outdated_pod, predates_spec},
     situation::{ClusterSituation, MemberFacts},
-    spec::{Blueprint, Drift},
+    spec::Blueprint,
     topics::rollout::volume_expansion::is_smaller,
 };
-
-/// The target, if existing members are to be rolled to it.
-pub(super) fn followed(s: &ClusterSituation) -> Option<&Blueprint> {
-    s.target().filter(|_| s.cluster.recorded.drift == Some(Drift::Rolled))
-}
 
 /// Whether a member that mounts `has` must be restarted to mount `wants`. Members of an earlier operator mount the spec's
 /// Secret directly, and the first copy has the same content, so they need no restart. A target without certificates was
@@ -78,7 +73,7 @@ pub(super) fn to_update(s: &ClusterSituation, target: &Blueprint, m: &MemberFact
             && has.quota == target.quota
             && !certificates_differ(s, &has.tls, &target.tls)
             && !m.pod.present().is_some_and(|pod| predates_spec(m, pod))
-            && !has_failed(s, m)
+            && !m.has_failed()
     };
     pod_drift(s, target, m).filter(|_| !stays_ahead())
 }
@@ -107,7 +102,7 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
-    let target = followed(s).filter(|_| s.cluster.rolls);
+    let target = s.followed().filter(|_| s.cluster.rolls);
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
     target.and_then(|target| renewal(s, target, m)).or_else(asked)
 }
@@ -132,7 +127,7 @@ pub(crate) fn is_over(s: &ClusterSituation) -> bool {
     let due = |target| {
         s.voters().any(|m| s.is_restarting(m)) || s.members.iter().any(|m| renewal(s, target, m).is_some())
     };
-    !followed(s).is_some_and(due)
+    !s.followed().is_some_and(due)
 }
 
 /// The members for which [`differs`] holds.

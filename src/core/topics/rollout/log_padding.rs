@@ -18,7 +18,7 @@ use crate::{
     lost::lost,
     running::all_serve,
     situation::{ClusterSituation, MemberFacts},
-    spec::{Blueprint, Drift},
+    spec::Blueprint,
     version::EtcdVersion,
 };
 
@@ -36,10 +36,7 @@ pub struct Padding {
 impl Padding {
     /// Updates the count from `s`, and returns the number of entries that are left.
     pub fn left(&mut self, s: &ClusterSituation) -> u64 {
-        let recorded = &s.cluster.recorded;
-        let Some(target) = s.target().filter(|_| recorded.drift == Some(Drift::Rolled)) else {
-            return self.left;
-        };
+        let Some(target) = s.followed() else { return self.left };
         let count = |blueprint: &Blueprint| blueprint.snapshot_count.unwrap_or(SNAPSHOT_COUNT);
         let ran_older = |m: &MemberFacts| is_older_minor(m.member.recorded.version, target.version);
         let behind = s.members.iter().any(|m| ran_older(m) || count_falls(&m.member.blueprint, target));
@@ -90,7 +87,7 @@ pub(super) fn is_possible(s: &ClusterSituation) -> Option<bool> {
 /// Whether a change that needs padding is part of the next target. `is_recorded` is whether it is part of the current one.
 /// While drift is accepted, no member follows the target, and a hold would count as an edit.
 pub(super) fn accepts(s: &ClusterSituation, is_possible: Option<bool>, is_recorded: bool) -> bool {
-    let rests = is_recorded && s.cluster.recorded.drift != Some(Drift::Rolled);
+    let rests = is_recorded && s.followed().is_none();
     rests || is_possible.unwrap_or(is_recorded)
 }
 

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use super::{
     checks,
-    drift::{followed, pod_drift},
+    drift::pod_drift,
     rollback,
     step::{Step, Urgency},
     volume_expansion::{is_growing, is_smaller},
 };
 use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, act, delete},
-    evidence::{state::MemberState, volume_drift::is_to_be_replaced},
+    evidence::volume_drift::is_to_be_replaced,
     health::{has_left_good, is_on_trial},
     situation::{ClusterSituation, MemberFacts},
     spec::Permit,
+    state::MemberState::Ready,
     view::{PodView, Presence},
 };
 
@@ -36,15 +37,8 @@ fn steps(s: &ClusterSituation) -> Vec<Step<'_>> {
         // After a rollback another member tries first, because the fault may have been that of a node.
         let went_back =
             m.pod.present().filter(|_| m.member.permit.is_some() && is_on_trial(s) && !has_left_good(s, m));
-        let is_well = step.state == MemberState::Ready;
-        (
-            step.urgency,
-            is_well,
-            !m.crashes(),
-            went_back.map(|pod| pod.created),
-            s.is_leader(m),
-            m.member.created,
-        )
+        let went_back = went_back.map(|pod| pod.created);
+        (step.urgency, m.state == Ready, !m.crashes(), went_back, s.is_leader(m), m.member.created)
     });
     steps
 }
@@ -64,15 +58,14 @@ fn take(step: &Step<'_>) -> ClusterDecision {
     // too, because a Pod with the old spec may be in flight.
     let generation = if step.changes_spec() { m.member.generation + 1 } else { 0 };
     // See `MemberView::worked_before_restart`. The generation alone shows that the Pod must go.
-    let was_down =
-        step.urgency == Urgency::Down && (!m.member.worked_before_restart() || step.state.is_failed());
+    let was_down = step.urgency == Urgency::Down && (!m.member.worked_before_restart() || m.has_failed());
     let pod = pod.filter(|pod| !(was_down && pod.made_from < generation));
     update(m, part, Some(Permit { reason: step.reason, pod_uid: pod.map(|pod| pod.uid.clone()), generation }))
 }
 
 /// Updates labels and sizes, whatever the members' health.
 fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let target = followed(s)?;
+    let target = s.followed()?;
     if let Some(m) = s.staying().find(|m| m.member.blueprint.metadata != target.metadata) {
         return Some(update(m, Part::Metadata, None));
     }
@@ -126,8 +119,8 @@ pub(crate) fn beside(s: &ClusterSituation, joiner: &MemberFacts) -> ClusterDecis
 /// Gives the survivor of a recovery the target, if its Pods fail with the spec that it has.
 pub(crate) fn for_survivor(s: &ClusterSituation, m: &MemberFacts) -> Option<ClusterDecision> {
     let reason =
-        pod_drift(s, followed(s)?, m).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
-    let step = Step { member: m, state: MemberState::of(s, m), reason, urgency: Urgency::NoRestart };
+        pod_drift(s, s.followed()?, m).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
+    let step = Step { member: m, reason, urgency: Urgency::NoRestart };
     checks::holds(s, &step).is_none().then(|| take(&step))
 }
 

@@ -13,7 +13,6 @@ use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::state::{MemberState, has_failed},
     health::{self, Direction, fallback, has_good, is_on_trial},
     lost::lost_volume,
     reason::Reason,
@@ -21,6 +20,7 @@ use crate::{
     running::{is_up, is_up_to_date, stalled_for},
     situation::{ClusterSituation, MemberFacts},
     spec::{Blueprint, Drift},
+    state::MemberState,
     time::Time,
     version::EtcdVersion,
 };
@@ -50,7 +50,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
         failure(s).filter(|_| !stands && !s.sizes_outdated && !target.differs_reversibly(next))
     {
         let (restart, member) = (s.cluster.restart.clone(), m.member.name.clone());
-        good.rollback = Some(Rollback { generation, restart, member, why });
+        good.rollback = Some(Rollback { generation, restart, member, why: why.clone() });
         good.retry = Some(backoff(s, m, good.retry));
     } else if stands && good.retry.is_some_and(|retry| is_tried_again(s, &good, retry)) {
         good.rollback = None;
@@ -102,7 +102,7 @@ fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retr
 
 /// Whether the rollback ends. An attempt costs no write: a voter can be spared, is down anyway, or no write is taken.
 fn is_tried_again(s: &ClusterSituation, good: &LastGood, retry: Retry) -> bool {
-    let failed = || s.staying().filter(|m| has_failed(s, m));
+    let failed = || s.staying().filter(|m| m.has_failed());
     if failed().any(|m| !has_good(m, good)) {
         return false;
     }
@@ -122,7 +122,7 @@ fn is_tried_again(s: &ClusterSituation, good: &LastGood, retry: Retry) -> bool {
 
 /// The first member that has failed with the target, and how. One that was down anyway does not interrupt a cure: of NOSPACE, or
 /// of members that run and find no leader until enough of them have the target.
-pub(super) fn failure(s: &ClusterSituation) -> Option<(&MemberFacts, String)> {
+pub(super) fn failure(s: &ClusterSituation) -> Option<(&MemberFacts, &String)> {
     let target = s.target().filter(|_| is_on_trial(s))?;
     let has_it = |m: &MemberFacts| {
         !target.differs_reversibly(&m.member.blueprint) && (m.pod.present().is_none() || is_up_to_date(m))
@@ -135,7 +135,7 @@ pub(super) fn failure(s: &ClusterSituation) -> Option<(&MemberFacts, String)> {
         let was_down = m.member.permit.is_some() && !m.member.worked_before_restart();
         was_down && (is_full || (!s.has_quorum() && is_up(m) && s.staying().any(is_behind)))
     };
-    s.staying().filter(|m| has_it(m) && !is_curing(m)).find_map(|m| match MemberState::of(s, m) {
+    s.staying().filter(|m| m.has_failed() && has_it(m) && !is_curing(m)).find_map(|m| match &m.state {
         MemberState::Failed(why) => Some((m, why)),
         _ => None,
     })

@@ -4,13 +4,10 @@ use std::time::Duration;
 
 use crate::{
     disk,
-    evidence::{
-        state::MemberState,
-        volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
-    },
+    evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
     health::fallback,
     reason::Reason,
-    running::{is_out, is_stuck},
+    running::is_out,
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::{drift, liveness, volume_expansion},
     view::Presence,
@@ -35,7 +32,6 @@ pub(super) enum Urgency {
 #[derive(Debug, Clone)]
 pub(super) struct Step<'a> {
     pub member: &'a MemberFacts,
-    pub state: MemberState,
     pub reason: Reason,
     pub urgency: Urgency,
 }
@@ -47,12 +43,9 @@ impl<'a> Step<'a> {
         if !must_run(s, m) && !m.member.dormant {
             return None;
         }
-        let state = MemberState::of(s, m);
-        let step =
-            |reason: Reason, urgency: Urgency| Step { member: m, state: state.clone(), reason, urgency };
-        let keeps =
-            |reason: Reason| drift::changes_spec(reason) && !state.is_failed() && keeps_its_spec(s, m);
-        let differs = drift::followed(s).and_then(|target| drift::to_update(s, target, m));
+        let step = |reason: Reason, urgency: Urgency| Step { member: m, reason, urgency };
+        let keeps = |reason: Reason| drift::changes_spec(reason) && !m.has_failed() && keeps_its_spec(s, m);
+        let differs = s.followed().and_then(|target| drift::to_update(s, target, m));
         if let Some(reason) =
             differs.filter(|_| !s.cluster.rolls || (m.member.dormant && m.pod == Presence::Absent))
         {
@@ -70,14 +63,13 @@ impl<'a> Step<'a> {
                 .or(asked)
                 .filter(|_| m.pod == Presence::Absent);
         };
-        let grows =
-            || volume_expansion::wants_restart(s, m) && s.cluster.rolls && drift::followed(s).is_some();
+        let grows = || volume_expansion::wants_restart(s, m) && s.cluster.rolls && s.followed().is_some();
         let pending = m.member.permit.as_ref().is_some_and(|permit| !pod.fulfils(permit));
         let due = drift::due(s, m).or_else(|| (!pending && grows()).then_some(Reason::VolumeGrows));
         if !pod.ours || pod.deleting || !must_run(s, m) {
             return None;
         }
-        if is_out(s, m) || has_not_come_back(s, m) {
+        if is_out(m) || has_not_come_back(s, m) {
             let due = due.filter(|why| (*why != Reason::RestartRequested || restarts) && !keeps(*why));
             return due.or_else(|| has_outgrown_tmpfs(s, m)).map(|reason| step(reason, Urgency::Down));
         }
@@ -86,7 +78,7 @@ impl<'a> Step<'a> {
         }
         match due.or_else(|| liveness::wants_restart(s, m).then_some(Reason::Defragmenting))? {
             reason if may_end_nospace(s, m) => Some(step(reason, Urgency::NoSpace)),
-            reason if s.is_outside_window() && drift::changes_spec(reason) && !state.is_failed() => {
+            reason if s.is_outside_window() && drift::changes_spec(reason) && !m.has_failed() => {
                 let defragments = liveness::wants_restart(s, m) && m.member.stays();
                 defragments.then(|| step(Reason::Defragmenting, Urgency::Routine))
             }
@@ -138,7 +130,7 @@ pub(super) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// Ready, so the guard judges its next restart.
 fn has_not_come_back(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_rejected = s.cluster.recorded.rejected.iter().any(|rejected| rejected.member == m.member.name);
-    (m.member.permit.is_some() || is_rejected) && !m.member.memory && is_stuck(s, m)
+    (m.member.permit.is_some() || is_rejected) && !m.member.memory && m.is_stalled()
 }
 
 /// A full tmpfs may be why the member is down, and a replacement with a successor would need all members to serve.

@@ -6,12 +6,11 @@ use std::time::Duration;
 use crate::{
     condition::ReasonMessage,
     disk::SNAPSHOT_COUNT_3_5,
-    evidence::state::has_failed,
     ids::MemberName,
     reason::Reason,
-    running::{all_serve, is_stuck, is_up_to_date},
+    running::{all_serve, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
-    spec::{Blueprint, Drift},
+    spec::Blueprint,
     time::Time,
     topics::rollout::{downgrade, log_padding},
     version::EtcdVersion,
@@ -59,7 +58,7 @@ pub(crate) fn apply(s: &ClusterSituation, next: &mut Blueprint) -> Option<Reason
 /// nor does a version that may cure a failed member.
 pub(crate) fn awaits_window(s: &ClusterSituation) -> Option<EtcdVersion> {
     let recorded = s.target().filter(|_| s.is_outside_window())?.version?;
-    let is_urgent = s.staying().any(|m| has_failed(s, m) || m.member.blueprint.version != Some(recorded));
+    let is_urgent = s.staying().any(|m| m.has_failed() || m.member.blueprint.version != Some(recorded));
     s.cluster.blueprint.version.filter(|wanted| *wanted != recorded && !is_urgent)
 }
 
@@ -76,7 +75,7 @@ pub(super) fn way_back(
     let is_newer = |version: &EtcdVersion| version.minor_release() > minor;
     let moved_to = |m: &MemberFacts| {
         let may_start =
-            failed.is_some_and(|failed| m.member.name != *failed) && downgrade::may_run(s, m) > Some(minor);
+            failed.is_some_and(|failed| m.member.name != *failed) && downgrade::may_run(m) > Some(minor);
         let has_run = is_up_to_date(m) && m.pod.present().is_some_and(PodView::has_run);
         let has_started = may_start || has_run || running(m).as_ref().is_some_and(is_newer);
         let is_lowered = |version: &EtcdVersion| *version < minor && has_run && m.probe.serves();
@@ -103,7 +102,7 @@ fn stores_newer(s: &ClusterSituation, minor: EtcdVersion) -> bool {
 /// Whether all voters serve and no learner is stuck. A learner that is just joining does not count, or each would call for
 /// another snapshot.
 fn can_begin(s: &ClusterSituation) -> Option<bool> {
-    if s.staying().any(|m| !s.is_voter(m) && is_stuck(s, m)) { Some(false) } else { all_serve(s) }
+    if s.staying().any(|m| !s.is_voter(m) && m.is_stalled()) { Some(false) } else { all_serve(s) }
 }
 
 /// The version that members keep, if the step to another minor has not begun and a voter does not serve. Its log could be
@@ -147,7 +146,7 @@ pub fn refused(s: &ClusterSituation) -> Option<(Reason, String)> {
     // The last member that starts a newer minor raises the cluster version before it has answered.
     let is_raised = stores_newer(s, wanted.minor_release())
         || may_be_raised
-        || all.iter().all(|(m, _)| downgrade::may_run(s, m) > Some(wanted.minor_release()));
+        || all.iter().all(|(m, _)| downgrade::may_run(m) > Some(wanted.minor_release()));
     let message = if has.0 != wants.0 || wants.1 > has.1 + 1 {
         format!(
             "etcd {oldest} cannot be upgraded to {wanted}: etcd moves one minor at a time. Set version to a {}.{} release first",
@@ -223,26 +222,25 @@ fn is_upgrading(m: &MemberFacts, version: EtcdVersion) -> bool {
     m.member.blueprint.version != Some(version) || (ran_another && !m.probe.serves() && is_up_to_date(m))
 }
 
-/// The version change that needs a snapshot first, from and to. None if there is none, or if a change is under way.
+/// The version change that waits for a snapshot, from and to. None if there is none, or if a change is under way.
 fn change(s: &ClusterSituation) -> Option<(&PreUpgradeSnapshot, EtcdVersion, EtcdVersion)> {
-    let (save, recorded) = (s.cluster.pre_upgrade_snapshot.as_ref()?, &s.cluster.recorded);
-    let (from, to) = (recorded.target.as_ref()?.blueprint.version?, s.cluster.blueprint.version?);
+    let save = s.cluster.pre_upgrade_snapshot.as_ref()?;
+    let (from, to) = (s.target()?.version?, s.cluster.blueprint.version?);
     // Mixed versions that another operator has left are no change under way.
-    let under_way = recorded.drift == Some(Drift::Rolled) && s.staying().any(|m| is_upgrading(m, from));
+    let under_way = s.followed().is_some() && s.staying().any(|m| is_upgrading(m, from));
     let is_held = || {
         s.rollback().is_some()
             || refused(s).is_some()
             || awaits_window(s).is_some()
             || (can_begin(s) == Some(false) && awaits_voters(s).is_some())
     };
-    let waits = from != to && recorded.cluster_id.is_some() && !under_way && !is_held();
-    waits.then_some((save, from, to))
+    let is_stored = save.name.is_some() && save.state == SnapshotState::Stored;
+    (from != to && s.is_formed() && !under_way && !is_stored && !is_held()).then_some((save, from, to))
 }
 
 /// The snapshot that a version change waits for.
 pub fn waits_for(s: &ClusterSituation) -> Option<&PreUpgradeSnapshot> {
-    let is_stored = |save: &PreUpgradeSnapshot| save.name.is_some() && save.state == SnapshotState::Stored;
-    change(s).map(|(save, ..)| save).filter(|save| !is_stored(save))
+    change(s).map(|(save, ..)| save)
 }
 
 /// Since when a version change has waited for its snapshot, which is named after that time. A recent snapshot counts until a
@@ -263,8 +261,7 @@ fn is_overdue(s: &ClusterSituation) -> bool {
 
 /// The status message while a version change waits for its snapshot.
 pub fn progress(s: &ClusterSituation) -> Option<(Reason, String)> {
-    let save = waits_for(s)?;
-    let (_, from, to) = change(s)?;
+    let (save, from, to) = change(s)?;
     let name = save.name.as_deref().unwrap_or_default();
     Some(match &save.state {
         SnapshotState::Failed(why) | SnapshotState::Running(Some((_, why))) => (

@@ -121,16 +121,11 @@ pub(crate) fn has_shrunk(s: &ClusterSituation, next: &Blueprint, record: Option<
 }
 
 fn under_way(s: &ClusterSituation) -> Option<&Blueprint> {
-    let recorded = &s.cluster.recorded;
-    recorded.volume_replacement.as_ref().and(recorded.target.as_ref()).map(|target| &target.blueprint)
+    s.cluster.recorded.volume_replacement.as_ref().and(s.target())
 }
 
 fn is_known(s: &ClusterSituation) -> bool {
     s.list.list().is_some() && s.staying().all(|m| m.member.memory || m.pvc != Presence::Unknown)
-}
-
-fn all_serve(s: &ClusterSituation) -> bool {
-    s.voters().all(|m| m.probe.serves())
 }
 
 /// The old member to replace next. None if the operator is to replace none now.
@@ -188,7 +183,8 @@ pub(crate) fn retire(s: &ClusterSituation) -> Option<ClusterDecision> {
     if s.restarting().is_some() {
         return wait(Wait::RollingUpdate);
     }
-    if all_serve(s) { Some(delete(old, Reason::StorageChanged)) } else { wait(Wait::MembersUnhealthy) }
+    let all_serve = s.serving() == s.voters().count();
+    if all_serve { Some(delete(old, Reason::StorageChanged)) } else { wait(Wait::MembersUnhealthy) }
 }
 
 /// Adds a successor while all wanted members serve. This comes before restarts: the successor gets the rest of the spec too,

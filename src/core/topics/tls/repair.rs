@@ -14,7 +14,7 @@ use crate::{
     evidence::{canary::lost_host, lost_copy},
     lost::lost_volume,
     reason::Reason,
-    running::{STUCK, is_stuck, is_up_to_date},
+    running::{STUCK, is_up_to_date},
     situation::{ClusterSituation, MemberFacts, MemberSituation},
     topics::resources::dry_run,
     view::Presence,
@@ -33,7 +33,7 @@ fn in_use<'a>(
 ) -> impl Iterator<Item = &'a Certificates> {
     let refuses = |m: &MemberFacts| {
         let waits = !is_up_to_date(m) && m.pod.present().is_some_and(|pod| pod.ready);
-        port == Port::Client && waits && m.probe.status().is_none() && is_stuck(s, m)
+        port == Port::Client && waits && m.probe.status().is_none() && m.is_stalled()
     };
     let is_named = move |name: &String| {
         let target = s.cluster.recorded.target.iter().map(|target| &target.blueprint);
@@ -84,7 +84,7 @@ pub(crate) fn fixes_in_place(s: &ClusterSituation, port: Port) -> bool {
 /// Likewise for one copy, with which a new member cannot join. No rollout could correct it, because rollouts wait for the join.
 pub(crate) fn fixes_join(s: &ClusterSituation, port: Port, name: &String, copy: &Certificates) -> bool {
     let cannot_join = |m: &MemberFacts| {
-        !m.member.had_data() && m.member.blueprint.tls.peer.as_ref() == Some(name) && fails_to_serve(s, m)
+        !m.member.had_data() && m.member.blueprint.tls.peer.as_ref() == Some(name) && fails_to_serve(m)
     };
     !is_in_dns(s, copy)
         && s.members.iter().any(cannot_join)
@@ -108,8 +108,8 @@ fn trusted_peer_source(s: &ClusterSituation, port: Port) -> Option<&Certificates
 }
 
 /// Whether etcd has been started in the member's Pod, and does not become Ready.
-fn fails_to_serve(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    is_stuck(s, m) && m.pod.present().is_some_and(|pod| !pod.ready && (pod.started || pod.restarts > 0))
+fn fails_to_serve(m: &MemberFacts) -> bool {
+    m.is_stalled() && m.pod.present().is_some_and(|pod| !pod.ready && (pod.started || pod.restarts > 0))
 }
 
 /// Whether a member is stuck or two refuse each other, and the spec's peer certificate has a SAN that members need and lack. Members that refuse each
@@ -130,7 +130,7 @@ fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let links = &s.cluster.recorded.broken_links;
     let refuse_each_other =
         || links.iter().any(|one| links.iter().any(|back| (&back.from, &back.to) == (&one.to, &one.from)));
-    (forced() || fixes()) && (s.members.iter().any(|m| fails_to_serve(s, m)) || refuse_each_other())
+    (forced() || fixes()) && (s.members.iter().any(|m| fails_to_serve(m)) || refuse_each_other())
 }
 
 /// Whether the operator has no client certificate left that members accept. That is no outage yet, so all members must be
@@ -277,7 +277,7 @@ pub(crate) fn restart(s: &MemberSituation) -> Option<MemberDecision> {
 fn pending(s: &ClusterSituation) -> Option<String> {
     let members: Vec<&MemberFacts> = recorded_pods(s).iter().filter_map(|stale| remains(s, stale)).collect();
     let next = recorded_pods(s).iter().find(|stale| stale.ready && remains(s, stale).is_some());
-    let stuck = next.and_then(|own| awaited(s, own)).filter(|m| is_stuck(s, m) || m.refused.is_some());
+    let stuck = next.and_then(|own| awaited(s, own)).filter(|m| m.is_stalled() || m.refused.is_some());
     let how = match (members.first()?.member.memory, s.cluster.rolls, stuck) {
         (true, ..) => "Deleting a Pod destroys its in-memory data. Kill the etcd process in one Pod at a time, and the kubelet restarts etcd".to_owned(),
         (false, false, _) => "With OnDelete, delete their Pods one at a time".to_owned(),

@@ -263,6 +263,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         peers: None,
         serving_since: None,
         receiving: false,
+        state: Default::default(),
         member,
         pod: Presence::Unknown,
         pvc: Presence::Unknown,
