@@ -183,6 +183,11 @@ pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good))
 }
 
+/// Whether the member has served for less than `time`, and may have other settings than the last good ones.
+pub(crate) fn is_young(s: &ClusterSituation, m: &MemberFacts, time: Duration) -> bool {
+    m.serving_since.is_some_and(|since| s.now.since(since) < time) && has_left_good(s, m)
+}
+
 /// What a rollback would restore. None if there is nothing to take back.
 pub(crate) fn fallback(s: &ClusterSituation) -> Option<&LastGood> {
     let target = s.target()?;

@@ -6,6 +6,7 @@
 //! in ([`crate::lost_node`]).
 
 use crate::{
+    disk::room,
     evidence::placement::is_evacuated,
     lost_node::is_lost,
     reason::Reason,
@@ -36,7 +37,14 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     lost_volume(m)
         .or_else(fatal_exit)
         .or_else(|| is_lost(s, m).then_some(Reason::NodeLost))
+        .or_else(|| is_full_learner(s, m).then_some(Reason::NoSpaceAlarm))
         .or_else(|| is_evacuated(s, m).then_some(Reason::NodeUnschedulable))
+}
+
+/// Whether only this learner's database raises the alarm. etcd does not defragment a learner, and it may not be promoted soon.
+fn is_full_learner(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let is_full = |of: &MemberFacts| of.probe.status().is_some_and(|status| status.db_size > room(m.quota()));
+    s.has_alarm("NOSPACE") && !s.is_voter(m) && is_full(m) && !s.voters().any(is_full)
 }
 
 /// Crashes prove that a voter's data is bad only if etcd runs with the same spec elsewhere. Otherwise the spec may be the

@@ -15,7 +15,7 @@ use crate::{
     situation::{DryRun, FailedPods, LastUp, MemberFacts, MemberSituation},
     time::Time,
     topics::resources::metadata_drift::DriftRepairs,
-    view::PodFailure,
+    view::{JoinInstruction, PodFailure, PodView},
 };
 
 /// The delay before a refused PVC expansion is retried. A user may have edited the StorageClass meanwhile.
@@ -107,7 +107,14 @@ impl MemberMemory {
         let probe = probe.map(|probe| self.unless_first_read_failed(probe, observed));
         let applied = probe.as_ref().and_then(Probe::status).map_or(0, |status| status.applied_index);
         let is_awaited = !observed.member.waiting && !probe.as_ref().is_some_and(Probe::serves);
-        self.progress = pod.filter(|_| is_awaited).map(|pod| {
+        // A Pod that is set up and waits for the guard is held up by other members.
+        let awaits_guard = |pod: &PodView| {
+            let is_set_up = pod.ip.is_some() && pod.trouble.is_none();
+            is_set_up
+                && pod.instruction == Some(JoinInstruction::Wait)
+                && observed.member.initial_cluster.is_empty()
+        };
+        self.progress = pod.filter(|pod| is_awaited && !awaits_guard(pod)).map(|pod| {
             let has_image = matches!(pod.trouble, Some(PodFailure::CannotStart(_)));
             let stages =
                 [pod.node.is_some(), pod.ip.is_some(), has_image, pod.has_run(), pod.started || applied > 0];

@@ -4,7 +4,6 @@ use etcd_operator_api::{EtcdCluster, EtcdMember};
 use etcd_operator_core::topics::recovery::fencing;
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt as _;
 
 use super::{Kubernetes, build_failure};
 use crate::{

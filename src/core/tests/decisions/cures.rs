@@ -253,3 +253,17 @@ fn no_dry_run_keeps_a_pod_that_has_been_pending_for_too_long() {
         assert_eq!(etcd_operator_core::topics::resources::dry_run::is_needed(&s, &s.members[0]), is_kept);
     }
 }
+
+#[test]
+fn a_learner_whose_database_alone_keeps_the_alarm_up_is_replaced() {
+    let is_lost = |voters, learner| {
+        let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
+        raise(&mut s, "NOSPACE");
+        fill(&mut s, learner);
+        let full = s.members[3].clone();
+        fill(&mut s, voters);
+        s.members[3] = full;
+        etcd_operator_core::lost::lost(&s, &s.members[3]).is_some()
+    };
+    assert_eq!([is_lost(100, 2_048), is_lost(2_048, 2_048), is_lost(100, 100)], [true, false, false]);
+}

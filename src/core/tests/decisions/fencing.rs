@@ -34,6 +34,8 @@ fn with_restore(record: ClusterRecord, stage: RestoreStage) -> ClusterRecord {
         member: "m8".into(),
         stage,
         since: Time(0),
+        requested: None,
+        restored: None,
         revision: 1,
         snapshot: None,
         replaced: vec!["m7".into()],

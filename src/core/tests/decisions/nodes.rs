@@ -207,8 +207,12 @@ fn a_member_shuts_down_before_its_removal_only_if_it_can_be_spared_and_could_ret
         method("abcd", |s| s.members[1].member.memory = true),
         method("abcd", |s| pvc_of(&mut s.members[1]).deleting = true),
         method("abcd", |s| pass(s, 15)),
+        method("abcd", |s| {
+            edit(s, |b| b.pod = "new".into());
+            (s.members[2].member.blueprint, s.members[2].serving_since) = (target(s), Some(s.now));
+        }),
     ];
-    assert_eq!(skipped, [Shutdown::Skip; 5]);
+    assert_eq!(skipped, [Shutdown::Skip; 6]);
 }
 
 #[test]

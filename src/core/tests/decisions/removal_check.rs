@@ -10,7 +10,7 @@ use etcd_operator_core::{
 use crate::fixtures::*;
 
 fn may_leave(s: &ClusterSituation, n: u64) -> RemovalCheck {
-    departure(s, &format!("m{n}").as_str().into())
+    departure(&assessed(s), &format!("m{n}").as_str().into())
 }
 
 fn hold(reason: Reason) -> RemovalCheck {

@@ -105,6 +105,22 @@ fn each_stage_of_a_slow_pod_starts_the_clock_again_and_only_a_third_crash_is_a_l
 }
 
 #[test]
+fn a_new_member_that_waits_for_the_guard_has_not_failed() {
+    let fails = |ip| {
+        let mut s = healthy(3);
+        edit(&mut s, bad);
+        let pod = PodView { ip, started: false, instruction: Some(JoinInstruction::Wait), ..idle_pod(3) };
+        s.members
+            .push(MemberFacts { pod: Presence::Present(PodView { running: false, ..pod }), ..newcomer(3) });
+        let (mut memory, seen) = (remembered(&s), observed(&s));
+        memory.situation(&seen, NOW);
+        let later = memory.situation(&seen, NOW + Duration::from_secs(900)).unwrap();
+        matches!(later.members[3].state, etcd_operator_core::state::MemberState::Failed(_))
+    };
+    assert_eq!([pod(3).ip, None].map(fails), [false, true]);
+}
+
+#[test]
 fn a_large_database_gets_the_time_to_load() {
     let mut s = tried(bad, None);
     fill(&mut s, 500);
@@ -565,6 +581,52 @@ fn a_rollout_can_be_taken_back_until_its_last_member_has_been_healthy() {
         crash_loop(&mut s, 0);
         assert_eq!(takes(s), seconds);
     }
+}
+
+#[test]
+fn a_failed_pod_of_an_earlier_edit_goes_back_if_the_next_one_would_be_refused() {
+    let mut s = failed(bad);
+    edit(&mut s, |b| b.pod = "refused".into());
+    let m = &mut s.members[1].member;
+    (m.blueprint.pod, m.generation, m.pod_generation) = ("refused".into(), 9, 9);
+    assert_eq!(takes(s.clone()), None);
+    s.members[1].dry_run = Some(DryRun { at: s.now, refusal: Some("forbidden".into()) });
+    assert_eq!(takes(s), Some(0));
+}
+
+#[test]
+fn a_member_that_is_leaving_goes_back_only_if_the_quorum_needs_it() {
+    let mut s = failed(bad);
+    s.members[1].member.deleting = Some(s.now);
+    assert_eq!(takes(s.clone()), None);
+    stop(&mut s, 2, None);
+    s.members[0].probe = answers(0);
+    assert_eq!(takes(s), Some(0));
+}
+
+#[test]
+fn a_voter_that_is_down_does_not_wait_for_a_member_that_etcd_does_not_list() {
+    let mut s = healthy(3);
+    edit(&mut s, bad);
+    let mut new = MemberFacts { pod: Presence::Present(idle_pod(3)), ..newcomer(3) };
+    new.member.blueprint = target(&s);
+    s.members.push(new);
+    stop(&mut s, 1, Some(PodFailure::CrashLooping("exit 2".into())));
+    pass(&mut s, 30);
+    assert_eq!(next(&s), Some(1), "{:?}", decide(&s));
+}
+
+#[test]
+fn no_member_is_added_while_a_voter_has_just_started_with_an_earlier_edit() {
+    let mut s = tried(bad, None);
+    serve(&mut s, 1);
+    s.members[1].serving_since = Some(s.now);
+    s.cluster.replicas = 5;
+    edit(&mut s, |b| b.pod = "other".into());
+    assert_eq!(step(&mut s), Some("PutBudget"));
+    assert_ne!(step(&mut s.clone()), Some("CreateMember"));
+    pass(&mut s, 10);
+    assert_eq!(step(&mut s), Some("CreateMember"));
 }
 
 #[test]

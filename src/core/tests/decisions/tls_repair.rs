@@ -158,7 +158,7 @@ fn a_member_whose_new_pod_cannot_start_is_named_and_no_other_pod_goes() {
     let mut s = on_day(41, by("n", "n"));
     settle(&mut s);
     s.members[0].pod = Presence::Present(PodView { uid: "new".into(), started: false, ..idle_pod(0) });
-    s.members[0].no_progress_since = Some(NOW);
+    (s.members[0].probe, s.members[0].no_progress_since) = (silent(), Some(NOW));
     assert!(restarting(&s).is_empty());
     assert!(report(&s).available.message.contains("waits for member m0"));
 }
@@ -179,7 +179,8 @@ fn a_stuck_member_lets_a_certificate_skip_the_check_only_if_the_present_one_is_f
         peer.copies.get_mut("a").unwrap().as_mut().unwrap().names.insert("*.c.ns.svc.other".into());
         peer.source = Source::Usable(source);
         let pod = Presence::Present(PodView { started: true, ..idle_pod(2) });
-        (s.members[2].pod, s.members[2].no_progress_since, s.now) = (pod, Some(NOW), Time(DAY));
+        let m = &mut s.members[2];
+        (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
         settle(&mut s);
         assert_eq!(s.cluster.recorded.tls_repair.is_some(), restarts);
         assert_eq!(s.cluster.tls.peer.unwrap().copy("a").unwrap().id, copy);
@@ -197,7 +198,8 @@ fn a_repair_in_place_leaves_no_broken_copy_to_roll_back_to() {
     peer.source = Source::Usable(source);
     s.members[1].member.blueprint.tls.peer = Some("b".into());
     let pod = Presence::Present(PodView { started: true, ..idle_pod(2) });
-    (s.members[2].pod, s.members[2].no_progress_since, s.now) = (pod, Some(NOW), Time(DAY));
+    let m = &mut s.members[2];
+    (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
     let ClusterDecision::Act(ClusterAction::PutCertificates(first)) = decide(&s) else { panic!() };
     assert_eq!(first.secret, "b");
     let refused = ClusterSituation { held: ["Secret b".to_owned()].into(), ..s.clone() };
@@ -219,7 +221,8 @@ fn a_stuck_member_does_not_bring_back_a_certificate_that_peers_have_rejected() {
     peer.copies.get_mut("a").unwrap().as_mut().unwrap().names.insert("*.c.ns.svc.right".into());
     peer.source = Source::Usable(source);
     let pod = Presence::Present(PodView { started: true, ..idle_pod(2) });
-    (s.members[2].pod, s.members[2].no_progress_since, s.now) = (pod, Some(NOW), Time(DAY));
+    let m = &mut s.members[2];
+    (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
     let in_use = |mut s: ClusterSituation| {
         settle(&mut s);
         s.cluster.tls.peer.unwrap().copy("a").unwrap().id.clone()

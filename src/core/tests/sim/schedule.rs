@@ -454,6 +454,13 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         };
         let rests =
             || on_their_way(w) == 0 && w.unfinished().is_none() && !w.server.pods.iter().any(|p| is_due(p));
+        // The operator tries a spec again only after its backoff.
+        let retry = w.server.cluster.as_ref().and_then(|c| c.view.recorded.last_good.as_ref()?.retry);
+        if let Some(retry) = retry.filter(|retry| idle > 28 && w.now < retry.after) {
+            w.pass(retry.after.0 - w.now.0);
+            idle = 0;
+            continue;
+        }
         if idle > 28 || (idle > 3 && rests()) {
             let unfinished = w.unfinished();
             if let (Some(what), true) = (&unfinished, must) {

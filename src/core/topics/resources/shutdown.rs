@@ -4,6 +4,7 @@ use crate::{
     action::{MemberAction, MemberDecision, wait_soon},
     evidence::placement,
     guard::Change,
+    health,
     lost::lost_volume,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts, MemberSituation, RemovalCheck, Shutdown},
@@ -20,7 +21,9 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> Shutdown {
     // An eviction that keeps being refused must not hold up the removal.
     let is_recent = |at| s.now.since(at) < pdb::REPORT_AFTER;
     let is_early = s.voters().filter_map(|m| m.serving_since).chain(m.member.deleting).any(is_recent);
-    if !(can_return && is_early && pdb::can_spare_one(s)) {
+    // Until its removal it still counts for the quorum, which must not depend on settings that may yet fail.
+    let is_needed = s.voters().any(|m| health::is_young(s, m, s.cluster.min_ready));
+    if is_needed || !(can_return && is_early && pdb::can_spare_one(s)) {
         Shutdown::Skip
     } else if pod.deleting || pdb::refuses_eviction(s, m) {
         Shutdown::Wait

@@ -135,17 +135,16 @@ fn another_restart(s: &ClusterSituation, _: &Step<'_>) -> Option<String> {
 }
 
 fn is_restarted(m: &MemberFacts) -> String {
-    let is_kept = m.dry_run.as_ref().is_some_and(|last| last.refusal.is_some());
-    format!("member {} {}", m.member.name, if is_kept { "goes first" } else { "is being restarted" })
+    format!(
+        "member {} {}",
+        m.member.name,
+        if m.keeps_its_pod() { "goes first" } else { "is being restarted" }
+    )
 }
 
 /// Like [`another_restart`], but an absent member does not count. New settings must last on one member, for a minute at most.
 fn another_cure(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
-    let is_new = |m: &MemberFacts| {
-        let is_young =
-            m.serving_since.is_some_and(|since| s.now.since(since) < s.cluster.min_ready.min(STUCK));
-        is_young && is_on_trial(s) && health::has_left_good(s, m)
-    };
+    let is_new = |m: &MemberFacts| is_on_trial(s) && health::is_young(s, m, s.cluster.min_ready.min(STUCK));
     let counts = |m: &&MemberFacts| s.is_voter(m) && ((s.is_restarting(m) && is_expected(m)) || is_new(m));
     others(s, step).find(counts).map(is_restarted)
 }
@@ -191,8 +190,10 @@ fn spec_not_proved(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     if is_mid_restart(m) || is_proved(s, m) {
         return None;
     }
-    let has_it =
-        |other: &MemberFacts| has_settings(other, target) && (s.is_restarting(other) || is_up_to_date(other));
+    // A member that etcd does not list shows nothing, and is not added while this one is down.
+    let has_it = |other: &MemberFacts| {
+        has_settings(other, target) && s.is_listed(other) && (s.is_restarting(other) || is_up_to_date(other))
+    };
     // The fault may be that of the other member's node, and a member that has failed has nothing to lose.
     let is_awaited = |other: &&MemberFacts| match other.state {
         // The guard grants no restart while this member is down, nor before the cluster has grown.

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::{drift, upgrade};
+use super::{drift, step::must_run, upgrade};
 use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
@@ -100,10 +100,14 @@ fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retr
     })
 }
 
+/// The members that have failed. One that is leaving counts while the quorum needs it.
+fn failed(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
+    s.members.iter().filter(|m| m.has_failed() && must_run(s, m) && (m.member.stays() || !s.has_quorum()))
+}
+
 /// Whether the rollback ends. An attempt costs no write: a voter can be spared, is down anyway, or no write is taken.
 fn is_tried_again(s: &ClusterSituation, good: &LastGood, retry: Retry) -> bool {
-    let failed = || s.staying().filter(|m| m.has_failed());
-    if failed().any(|m| !has_good(m, good)) {
+    if failed(s).any(|m| !has_good(m, good)) {
         return false;
     }
     let is_healthy =
@@ -111,7 +115,7 @@ fn is_tried_again(s: &ClusterSituation, good: &LastGood, retry: Retry) -> bool {
     let member = good.rollback.as_ref().and_then(|rollback| s.member(&rollback.member));
     let was_slow =
         member.is_some_and(|m| m.member.stays() && !has_good(m, good) && is_up_to_date(m) && is_healthy(m));
-    let fails_anyway = failed().any(|m| m.pod.present().is_none() || is_up_to_date(m));
+    let fails_anyway = failed(s).any(|m| m.pod.present().is_none() || is_up_to_date(m));
     let can_spare = s.voters().count() > quorum(s.voters().count())
         && s.staying().all(is_healthy)
         && !s.is_outside_window();
@@ -123,9 +127,12 @@ fn is_tried_again(s: &ClusterSituation, good: &LastGood, retry: Retry) -> bool {
 /// The first member that has failed with the target, and how. One that was down anyway does not interrupt a cure: of NOSPACE, or
 /// of members that run and find no leader until enough of them have the target.
 pub(super) fn failure(s: &ClusterSituation) -> Option<(&MemberFacts, &String)> {
-    let target = s.target().filter(|_| is_on_trial(s))?;
+    let target = s.target()?;
+    // The Pod of an earlier edit stays if the next would be refused. That counts once for each attempt.
+    let is_due = fallback(s)?.retry.is_none_or(|retry| retry.after <= s.now);
     let has_it = |m: &MemberFacts| {
-        !target.differs_reversibly(&m.member.blueprint) && (m.pod.present().is_none() || is_up_to_date(m))
+        let has_tried = m.pod.present().is_none() || is_up_to_date(m) || (is_due && m.keeps_its_pod());
+        has_tried && !target.differs_reversibly(&m.member.blueprint)
     };
     let is_curing = |m: &MemberFacts| {
         let is_full = s.has_alarm("NOSPACE")
@@ -135,7 +142,7 @@ pub(super) fn failure(s: &ClusterSituation) -> Option<(&MemberFacts, &String)> {
         let was_down = m.member.permit.is_some() && !m.member.worked_before_restart();
         was_down && (is_full || (!s.has_quorum() && is_up(m) && s.staying().any(is_behind)))
     };
-    s.staying().filter(|m| m.has_failed() && has_it(m) && !is_curing(m)).find_map(|m| match &m.state {
+    failed(s).filter(|m| has_it(m) && !is_curing(m)).find_map(|m| match &m.state {
         MemberState::Failed(why) => Some((m, why)),
         _ => None,
     })
@@ -146,7 +153,7 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
     s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
 }
 
-/// Whether a voter serves with the target, and has yet to be healthy with it. No further member becomes a voter meanwhile, unless
+/// Whether a voter serves with new settings, and has yet to be healthy with them. No further member becomes a voter meanwhile, unless
 /// it replaces a lost one.
 pub(crate) fn is_proving(s: &ClusterSituation) -> bool {
     let Some(good) = fallback(s) else { return false };
@@ -154,7 +161,7 @@ pub(crate) fn is_proving(s: &ClusterSituation) -> bool {
         || s.members.iter().any(|m| lost_volume(m).is_some());
     let is_unproved = |m: &MemberFacts| {
         let leaves = |link: &Direction<'_>| !link.from.member.stays() || !link.to.member.stays();
-        let tries = health::has_target(s, m);
+        let tries = health::has_target(s, m) || health::is_young(s, m, s.cluster.min_ready);
         m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, leaves).is_some()
     };
     !repairs && s.voters().any(is_unproved)

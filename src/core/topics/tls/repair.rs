@@ -130,7 +130,7 @@ fn lacks_sans(s: &ClusterSituation, source: &Certificates) -> bool {
     let links = &s.cluster.recorded.broken_links;
     let refuse_each_other =
         || links.iter().any(|one| links.iter().any(|back| (&back.from, &back.to) == (&one.to, &one.from)));
-    (forced() || fixes()) && (s.members.iter().any(|m| fails_to_serve(m)) || refuse_each_other())
+    (forced() || fixes()) && (s.members.iter().any(fails_to_serve) || refuse_each_other())
 }
 
 /// Whether the operator has no client certificate left that members accept. That is no outage yet, so all members must be
