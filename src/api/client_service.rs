@@ -17,6 +17,16 @@ pub struct ClientService {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
+    /// With type LoadBalancer: the controller that provides it. Kubernetes changes it only if you delete the Service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 317))]
+    pub load_balancer_class: Option<String>,
+
+    /// With type LoadBalancer: the networks that may connect, such as 10.0.0.0/8, if the cloud supports that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(max = 64)))]
+    pub load_balancer_source_ranges: Vec<String>,
+
     /// Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["PreferClose", "PreferSameZone", "PreferSameNode"]))]

@@ -103,6 +103,8 @@ use crate::{
         .message("auth.enabled needs auth.rootCredentialsSecretRef: the Secret with the password of root"),
     validation = Rule::new("!has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || (has(self.tls) && has(self.tls.client) && !has(self.tls.client.serverSecretRef))")
         .message("clientService.dnsNames and ipAddresses need selfSigned or certManager in tls.client. With your own Secret, put the names into its certificate"),
+    validation = Rule::new("!has(self.clientService) || (has(self.clientService.type) && self.clientService.type == 'LoadBalancer') || !(has(self.clientService.loadBalancerClass) || (has(self.clientService.loadBalancerSourceRanges) && size(self.clientService.loadBalancerSourceRanges) > 0))")
+        .message("clientService.loadBalancerClass and loadBalancerSourceRanges need the type LoadBalancer"),
     validation = Rule::new("!has(self.clientService) || !has(self.clientService.ipFamilies) || size(self.clientService.ipFamilies) < 2 || (has(self.clientService.ipFamilyPolicy) && self.clientService.ipFamilyPolicy != 'SingleStack')")
         .message("two clientService.ipFamilies need the ipFamilyPolicy PreferDualStack or RequireDualStack"),
     validation = Rule::new("!has(self.tls) || !has(self.tls.client) || !has(self.tls.client.certManager) || !has(self.clients) || size(self.clients) == 0 || !has(self.tls.client.certManager.operatorClientIssuerRef) || !self.tls.client.certManager.operatorClientIssuerRef.kind.contains('Cluster')")

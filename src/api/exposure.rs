@@ -40,9 +40,8 @@ impl EtcdCluster {
         (auth, self.spec.tls.as_ref().is_some_and(|tls| tls.operator_secret("").is_some()))
     }
 
-    /// Whether the Service keeps its type for now, because running members lack the checks that the spec asks for.
-    #[must_use]
-    pub fn exposure_waits(&self) -> bool {
+    /// Whether running members lack the checks that the spec asks for.
+    fn checks_lag(&self) -> bool {
         let Some(status) = self.status.as_ref().filter(|status| status.cluster_id.is_some()) else {
             return false;
         };
@@ -53,7 +52,32 @@ impl EtcdCluster {
             && status.tls_pass.as_ref().is_none_or(|pass| is_mutual(&pass.from));
         let (auth, mtls) = self.client_checks();
         let is_checked = (auth && status.auth_enabled) || (mtls && has_mtls);
-        self.outside_type().is_some() && (auth || mtls) && !is_checked
+        (auth || mtls) && !is_checked
+    }
+
+    /// Whether the Service keeps its type until the members have those checks.
+    #[must_use]
+    pub fn exposure_waits(&self) -> bool {
+        self.outside_type().is_some() && self.checks_lag()
+    }
+
+    /// A warning if the members let every client in, and the Service has this type although the spec does not ask for it.
+    #[must_use]
+    pub fn exposed_as(&self, kind: &str) -> Option<String> {
+        let is_open = self.client_checks() == (false, false) || self.checks_lag();
+        (is_open && matches!(kind, "NodePort" | "LoadBalancer") && self.outside_type().is_none()).then(|| {
+            format!("the client Service is a {kind}, and etcd asks for neither a certificate nor a password. Any client that reaches the Service can read and write all keys. Turn on mTLS or auth, or make the Service a ClusterIP")
+        })
+    }
+
+    /// A warning if the client port checks its clients, and the peer port does not.
+    #[must_use]
+    pub fn peers_unchecked(&self) -> Option<String> {
+        let is_plain = self.spec.tls.as_ref().is_none_or(|tls| tls.peer.is_none());
+        let has_auto_tls =
+            self.metadata.annotations.iter().any(|all| all.contains_key(crate::labels::PEER_AUTO_TLS));
+        let message = "the peer port has no TLS, so any Pod that reaches port 2380 can bypass mTLS and authentication. Set tls.peer";
+        (is_plain && !has_auto_tls && self.client_checks() != (false, false)).then(|| message.to_owned())
     }
 
     /// A warning if the Service is to lead outside Kubernetes, and the members let every client in.

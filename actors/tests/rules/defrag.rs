@@ -355,7 +355,7 @@ async fn a_member_with_other_data_is_named_and_left_alone_and_comparing_ends_wit
 #[tokio::test(start_paused = true)]
 async fn a_service_with_a_local_traffic_policy_leaves_out_nobody() {
     let world = World::with_formed(3).await;
-    world.edit_cluster("c", |c| c.client_service_is_local = true);
+    world.edit_cluster("c", |c| c.client_service_keeps_selector = true);
     world.run_for(secs(1)).await;
     ask(&world, "first");
     world.until("it is complete", secs(60), |w| phase(w, "first") == Phase::Complete).await;

@@ -64,8 +64,7 @@ impl Exclusion {
 fn others_serve(s: &ClusterSituation, member: &MemberName) -> bool {
     let is_other = |m: &MemberFacts| m.member.name != *member;
     let is_endpoint = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.is_ready_voter());
-    // With Local, the clients on the member's node would have no endpoint at all.
-    !s.cluster.client_service_is_local
+    !s.cluster.client_service_keeps_selector
         && s.is_quorum(is_other)
         && s.voters().filter(|m| is_other(m)).all(is_endpoint)
 }

@@ -208,7 +208,11 @@ impl Kubernetes {
         let domain = &self.0.settings.cluster_domain;
         let put = match object {
             Owned::Service(kind) => {
-                self.put(key, service(&cluster, kind, extra(&cluster)).map_err(build_failure)?).await?
+                let wanted = service(&cluster, kind, extra(&cluster)).map_err(build_failure)?;
+                if kind == ServiceKind::Client && self.create_configured(&wanted, &cluster).await? {
+                    return Ok(Outcome::Done);
+                }
+                self.put(key, wanted).await?
             }
             Owned::Pdb => self.put(key, pdb_template(&cluster).map_err(build_failure)?).await?,
             Owned::Certificate(of) => match certificate(&cluster, of, domain).map_err(build_failure)? {
@@ -240,7 +244,9 @@ impl Kubernetes {
         if exists {
             return self.put(key, wanted).await.map(Put::outcome);
         }
-        if let Created::New(_) = self.create_owned(&wanted).await? {
+        if self.create_configured(&wanted, &cluster).await?
+            || matches!(self.create_owned(&wanted).await?, Created::New(_))
+        {
             return Ok(Outcome::Done);
         }
         if let Some(live) = self.0.reader.get::<Service>(&key.namespace, &wanted.name_any()).await? {
@@ -295,6 +301,21 @@ impl Kubernetes {
             self.publish_event(key, Reason::DriftRepaired, None, message);
         }
         put.outcome()
+    }
+
+    /// Whether the client Service was created with `spec.clientService`. A refused setting must not leave the cluster without
+    /// its Service, so the caller then creates a plain one, and the patch reports the refusal.
+    async fn create_configured(&self, plain: &Service, cluster: &EtcdCluster) -> Result<bool, ApiFailure> {
+        let exists =
+            self.find::<Service>(&plain.namespace().unwrap_or_default(), &plain.name_any()).is_some();
+        let Some(wanted) = client_service::configured(plain, cluster).filter(|_| !exists) else {
+            return Ok(false);
+        };
+        match self.0.writer.create(Service::CREATE, &wanted).await {
+            Ok(Created::New(_)) => Ok(true),
+            Ok(Created::Exists) | Err(ApiFailure::Invalid(_) | ApiFailure::Forbidden(_)) => Ok(false),
+            Err(failure) => Err(failure),
+        }
     }
 
     async fn create_owned<K: OwnedKind + Stored>(&self, wanted: &K) -> Result<Created<K>, ApiFailure> {

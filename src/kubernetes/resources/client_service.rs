@@ -1,9 +1,11 @@
 //! Applies `spec.clientService` to the client Service.
 //!
-//! All settings go in one patch, so a load balancer never exists without the annotation that keeps it private. The Service
-//! records them, so that a setting which leaves the spec is removed, and one that a user made by hand stays.
+//! A Service is created with all settings, and changed in one patch, so a load balancer never exists without the annotation that
+//! keeps it private. The Service records them, so that a setting which leaves the spec is removed, and one that a user made by
+//! hand stays.
 
 use etcd_operator_api::{EtcdCluster, labels};
+use etcd_operator_core::{reason::Reason, spec::SpecWarning};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
@@ -15,7 +17,22 @@ use super::owners;
 const TRAFFIC_DISTRIBUTION: &str = "trafficDistribution";
 /// Kubernetes refuses source ranges on any other type than LoadBalancer, and would then keep the load balancer.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-const FIELDS: [&str; 4] = ["type", TRAFFIC_DISTRIBUTION, "ipFamilyPolicy", "ipFamilies"];
+const RANGES: &str = "loadBalancerSourceRanges";
+/// Immutable for as long as the Service is a LoadBalancer.
+const CLASS: &str = "loadBalancerClass";
+/// A dual-stack policy adds the second family.
+const FAMILIES: &str = "ipFamilies";
+const FIELDS: [&str; 6] = ["type", TRAFFIC_DISTRIBUTION, "ipFamilyPolicy", FAMILIES, CLASS, RANGES];
+
+/// The AWS Load Balancer Controller claims only Services that are created as a LoadBalancer, or name it. The others go to the cloud
+/// provider, which ignores this annotation and makes a public load balancer unless it finds [`AWS_INTERNAL`].
+const AWS_SCHEME: &str = "service.beta.kubernetes.io/aws-load-balancer-scheme";
+const AWS_INTERNAL: &str = "service.beta.kubernetes.io/aws-load-balancer-internal";
+const AWS_TYPE: &str = "service.beta.kubernetes.io/aws-load-balancer-type";
+
+fn is_load_balancer(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
+}
 
 #[derive(Serialize, Deserialize, Default, PartialEq)]
 struct Applied {
@@ -44,8 +61,7 @@ impl Applied {
 
     fn is_in(&self, live: &Service) -> bool {
         let has = |(field, wanted): (&String, &Value)| match (&json!(live.spec)[field], wanted) {
-            // A dual-stack policy adds the second family.
-            (Value::Array(has), Value::Array(wanted)) => has.starts_with(wanted),
+            (Value::Array(has), Value::Array(wanted)) if field == FAMILIES => has.starts_with(wanted),
             (Value::Null, _) => field == TRAFFIC_DISTRIBUTION,
             (has, wanted) => has == wanted,
         };
@@ -65,11 +81,17 @@ pub(crate) fn patch(live: &Service, cluster: &EtcdCluster) -> Option<Value> {
     }
     let is_balanced = match wanted.spec.get("type") {
         Some(kind) => kind == "LoadBalancer",
-        None => {
-            !had.spec.contains_key("type") && live.spec.as_ref()?.type_.as_deref() == Some("LoadBalancer")
-        }
+        None => !had.spec.contains_key("type") && is_load_balancer(live),
     };
     wanted.annotations.retain(|key, _| is_balanced || key != SOURCE_RANGES);
+    wanted.spec.retain(|field, _| is_balanced || ![CLASS, RANGES].contains(&field.as_str()));
+    // An existing load balancer would get another address from that annotation.
+    let may_add = !is_load_balancer(live) || had.annotations.contains_key(AWS_INTERNAL);
+    if may_add && wanted.annotations.get(AWS_SCHEME).is_some_and(|scheme| scheme == "internal") {
+        wanted.annotations.entry(AWS_INTERNAL).or_insert_with(|| json!("true"));
+    }
+    // Not recorded, because no later patch may change it.
+    let class = wanted.spec.remove(CLASS).filter(|_| !is_load_balancer(live));
     if (had == wanted && wanted.is_in(live)) || !owners::is_of_cluster(&live.metadata, cluster) {
         return None;
     }
@@ -83,23 +105,53 @@ pub(crate) fn patch(live: &Service, cluster: &EtcdCluster) -> Option<Value> {
     for (field, default) in [("type", "ClusterIP"), ("ipFamilyPolicy", "SingleStack")] {
         spec.entry(field).and_modify(|value| *value = json!(value.as_str().unwrap_or(default)));
     }
+    spec.extend(class.map(|class| (CLASS.to_owned(), class)));
     if !is_balanced {
-        spec.insert("loadBalancerSourceRanges".to_owned(), Value::Null);
+        spec.extend([CLASS, RANGES].map(|field| (field.to_owned(), Value::Null)));
         annotations.insert(SOURCE_RANGES.to_owned(), Value::Null);
     }
     // Kubernetes takes a shorter list as a request to give up the second family, and refuses that under a dual-stack policy.
     let has = json!(live.spec);
     spec.retain(|field, wanted| {
-        has[field].as_array().zip(wanted.as_array()).is_none_or(|(has, wanted)| !has.starts_with(wanted))
+        let lists = has[field].as_array().zip(wanted.as_array()).filter(|_| field == FAMILIES);
+        lists.is_none_or(|(has, wanted)| !has.starts_with(wanted))
     });
     Some(json!({"metadata": {"annotations": annotations}, "spec": spec}))
 }
 
-/// A warning if the Service lacks a `trafficDistribution` that it was given.
-pub(crate) fn dropped(live: &Service) -> Option<String> {
-    let lacks = live.spec.as_ref()?.traffic_distribution.is_none();
-    let message = "the client Service has not kept clientService.trafficDistribution, which needs Kubernetes 1.31. Remove the field. To try again, add it again";
-    (lacks && Applied::recorded(live).spec.contains_key(TRAFFIC_DISTRIBUTION)).then(|| message.to_owned())
+/// A new Service with its settings. None if there are none.
+pub(crate) fn configured(new: &Service, cluster: &EtcdCluster) -> Option<Service> {
+    let mut all = json!(new);
+    json_patch::merge(&mut all, &patch(new, cluster)?);
+    serde_json::from_value(all).ok()
+}
+
+/// What the Service exposes, and the settings that it has not taken.
+pub(crate) fn warnings(live: &Service, cluster: &EtcdCluster) -> Vec<SpecWarning> {
+    let (Some(spec), annotations) = (&live.spec, live.annotations()) else { return Vec::new() };
+    let has = |key: &str, values: &[&str]| {
+        annotations.get(key).is_some_and(|value| values.contains(&value.as_str()))
+    };
+    let is_claimed = spec.load_balancer_class.is_some() || has(AWS_TYPE, &["external", "nlb-ip"]);
+    let may_be_public = is_load_balancer(live)
+        && !is_claimed
+        && has(AWS_SCHEME, &["internal"])
+        && !annotations.contains_key(AWS_INTERNAL);
+    let public = "the client Service asks for an internal load balancer, but on EKS it may be public, because the AWS Load Balancer Controller has not claimed it. Delete the Service, and the operator creates a private one with another address";
+    let class = cluster.spec.client_service.as_ref().and_then(|wanted| wanted.load_balancer_class.as_ref());
+    let has_other_class =
+        is_load_balancer(live) && class.is_some() && class != spec.load_balancer_class.as_ref();
+    let other_class = "the client Service keeps its loadBalancerClass, which Kubernetes does not change. Delete the Service, and the operator creates one with that class and another address";
+    let is_dropped = spec.traffic_distribution.is_none()
+        && Applied::recorded(live).spec.contains_key(TRAFFIC_DISTRIBUTION);
+    let dropped = "the client Service has not kept clientService.trafficDistribution, which needs Kubernetes 1.31. Remove the field. To try again, add it again";
+    let all = [
+        (Reason::ClusterExposed, spec.type_.as_deref().and_then(|kind| cluster.exposed_as(kind))),
+        (Reason::ClusterExposed, may_be_public.then(|| public.to_owned())),
+        (Reason::ClientServiceFieldIgnored, has_other_class.then(|| other_class.to_owned())),
+        (Reason::ClientServiceFieldIgnored, is_dropped.then(|| dropped.to_owned())),
+    ];
+    all.into_iter().filter_map(|(reason, message)| Some(SpecWarning { reason, message: message? })).collect()
 }
 
 #[cfg(test)]
@@ -151,6 +203,59 @@ mod tests {
         assert_eq!(reverted, merged(&live, &json!({"spec": {"type": "ClusterIP"}})));
     }
 
+    fn created(cluster: &EtcdCluster) -> Service {
+        configured(&client_service(cluster, None).unwrap(), cluster).unwrap()
+    }
+
+    #[test]
+    fn a_load_balancer_is_created_with_its_class_and_ranges_and_a_shorter_list_narrows_it() {
+        let settings = |class: &str, ranges: &[&str]| {
+            cluster(&json!({"type": "LoadBalancer", CLASS: class, RANGES: ranges}))
+        };
+        let wide = settings("a", &["10.0.0.0/8", "0.0.0.0/0"]);
+        let live = created(&wide);
+        let of = |service: &Service| ["type", CLASS, RANGES].map(|field| json!(service.spec)[field].clone());
+        assert_eq!(json!(of(&live)), json!(["LoadBalancer", "a", ["10.0.0.0/8", "0.0.0.0/0"]]));
+        assert_eq!(patch(&live, &wide), None);
+
+        let narrow = settings("b", &["10.0.0.0/8"]);
+        let live = merged(&live, &patch(&live, &narrow).unwrap());
+        assert_eq!(json!(of(&live)), json!(["LoadBalancer", "a", ["10.0.0.0/8"]]));
+        assert!(warnings(&live, &narrow)[0].message.contains("keeps its loadBalancerClass"));
+        let inside = merged(&live, &patch(&live, &cluster(&Value::Null)).unwrap());
+        assert_eq!(json!(of(&inside)), json!(["ClusterIP", null, null]));
+    }
+
+    #[test]
+    fn an_internal_load_balancer_is_private_under_both_controllers_of_eks_and_an_older_one_is_reported() {
+        let cluster = cluster(&json!({"type": "LoadBalancer", "annotations": {AWS_SCHEME: "internal"}}));
+        let live = created(&cluster);
+        assert_eq!(
+            (&*live.annotations()[AWS_INTERNAL], patch(&live, &cluster), warnings(&live, &cluster)),
+            ("true", None, vec![])
+        );
+
+        let record = json!(Applied::wanted(&cluster)).to_string();
+        let older = merged(
+            &live,
+            &json!({"metadata": {"annotations": {AWS_INTERNAL: null, labels::CLIENT_SERVICE: record}}}),
+        );
+        assert_eq!(patch(&older, &cluster), None, "it keeps its address");
+        assert!(warnings(&older, &cluster)[0].message.contains("may be public"));
+    }
+
+    #[test]
+    fn an_open_cluster_that_was_exposed_by_hand_is_reported() {
+        let mut cluster = cluster(&Value::Null);
+        let live = merged(&client_service(&cluster, None).unwrap(), &json!({"spec": {"type": "NodePort"}}));
+        assert_eq!(warnings(&live, &cluster)[0].reason, Reason::ClusterExposed);
+        cluster.spec.auth = from_value(json!({"enabled": true})).unwrap();
+        for is_on in [false, true] {
+            cluster.status = from_value(json!({"clusterID": "1", "authEnabled": is_on})).unwrap();
+            assert_eq!(warnings(&live, &cluster).is_empty(), is_on);
+        }
+    }
+
     #[test]
     fn a_running_cluster_is_exposed_only_once_it_has_the_authentication_of_its_spec() {
         let mut cluster = cluster(&json!({"type": "LoadBalancer"}));
@@ -174,8 +279,8 @@ mod tests {
         let stored =
             merged(&applied, &json!({"spec": {"trafficDistribution": null, "ipFamilies": ["IPv6", "IPv4"]}}));
         assert_eq!(
-            (patch(&stored, &cluster), dropped(&applied), dropped(&stored).is_some()),
-            (None, None, true)
+            (patch(&stored, &cluster), warnings(&applied, &cluster).len(), warnings(&stored, &cluster).len()),
+            (None, 0, 1)
         );
     }
 }

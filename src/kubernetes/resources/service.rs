@@ -89,11 +89,12 @@ pub(crate) fn excluded(service: &Service) -> Option<&str> {
     service.spec.as_ref()?.selector.as_ref()?.get(labels::SERVES_FOR).map(String::as_str)
 }
 
-/// Whether a traffic policy is Local.
-pub(crate) fn is_local(service: &Service) -> bool {
-    let policies =
-        service.spec.iter().flat_map(|spec| [&spec.internal_traffic_policy, &spec.external_traffic_policy]);
-    policies.flatten().any(|policy| policy == "Local")
+/// See [`etcd_operator_core::view::ClusterView::client_service_keeps_selector`].
+pub(crate) fn keeps_selector(service: &Service) -> bool {
+    let Some(spec) = &service.spec else { return false };
+    let policies = [&spec.internal_traffic_policy, &spec.external_traffic_policy];
+    spec.type_.as_deref() == Some("LoadBalancer")
+        || policies.into_iter().flatten().any(|policy| policy == "Local")
 }
 
 /// The client Service, changed so that it selects no Pod. It keeps its address and its DNS name.

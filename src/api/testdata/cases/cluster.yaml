@@ -665,6 +665,9 @@
 - case: names from a ClusterIssuer
   spec: {version: 3.6.16, tls: {client: {certManager: {serverIssuerRef: {name: a, kind: ClusterIssuer}, operatorClientIssuerRef: {name: a, kind: ClusterIssuer}}}}, clientService: {dnsNames: [a]}}
   refused: clientService cannot ask a ClusterIssuer
+- case: source ranges without a load balancer
+  spec: {version: 3.6.16, clientService: {type: NodePort, loadBalancerSourceRanges: [10.0.0.0/8]}}
+  refused: clientService.loadBalancerClass and loadBalancerSourceRanges need
 - case: two IP families without a policy
   spec: {version: 3.6.16, clientService: {ipFamilies: [IPv4, IPv6]}}
   refused: two clientService.ipFamilies need

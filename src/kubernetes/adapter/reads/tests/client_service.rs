@@ -102,6 +102,6 @@ async fn a_local_traffic_policy_is_observed() {
         live["spec"][policy] = json!("Local");
         api.put(SERVICE, live);
         let (kubernetes, key) = over(&api).await;
-        assert!(observe(&kubernetes, &key).cluster.present().unwrap().client_service_is_local);
+        assert!(observe(&kubernetes, &key).cluster.present().unwrap().client_service_keeps_selector);
     }
 }
