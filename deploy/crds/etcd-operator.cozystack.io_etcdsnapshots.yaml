@@ -230,6 +230,10 @@ spec:
                   corruptAlarm:
                     description: Whether etcd had the alarm CORRUPT. Such a snapshot cannot be restored in place, and retention does not count it.
                     type: boolean
+                  deletionFailedAt:
+                    description: When the last attempt began that failed to delete the expired file.
+                    format: date-time
+                    type: string
                   etcdVersion:
                     description: Version of the member that the snapshot was read from. It can be restored into this minor version or the next one.
                     type: string

@@ -61,6 +61,14 @@ pub struct RestoreInPlaceStatus {
     /// When this phase began.
     pub since: Time,
 
+    /// When the operator first saw the request. The target `latest` means the newest backup at this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_at: Option<Time>,
+
+    /// The file, revision and time of the data on the new member's volume. Absent until the source has been read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<String>,
+
     /// The restored cluster begins at this revision or a later one.
     pub revision: i64,
 

@@ -114,11 +114,16 @@ pub struct SnapshotArtifact {
     /// When the snapshot passed a sample restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
+
+    /// When the last attempt began that failed to delete the expired file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_failed_at: Option<Time>,
 }
 
 /// The termination message of the snapshot agent. The kubelet copies it into the Pod's status, so it outlives the log.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::large_enum_variant, reason = "a Pod writes one report")]
 pub enum SnapshotReport {
     /// The snapshot is stored and verified.
     Stored(SnapshotArtifact),

@@ -2,9 +2,11 @@
 //!
 //! `follow` feeds the `writer`, which seals a segment every few seconds and puts it into the `spool` on disk. `store` uploads from
 //! there, so a store that is down costs nothing until the spool is full. A segment is only ever created, under its number. If two
-//! recorders run, the one that loses a number drops its spool and continues after the other's segments.
+//! recorders run, the one that loses a number drops its spool and continues after the other's segments. A store that
+//! cannot refuse a taken number would lose segments that way, so there each Pod keeps to a chain of its own.
 
 mod backlog;
+mod destination;
 mod follow;
 mod report;
 mod spool;
@@ -16,6 +18,7 @@ use std::{cell::Cell, convert::Infallible, pin::pin, time::Duration};
 use tokio::time::{sleep, timeout};
 
 use self::{
+    destination::Destination,
     report::Report,
     spool::Spool,
     store::Store,
@@ -23,7 +26,6 @@ use self::{
 };
 use crate::{
     failure::Failure,
-    location,
     pack::Packing,
     settings::{env, number, optional, required},
 };
@@ -46,7 +48,8 @@ pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<Strin
     let (spool, report) = (Spool::open(required("SPOOL_DIR")?.into())?, Report::new(config.interval));
     let listener = report::listen().await?;
     let store = Store {
-        folder: location::folder(env()).await?,
+        destination: Destination::open().await?,
+        is_atomic: Cell::default(),
         timeline: &config.timeline,
         marked: Cell::default(),
         spool: &spool,
@@ -63,10 +66,10 @@ pub(crate) async fn record(terminated: impl Future<Output = ()>) -> Result<Strin
             writer = last.map(|last| Writer::after(&config, &spool, last.header, last.digest));
             tokio::select! {
                 failure = follow::follow(&config, &spool, &report, &mut writer) => return Err::<Infallible, _>(failure),
-                lost = store.upload_all() => lost?,
+                () = store.upload_all() => {}
                 never = store.list_hourly() => match never {},
             }
-            report::log("another recorder has stored a segment first. Continuing after it");
+            report::log("another recorder may have stored this segment first. Looking where to continue");
             writer = None;
             spool.clear()?;
             sleep(config.interval).await;

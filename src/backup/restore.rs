@@ -6,9 +6,10 @@ use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     process::Output,
+    time::Duration,
 };
 
-use etcd_operator_core::{termination_message, version::EtcdVersion};
+use etcd_operator_core::{kinds::windows::Target, termination_message, version::EtcdVersion};
 use tokio::process::Command;
 
 use crate::{
@@ -21,6 +22,7 @@ use crate::{
     location,
     revision::Revisions,
     settings::{env, optional, program, required},
+    time,
 };
 
 /// The variable with the minimum revision of the restored data. Only a restore in place sets it.
@@ -68,11 +70,20 @@ async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     };
     let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
     let target = parse_target(&target).ok_or_else(invalid)?;
-    let catalog = Catalog::for_restore(location::folder(env()).await?, env()).await?;
+    let mut catalog = Catalog::for_restore(location::folder(env()).await?, env()).await?;
     if catalog.anything.is_none() && env().is_true("RESTORE_ALLOW_EMPTY") && optional(REVISION).is_none() {
         return Ok(None);
     }
-    export::write_target(catalog, target, env(), file).await.map(Some)
+    let mut remark = None;
+    if let Some(replaces) = optional("RESTORE_REPLACES").filter(|_| target == Target::Latest) {
+        // The status has whole seconds.
+        let requested = optional("RESTORE_REQUESTED_AT").and_then(|text| time::parse(&text));
+        let requested = requested.map_or_else(time::now, |time| time + Duration::from_secs(1));
+        remark = catalog.rewind(requested, replaces.parse().ok()).await?;
+    }
+    let mut fetched = export::write_target(catalog, target, env(), file).await?;
+    fetched.remarks.extend(remark);
+    Ok(Some(fetched))
 }
 
 /// Restores the snapshot that `obtain` writes to a file, and returns where that is from. None if there is nothing to restore,

@@ -12,7 +12,7 @@ use etcd_operator_etcd::{Access, TlsConfig};
 use crate::failure::Failure;
 
 /// Environment variables. The plugin adds those that the operator would give to a Pod.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Settings(BTreeMap<String, OsString>);
 
 impl Settings {
@@ -26,6 +26,10 @@ impl Settings {
     /// Sets a variable.
     pub fn set(&mut self, name: &str, value: impl Into<OsString>) {
         self.0.insert(name.to_owned(), value.into());
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &OsStr)> {

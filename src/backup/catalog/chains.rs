@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    location::{Folder, PARALLEL},
+    location::{Folder, PAGE, PARALLEL},
     segment::{self, FOLDER},
     time,
 };
@@ -158,9 +158,10 @@ impl Run {
     }
 }
 
-/// Deletes the segments of a timeline that end before `keep`, oldest first. Returns how many.
+/// Deletes the segments of a timeline that end before `keep`, oldest first. Returns how many. Those that the store
+/// keeps hold up no other, and are tried again next time. It fails if the store keeps all, or a whole page of them.
 pub(crate) async fn prune(folder: &dyn Folder, of: &str, keep: Point) -> Result<u64, Failure> {
-    let (mut count, earliest) = (0, Time(0) + keep.time.since(Time(0) + SKEW));
+    let (mut count, mut stays, earliest) = (0, None, Time(0) + keep.time.since(Time(0) + SKEW));
     for chain in
         names(folder).await?.iter().filter(|chain| timeline(chain) == of && start(chain) < Some(keep.time))
     {
@@ -179,9 +180,15 @@ pub(crate) async fn prune(folder: &dyn Folder, of: &str, keep: Point) -> Result<
             let mut page = numbers::page(folder, chain, from).await?;
             from = page.last().map_or(kept, |(last, _)| last + 1);
             page.retain(|(number, _)| *number < kept);
-            count += page.len() as u64;
-            stream::iter(page).map(&remove).buffered(PARALLEL).try_collect::<()>().await?;
+            let results: Vec<_> = stream::iter(page).map(&remove).buffered(PARALLEL).collect().await;
+            let removed = results.iter().flatten().count() as u64;
+            if removed == 0 && results.len() >= PAGE {
+                results.into_iter().collect::<Result<(), _>>()?;
+            } else {
+                stays = stays.or(results.into_iter().find_map(Result::err));
+            }
+            count += removed;
         }
     }
-    Ok(count)
+    stays.filter(|_| count == 0).map_or(Ok(count), Err)
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use etcd_operator_core::{
+    ids::ClusterId,
     kinds::{
         shared_folder::{Lifetime, candidates},
         windows::{Point, Span, Target, latest},
@@ -70,6 +71,34 @@ impl Catalog {
         Ok(())
     }
 
+    /// Drops what was backed up after a restore in place was `requested`: that is the data which the restore is to replace.
+    /// Its own copy of that data goes whatever the clocks say. Returns a further sentence if a snapshot was dropped.
+    pub(crate) async fn rewind(
+        &mut self,
+        requested: Time,
+        replaces: Option<ClusterId>,
+    ) -> Result<Option<String>, Failure> {
+        let is_later = |found: &mut StoredSnapshot| {
+            let is_copy = found.file.contains("-before-restore.db") && found.cluster_id == replaces;
+            is_copy || found.time > requested
+        };
+        let later = self.snapshots.extract_if(.., is_later).last();
+        if later.is_some() && self.snapshots.is_empty() {
+            return Err(self.refusal(&format!(
+                "had no snapshot when the restore was requested, at {}. To restore a later one, name its file",
+                show(requested)
+            )));
+        }
+        let mut runs = std::mem::take(&mut self.chains.runs);
+        runs.retain(|run| run.span.from.time <= requested);
+        for run in runs.iter_mut().filter(|run| run.span.to.time > requested) {
+            run.span.to = self.point_at(run, requested, Duration::MAX).await?;
+        }
+        self.chains.runs = runs;
+        Ok(later
+            .map(|later| format!(". Snapshots from after the request were left out, such as {}", later.file)))
+    }
+
     /// Comes after [`Self::choose_cluster`].
     pub(crate) async fn plan(&self, target: Target) -> Result<Plan<'_>, Failure> {
         let bases = self.bases();
@@ -77,7 +106,7 @@ impl Catalog {
         match (target, self.chains.runs.iter().rfind(has_it)) {
             (Target::Latest, _) => self.latest(),
             (Target::Time(time), Some(run)) => {
-                let point = self.point_at(run, time).await?;
+                let point = self.point_at(run, time, PRECISION).await?;
                 let mut plan = self.through(run, point.revision, Some(point.time));
                 // A later snapshot may have the same revision, but other users.
                 plan.bases.retain(|found| found.time <= time);
@@ -153,7 +182,7 @@ impl Catalog {
     }
 
     /// The last point that was read by `time`, by the recorder or for a snapshot.
-    async fn point_at(&self, run: &Run, time: Time) -> Result<Point, Failure> {
+    async fn point_at(&self, run: &Run, time: Time, precision: Duration) -> Result<Point, Failure> {
         let folder = &*self.folder;
         let number = run.find(folder, time, |end| end.time >= time).await?;
         let marks = search::segment(folder, &run.chain, number).await?.header.marks;
@@ -168,7 +197,7 @@ impl Catalog {
             marks.chain(snapshots).partition(|point| point.time <= time);
         let last = before.into_iter().max().unwrap_or_default();
         match after.into_iter().min() {
-            Some(next) if next.revision > last.revision && time.since(last.time) > PRECISION => {
+            Some(next) if next.revision > last.revision && time.since(last.time) > precision => {
                 let unknown = describe(&Span { from: last, to: next, ..run.span });
                 Err(self.refusal(&format!(
                     "has no times for {unknown}, when the recorder was away. Restore one of these revisions"

@@ -116,6 +116,11 @@ pub(crate) trait Folder: Send + Sync {
     /// Stores a whole file. False if the name is taken.
     async fn create(&self, path: &str, content: Bytes) -> Result<bool, Failure>;
 
+    /// Whether, of two calls to [`Folder::create`] at the same moment, only one can succeed.
+    async fn creates_atomically(&self) -> Result<bool, Failure> {
+        Ok(true)
+    }
+
     /// Deletes a file, if it exists.
     async fn remove(&self, path: &str) -> Result<(), Failure>;
 }

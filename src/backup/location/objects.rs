@@ -19,6 +19,9 @@ use super::{
 };
 use crate::{failure::Failure, time};
 
+/// An empty object that is created twice, to see whether the store honours `If-None-Match`.
+const PROBE: &str = "catalog/if-none-match";
+
 pub(super) struct Objects {
     /// Has the bucket as its root.
     store: Arc<dyn ObjectStore>,
@@ -56,6 +59,12 @@ impl Objects {
     fn failure(&self, what: &str, path: &Path, error: &Error) -> Failure {
         self.provider.failure(what, &format!("{}/{path}", self.uri), error)
     }
+}
+
+/// Stores that do not support `If-None-Match` refuse it in various ways.
+fn is_refusal(error: &Error) -> bool {
+    let text = error.to_string();
+    ["400 Bad Request", "403 Forbidden", "501 Not Implemented"].iter().any(|status| text.contains(status))
 }
 
 /// None for the object with which consoles mark the folder itself.
@@ -129,6 +138,8 @@ impl Folder for Objects {
                 if matches!(error, Error::PermissionDenied { .. } | Error::AlreadyExists { .. })
                     || RETIRED_KEY.iter().any(|code| error.to_string().contains(code)) =>
             {
+                // Revoked or expired credentials get 403 too, but then for every request.
+                self.list("catalog/markers-v1").await?;
                 return Err(Failure::Permanent(failed(error).to_string()));
             }
             found => found.map_err(failed)?.into_stream(),
@@ -154,12 +165,6 @@ impl Folder for Objects {
     async fn create(&self, name: &str, content: Bytes) -> Result<bool, Failure> {
         let path = self.path(name)?;
         if !self.unconditional.load(Ordering::Relaxed) {
-            let is_refusal = |error: &Error| {
-                let text = error.to_string();
-                ["400 Bad Request", "403 Forbidden", "501 Not Implemented"]
-                    .iter()
-                    .any(|status| text.contains(status))
-            };
             match self.store.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
                 Ok(_) => return Ok(true),
                 Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => return Ok(false),
@@ -167,13 +172,28 @@ impl Folder for Objects {
                 Err(error) => return Err(self.failure("write", &path, &error)),
             }
         }
-        // Stores that do not support the condition refuse it in various ways. Then a last look has to do.
+        // Without the condition, a last look has to do.
         if self.get(name, 0).await?.is_some() {
             return Ok(false);
         }
         self.put(name, content).await?;
         self.unconditional.store(true, Ordering::Relaxed);
         Ok(true)
+    }
+
+    async fn creates_atomically(&self) -> Result<bool, Failure> {
+        let path = self.path(PROBE)?;
+        for _ in 0..2 {
+            match self.store.put_opts(&path, Bytes::new().into(), PutMode::Create.into()).await {
+                Ok(_) => {}
+                Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => return Ok(true),
+                Err(error) if is_refusal(&error) => {
+                    return self.put(PROBE, Bytes::new()).await.map(|()| false);
+                }
+                Err(error) => return Err(self.failure("write", &path, &error)),
+            }
+        }
+        Ok(false)
     }
 
     async fn remove(&self, path: &str) -> Result<(), Failure> {

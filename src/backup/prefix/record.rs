@@ -33,6 +33,8 @@ pub(super) struct Record {
     key: Vec<u8>,
     revision: i64,
     prefix: String,
+    /// Of its EtcdPrefixRestore. None in the record of an earlier release.
+    name: Option<String>,
     /// When its EtcdPrefixRestore was created, in seconds.
     created: i64,
     /// The checksum of the file that the restore began with.
@@ -41,7 +43,13 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) async fn read(etcd: &Keys, uid: &str, prefix: &str, created: i64) -> Result<Self, Failure> {
+    pub(super) async fn read(
+        etcd: &Keys,
+        uid: &str,
+        name: Option<String>,
+        prefix: &str,
+        created: i64,
+    ) -> Result<Self, Failure> {
         let key = format!("{RECORDS}{uid}").into_bytes();
         Ok(match etcd.get(&key).await.map_err(etcd_failure)? {
             Some((value, revision)) => Self::decode(key, &value, revision),
@@ -49,6 +57,7 @@ impl Record {
                 key,
                 revision: 0,
                 prefix: prefix.to_owned(),
+                name,
                 created,
                 checksum: Value::Null,
                 stage: Stage::New,
@@ -67,7 +76,8 @@ impl Record {
         };
         let prefix = all["prefix"].as_str().unwrap_or_default().to_owned();
         let created = all["created"].as_i64().unwrap_or_default();
-        Self { key, revision, prefix, created, checksum: all["checksum"].clone(), stage }
+        let name = all["name"].as_str().map(str::to_owned);
+        Self { key, revision, prefix, name, created, checksum: all["checksum"].clone(), stage }
     }
 
     fn encode(&self, stage: &Stage) -> Entry {
@@ -78,6 +88,7 @@ impl Record {
             Stage::Superseded => json!({ "stage": "superseded" }),
         };
         all["prefix"] = json!(self.prefix);
+        all["name"] = json!(self.name);
         all["created"] = json!(self.created);
         all["checksum"] = self.checksum.clone();
         Entry { key: self.key.clone(), value: all.to_string().into_bytes(), ..Entry::default() }
@@ -132,14 +143,26 @@ impl Record {
     /// Writes the record, and supersedes every unfinished overlapping restore. If two restores do so at the same time, one
     /// wins.
     ///
-    /// Fails if an overlapping restore is newer: its clients may be writing again by now.
+    /// Fails if an overlapping restore is newer, or if this one has run before under another UID: clients may be writing again
+    /// by now.
     pub(super) async fn claim(&mut self, etcd: &Keys) -> Result<(), Failure> {
         let overlapping = self.overlapping(etcd).await?;
         if let Some(newer) = overlapping.iter().find(|other| other.created > self.created) {
             return Err(Failure::Permanent(format!(
-                "a newer EtcdPrefixRestore has written under {}, as the key {} records. Create this one again if you still want it",
+                "a newer EtcdPrefixRestore has written under {}, as the key {} records. Create this one again under another name if you still want it",
                 newer.prefix,
                 String::from_utf8_lossy(&newer.key)
+            )));
+        }
+        let is_repeated = |other: &&Self| {
+            let is_same =
+                (&other.name, &other.prefix, &other.checksum) == (&self.name, &self.prefix, &self.checksum);
+            is_same && matches!(other.stage, Stage::Done(_))
+        };
+        if let Some(name) = overlapping.iter().find(is_repeated).and_then(|other| other.name.as_ref()) {
+            return Err(Failure::Permanent(format!(
+                "an EtcdPrefixRestore named {name} has restored this file under {} before, and this one may only be its copy from Git. To restore the file again, choose another name",
+                self.prefix
             )));
         }
         self.reach(etcd, Stage::Clearing).await?;

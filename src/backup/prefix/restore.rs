@@ -65,8 +65,14 @@ pub(crate) async fn restore() -> Result<Value, Failure> {
         },
         location: location::source(env())?,
     };
-    let mut record =
-        Record::read(&connect().await?, &restore.uid, &restore.prefix, number("RESTORE_CREATED")?).await?;
+    let mut record = Record::read(
+        &connect().await?,
+        &restore.uid,
+        optional("RESTORE_NAME"),
+        &restore.prefix,
+        number("RESTORE_CREATED")?,
+    )
+    .await?;
     match record.stage {
         Stage::Done(artifact) => Ok(artifact),
         Stage::Superseded => Err(Failure::Permanent(format!(

@@ -12,6 +12,8 @@ use crate::{
 
 /// Bytes at which the recorder stops watching. etcd then holds the history, until it compacts.
 const LIMIT: u64 = 512 << 20;
+/// The file with the name of the last chain that this Pod has begun.
+const OWN_CHAIN: &str = "chain";
 
 pub(super) struct Spool {
     folder: PathBuf,
@@ -79,6 +81,17 @@ impl Spool {
     fn remove(&self, number: u64) -> Result<(), Failure> {
         let path = self.folder.join(number.to_string());
         fs::remove_file(&path).map_err(|error| failure("remove", &path, &error))
+    }
+
+    /// Whether this Pod has begun the chain, in any of its containers.
+    pub(super) fn owns(&self, chain: &str) -> bool {
+        fs::read(self.folder.join(OWN_CHAIN)).is_ok_and(|own| own == chain.as_bytes())
+    }
+
+    /// Notes that it has.
+    pub(super) fn own(&self, chain: &str) -> Result<(), Failure> {
+        let path = self.folder.join(OWN_CHAIN);
+        fs::write(&path, chain).map_err(|error| failure("write", &path, &error))
     }
 
     pub(super) fn is_empty(&self) -> bool {

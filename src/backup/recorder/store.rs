@@ -1,11 +1,12 @@
 //! The recorder's side of the store: where to continue, and the upload of what is in the spool.
 
-use std::{cell::Cell, convert::Infallible, sync::Arc, time::Duration};
+use std::{cell::Cell, convert::Infallible, time::Duration};
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{
+    destination::Destination,
     report::{Part, RUNS, Report, log},
     spool::Spool,
 };
@@ -16,22 +17,20 @@ use crate::{
         search,
     },
     failure::Failure,
-    location::Folder,
     segment::{self, Header, Segment},
 };
 
 /// For one segment, which has up to 4 MiB and one revision.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// After this time without success the process ends, because only a new container reads a changed Secret. The kubelet then
-/// starts it without backoff.
-const GIVE_UP: Duration = Duration::from_secs(600);
 /// How soon segments that a lifecycle rule or a user has deleted are noticed.
 const LISTING: Duration = Duration::from_secs(3_600);
 /// How many segments at the end of each chain that listing covers. Steady writes make fewer in a day.
 const CHECKED: u64 = 20_000;
 
 pub(super) struct Store<'a> {
-    pub(super) folder: Arc<dyn Folder>,
+    pub(super) destination: Destination,
+    /// See [`crate::location::Folder::creates_atomically`]. None until it was needed.
+    pub(super) is_atomic: Cell<Option<bool>>,
     pub(super) timeline: &'a str,
     /// Whether this process has stored a marker. A chain of an earlier release has none.
     pub(super) marked: Cell<bool>,
@@ -43,10 +42,10 @@ impl Store<'_> {
     /// The schedule's last chains. Those of the current timeline come last.
     async fn chains(&self, checked: u64) -> Result<Chains, Failure> {
         let schedule = &self.timeline[self.timeline.rfind('_').unwrap_or_default()..];
-        let mut names = chains::names(&*self.folder).await?;
+        let mut names = chains::names(&*self.destination.folder()).await?;
         names.retain(|chain| chain.ends_with(schedule));
         names.sort_by_key(|chain| chains::timeline(chain) == self.timeline);
-        Chains::read(&*self.folder, &names[names.len().saturating_sub(RUNS)..], checked).await
+        Chains::read(&*self.destination.folder(), &names[names.len().saturating_sub(RUNS)..], checked).await
     }
 
     /// The segment to continue after. None if a new chain has to begin.
@@ -55,9 +54,20 @@ impl Store<'_> {
         let (damaged_end, runs) = (chains.damaged_end(timeline), chains.runs);
         let newest = runs.iter().rfind(|run| run.is_of(timeline)).cloned();
         self.report.listed(runs, false);
+        // While the store takes no write, recording goes on. The upload asks again.
+        if let Some(run) = &newest
+            && matches!(self.may_continue(&run.chain).await, Ok(false))
+        {
+            log(
+                "the store does not honour If-None-Match, so two recorders could overwrite each other. A new chain begins",
+            );
+            return Ok(None);
+        }
         let last = match (damaged_end, newest) {
             (Some(damage), _) => Err(Failure::Permanent(damage)),
-            (None, Some(run)) => search::segment(&*self.folder, &run.chain, *run.numbers.end()).await,
+            (None, Some(run)) => {
+                search::segment(&*self.destination.folder(), &run.chain, *run.numbers.end()).await
+            }
             (None, None) => return Ok(None),
         };
         match last {
@@ -67,6 +77,17 @@ impl Store<'_> {
             }
             last => last.map(Some),
         }
+    }
+
+    /// Whether this Pod may add to the chain.
+    async fn may_continue(&self, chain: &str) -> Result<bool, Failure> {
+        if self.spool.owns(chain) {
+            return Ok(true);
+        }
+        if self.is_atomic.get().is_none() {
+            self.is_atomic.set(Some(self.destination.folder().creates_atomically().await?));
+        }
+        Ok(self.is_atomic.get() == Some(true))
     }
 
     pub(super) async fn list_hourly(&self) -> Infallible {
@@ -79,20 +100,15 @@ impl Store<'_> {
         }
     }
 
-    /// Returns Ok if another recorder has taken the number of a segment.
-    pub(super) async fn upload_all(&self) -> Result<(), Failure> {
-        let mut succeeded = Instant::now();
+    /// Returns if another recorder may have taken the number of a segment.
+    pub(super) async fn upload_all(&self) {
         loop {
-            if self.spool.is_empty() {
-                self.spool.until(|spool| !spool.is_empty()).await;
-                succeeded = Instant::now();
-            }
+            self.spool.until(|spool| !spool.is_empty()).await;
             let uploaded = self.upload_first().await;
             self.report.problem(Part::Store, uploaded.as_ref().err().map(Failure::to_string));
             match uploaded {
-                Ok(true) => succeeded = Instant::now(),
-                Ok(false) => return Ok(()),
-                Err(failure) if succeeded.elapsed() > GIVE_UP => return Err(failure),
+                Ok(true) => {}
+                Ok(false) => return,
                 Err(_) => sleep(Duration::from_secs(1)).await,
             }
         }
@@ -104,8 +120,9 @@ impl Store<'_> {
         Ok(())
     }
 
-    /// False if the store has another segment under that number.
+    /// False if the store may have another segment under that number.
     async fn upload_first(&self) -> Result<bool, Failure> {
+        self.destination.refresh().await;
         // After a restart with a spool, the store was not asked where to continue.
         if !self.report.is_listed() {
             self.report.listed(self.chains(0).await?.runs, false);
@@ -114,27 +131,42 @@ impl Store<'_> {
         let (header, _) =
             Header::parse(&file).map_err(|why| Failure::Transient(format!("the spool is damaged: {why}")))?;
         let path = segment::path(&header.chain, header.number);
-        let silent = || format!("{}{path} was not stored within {} s", self.folder.uri(), TIMEOUT.as_secs());
-        let ours =
-            timeout(TIMEOUT, self.create(&path, file)).await.map_err(|_| Failure::Transient(silent()))??;
+        let silent = || {
+            format!("{}{path} was not stored within {} s", self.destination.folder().uri(), TIMEOUT.as_secs())
+        };
+        if header.number == 0 {
+            self.spool.own(&header.chain)?;
+        }
+        let create = async {
+            Ok::<_, Failure>(self.may_continue(&header.chain).await? && self.create(&path, file).await?)
+        };
+        let ours = timeout(TIMEOUT, create).await.map_err(|_| Failure::Transient(silent()))??;
         if ours {
             self.spool.pop()?;
             self.report.stored(header.clone());
             if !self.marked.replace(true) || header.number.is_multiple_of(MARKED) {
-                let _ = timeout(TIMEOUT, numbers::mark(&*self.folder, &header.chain, header.number)).await;
+                let _ = timeout(
+                    TIMEOUT,
+                    numbers::mark(&*self.destination.folder(), &header.chain, header.number),
+                )
+                .await;
             }
         }
         Ok(ours)
     }
 
     async fn create(&self, path: &str, file: Bytes) -> Result<bool, Failure> {
-        if self.folder.create(path, file.clone()).await? {
+        if self.destination.folder().create(path, file.clone()).await? {
             return Ok(true);
         }
         // It is ours if only the answer was lost.
-        let stored = self.folder.get(path, usize::MAX).await?;
-        let busy =
-            || Failure::Transient(format!("another upload of {}{path} is under way", self.folder.uri()));
+        let stored = self.destination.folder().get(path, usize::MAX).await?;
+        let busy = || {
+            Failure::Transient(format!(
+                "another upload of {}{path} is under way",
+                self.destination.folder().uri()
+            ))
+        };
         Ok(stored.ok_or_else(busy)? == file)
     }
 }

@@ -85,6 +85,8 @@ pub struct ScheduledSnapshot {
     pub extra: bool,
     /// Whether it has passed a sample restore.
     pub verified: bool,
+    /// When the last Pod was created that failed to delete its file.
+    pub deletion_failed: Option<Time>,
     /// Current phase.
     pub state: SnapshotState,
 }
@@ -331,6 +333,14 @@ fn finish(schedule: &ScheduleView, removal: &FilePod, after: Cron<'_>) -> Option
     }
 }
 
+/// The snapshot whose status does not record yet that its file was not deleted, and the time to record.
+pub fn failed_deletion(schedule: &ScheduleView) -> Option<(&str, Time)> {
+    let pod = schedule.removal.as_ref().filter(|pod| matches!(pod.state, FilePodState::Failed(_)))?;
+    let snapshot =
+        schedule.snapshots.iter().find(|snapshot| Some(&snapshot.name) == pod.snapshot.as_ref())?;
+    (snapshot.deletion_failed < Some(pod.begun)).then_some((&snapshot.name, pod.begun))
+}
+
 /// The last scheduled time that has passed, given that `first` has. A binary search, so that a year of missed minutes costs
 /// little more than an hour of them.
 pub(crate) fn latest(first: Time, now: Time, after: Cron<'_>) -> Time {
@@ -354,7 +364,7 @@ fn stored(schedule: &ScheduleView) -> impl DoubleEndedIterator<Item = &Scheduled
     schedule.snapshots.iter().filter(|snapshot| snapshot.state == SnapshotState::Stored)
 }
 
-/// The oldest snapshot that retention does not keep. An incomplete list never expires a snapshot that the complete list
+/// The next snapshot that retention does not keep. An incomplete list never expires a snapshot that the complete list
 /// would keep.
 fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> {
     let is_failed = |snapshot: &&ScheduledSnapshot| matches!(snapshot.state, SnapshotState::Failed(_));
@@ -377,7 +387,7 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
     let verified = stored(schedule).rfind(|snapshot| verifies && snapshot.verified);
     // Extra snapshots must not shorten the time that keepLast covers.
     let counts = |snapshot: &ScheduledSnapshot| usize::from(!snapshot.extra);
-    let (mut newer, mut rank, mut age, mut expired) = (newest, counts(newest), Duration::ZERO, None);
+    let (mut newer, mut rank, mut age, mut expired) = (newest, counts(newest), Duration::ZERO, Vec::new());
     for snapshot in older {
         // Between two snapshots, at most the scheduled interval counts. So neither an outage nor a clock jump expires all of
         // them at once.
@@ -395,10 +405,14 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         // A snapshot of a deleted cluster may be all that is left of it. One from before a recovery may have writes that the
         // recovery lost. The user decides.
         if old && !snapshot.former && !spared {
-            expired = Some(snapshot);
+            expired.insert(0, snapshot);
         }
     }
-    let expired = expired?;
+    // A file that cannot be deleted holds up no other. Such files take turns, one after each new snapshot.
+    let has_turn = |failed: &&&ScheduledSnapshot| failed.deletion_failed >= Some(newest.created);
+    let longest_ago = expired.iter().min_by_key(|snapshot| snapshot.deletion_failed)?;
+    let last = expired.iter().filter(has_turn).max_by_key(|snapshot| snapshot.deletion_failed);
+    let expired = last.filter(|_| longest_ago.deletion_failed.is_some()).unwrap_or(longest_ago);
     let newest = verified.filter(|_| expired.verified).unwrap_or(newest);
     Some(ScheduleDecision::DeleteFile { expired: expired.name.clone(), newest: newest.name.clone() })
 }
@@ -454,7 +468,9 @@ fn health(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> (Reason, Strin
     if let Some(FilePod { snapshot: Some(name), state: FilePodState::Failed(why), .. }) = &schedule.removal {
         return (
             Reason::SnapshotNotDeleted,
-            format!("cannot delete the file of expired EtcdSnapshot {name}: {why}. The operator tries again"),
+            format!(
+                "cannot delete the file of expired EtcdSnapshot {name}: {why}. The operator deletes the other expired files, and tries again. To leave the file in the store, delete that EtcdSnapshot"
+            ),
         );
     }
     if matches!(schedule.removal, Some(FilePod { state: FilePodState::Held, .. })) {

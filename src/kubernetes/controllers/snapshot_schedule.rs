@@ -17,13 +17,15 @@ use etcd_operator_core::{
         continuous::ContinuousView,
         snapshot::ClusterState,
         snapshot_schedule::{
-            FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot, next,
+            FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot,
+            failed_deletion, next,
         },
     },
 };
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Time, jiff::Timestamp};
 use kube::ResourceExt;
+use serde_json::json;
 
 use crate::{
     access::writer::{Created, Deleted, Target},
@@ -93,6 +95,11 @@ impl Reconciler for ScheduleReconciler {
             let found = snapshots.iter().find(|snapshot| snapshot.name_any() == name);
             found.ok_or_else(|| ApiFailure::Other(format!("EtcdSnapshot {name} was not found")))
         };
+        if let Some((name, at)) = failed_deletion(&view)
+            && self.mark_not_deleted(named(name)?, to_api(at)).await?
+        {
+            return Ok(Requeue::Now);
+        }
         match decided {
             ScheduleDecision::Take(due) => self.create_snapshot(schedule, snapshots.last(), due, false).await,
             ScheduleDecision::TakeExtra => self.create_snapshot(schedule, snapshots.last(), now, true).await,
@@ -146,6 +153,16 @@ impl ScheduleReconciler {
             (number(snapshot), snapshot.creation_timestamp().map(|time| time.0), snapshot.name_any())
         });
         snapshots
+    }
+
+    /// Returns whether that is stored. An older CRD drops the field, which must not stop the schedule.
+    async fn mark_not_deleted(&self, snapshot: &EtcdSnapshot, at: Time) -> Result<bool, ApiFailure> {
+        self.0.patch_status(snapshot, json!({"artifact": {"deletionFailedAt": at}})).await?;
+        let stored = self
+            .0
+            .stores
+            .get::<EtcdSnapshot>(&snapshot.namespace().unwrap_or_default(), &snapshot.name_any());
+        Ok(stored.and_then(|stored| stored.status.clone()?.artifact?.deletion_failed_at) == Some(at))
     }
 
     async fn delete_pod(&self, pod: Option<&Arc<Pod>>) -> Result<Requeue, ApiFailure> {
@@ -350,6 +367,8 @@ fn scheduled_snapshot(
         extra: snapshot.annotations().contains_key(labels::UNSCHEDULED),
         corrupt: artifact.is_some_and(|artifact| artifact.corrupt_alarm),
         verified: artifact.is_some_and(|artifact| artifact.verified_at.is_some()),
+        deletion_failed: artifact
+            .and_then(|artifact| Some(from_timestamp(artifact.deletion_failed_at.as_ref()?.0))),
         state: progress(snapshot),
     }
 }

@@ -222,6 +222,7 @@ pub fn prefix_restore_pod(
     inputs.private_keys(&restore.spec.source);
     inputs.set("KEY_PREFIX", &restore.spec.prefix);
     inputs.set("RESTORE_UID", owner.uid);
+    inputs.set("RESTORE_NAME", owner.name);
     let created = restore.creation_timestamp().map_or(0, |time| time.0.as_second());
     inputs.set("RESTORE_CREATED", created.to_string());
     if restore.spec.existing_keys == Some(ExistingKeys::Replace) {
@@ -309,6 +310,11 @@ pub(crate) fn with_helper_settings(pod: Pod, cluster: Option<&EtcdCluster>) -> P
         secret::root_secret_name(cluster).filter(|_| cluster.spec.restore_in_place.is_some())
     {
         inputs.secret("ETCD_SPEC_PASSWORD", secret, secret::PASSWORD, true);
+    }
+    let in_place = cluster.status.as_ref().and_then(|status| status.restore_in_place.as_ref());
+    if let Some(restore) = in_place.filter(|restore| restore.member == pod.name_any()) {
+        inputs.set("RESTORE_REPLACES", &restore.cluster_id);
+        restore.requested_at.iter().for_each(|time| inputs.set("RESTORE_REQUESTED_AT", time.0.to_string()));
     }
     inputs.add_to(with_helper_spec(pod, cluster, Precedence::Larger))
 }

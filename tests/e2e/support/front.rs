@@ -25,6 +25,15 @@ impl Front {
         store: SocketAddr,
         own: impl Fn(&str) -> Option<(u16, Vec<u8>)> + Send + Sync + 'static,
     ) -> Self {
+        Self::without(None, store, own).await
+    }
+
+    /// The same for a store that ignores this header.
+    pub async fn without(
+        ignored: Option<&'static str>,
+        store: SocketAddr,
+        own: impl Fn(&str) -> Option<(u16, Vec<u8>)> + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind((store.ip(), 0)).await.unwrap();
         let front = Self { url: format!("http://{}", listener.local_addr().unwrap()), heads: Arc::default() };
         let (heads, own) = (front.heads.clone(), Arc::new(own));
@@ -48,6 +57,8 @@ impl Front {
                     if head.starts_with("CONNECT") {
                         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
                     } else {
+                        let is_passed = |line: &&str| ignored.is_none_or(|name| !line.starts_with(name));
+                        let head: String = head.split_inclusive('\n').filter(is_passed).collect();
                         // So that each request has a connection of its own.
                         store
                             .write_all(head.replacen("\r\n", "\r\nconnection: close\r\n", 1).as_bytes())

@@ -25,6 +25,7 @@ fn taken(hour: u64, state: SnapshotState) -> ScheduledSnapshot {
         corrupt: false,
         extra: false,
         verified: false,
+        deletion_failed: None,
         state,
     }
 }
@@ -413,4 +414,39 @@ fn a_continuous_backup_keeps_the_snapshot_before_its_recovery_window() {
     assert_eq!(report(&schedule(8..10), past(9)).1, Reason::ScheduleActive);
     let expired = ScheduleDecision::DeleteFile { expired: "s7".into(), newest: "s9".into() };
     assert_eq!(next(&schedule(7..10), past(9), &hourly), expired);
+}
+
+#[test]
+fn files_that_cannot_be_deleted_hold_up_no_other_and_take_turns_after_each_snapshot() {
+    let mut schedule = ScheduleView { keep_last: Some(1), ..view(5, stored_at(1..=4)) };
+    let mut attempts = Vec::new();
+    for hour in 4..7 {
+        let mut now = past(hour);
+        for _ in 0..30 {
+            now = now + Duration::from_secs(1);
+            if let Some((name, at)) = failed_deletion(&schedule) {
+                let failed = schedule.snapshots.iter().position(|snapshot| snapshot.name == name).unwrap();
+                schedule.snapshots[failed].deletion_failed = Some(at);
+            }
+            match next(&schedule, now, &hourly) {
+                ScheduleDecision::DeleteFile { expired, .. } => {
+                    let is_locked = ["s1", "s2"].contains(&expired.as_str());
+                    let state =
+                        if is_locked { FilePodState::Failed("locked".into()) } else { FilePodState::Done };
+                    schedule.removal = Some(FilePod { snapshot: Some(expired.clone()), begun: now, state });
+                    attempts.push(expired);
+                }
+                ScheduleDecision::DeleteSnapshot(name, _) => {
+                    schedule.snapshots.retain(|snapshot| snapshot.name != name);
+                    schedule.removal = None;
+                }
+                ScheduleDecision::DeletePod => schedule.removal = None,
+                _ => {}
+            }
+        }
+        assert_eq!(report(&schedule, now).1, Reason::SnapshotNotDeleted);
+        schedule.snapshots.extend(stored_at([hour + 1]));
+        schedule.promised = Some(Time((hour + 2) * HOUR));
+    }
+    assert_eq!(attempts.join(" "), "s1 s2 s3 s2 s4 s1 s5 s2");
 }

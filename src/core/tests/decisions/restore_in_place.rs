@@ -437,3 +437,17 @@ fn a_restore_ends_the_derived_quota_when_its_member_becomes_the_cluster_and_not_
     }
     assert_eq!(quotas(at(RestoreStage::Starting)), (None, 2 * GIB));
 }
+
+#[test]
+fn the_time_of_the_request_outlasts_a_new_attempt_but_not_a_withdrawal() {
+    for (withdraws, requested) in [(false, NOW), (true, LATER)] {
+        let mut s = at(RestoreStage::Preparing);
+        staged(&mut s).member.blueprint.pod = "older".into();
+        let request = s.cluster.in_place.take_if(|_| withdraws);
+        s.cluster.recorded = report(&s).record;
+        assert_eq!(s.cluster.recorded.in_place.as_ref().unwrap().stage, RestoreStage::Cancelled);
+        (s.staged, s.now, s.cluster.in_place) = (None, LATER, s.cluster.in_place.take().or(request));
+        let again = report(&s).record.in_place.unwrap();
+        assert_eq!((again.stage, again.requested), (RestoreStage::Preparing, Some(requested)));
+    }
+}

@@ -195,7 +195,11 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
     let Some(r) = record.in_place.as_deref_mut() else { return };
     // This operator's clock may be behind that of the previous process.
     r.since = r.since.min(s.now);
-    let Some(stage) = next_stage(s, r) else { return };
+    r.restored = r.restored.take().or_else(|| s.staged.as_ref()?.member.restored.clone());
+    let next = next_stage(s, r);
+    let is_cancelled = matches!(next.unwrap_or(r.stage), RestoreStage::Withdrawing | RestoreStage::Cancelled);
+    r.requested.take_if(|_| is_cancelled && s.cluster.in_place.is_none());
+    let Some(stage) = next else { return };
     (r.stage, r.since) = (stage, s.now);
     let skips = s.cluster.in_place.as_ref().is_some_and(|request| request.snapshot.is_none());
     match (stage, &s.staged) {
@@ -225,12 +229,16 @@ fn accepted(s: &ClusterSituation) -> Option<InPlace> {
     }
     let unused =
         |name: &&MemberName| !s.is_replaced(name) && s.members.iter().all(|m| m.member.name != **name);
+    // A restore that starts over, as with a larger volume, is still the same request.
+    let same = before.filter(|r| Some(r.replaces) == request.replaces && r.source == request.source);
     Some(InPlace {
         replaces: request.replaces?,
         source: request.source.clone(),
         member: request.names.iter().find(unused)?.clone(),
         stage: RestoreStage::Preparing,
         since: s.now,
+        requested: same.and_then(|r| r.requested).or(Some(s.now)),
+        restored: None,
         revision: revision::above(before.map_or(0, |r| r.revision).max(recovered_revision(s)), s.now),
         snapshot: None,
         replaced: before.map(|r| r.replaced.clone()).unwrap_or_default(),
@@ -301,11 +309,19 @@ fn problem(s: &ClusterSituation, r: &InPlace) -> Option<String> {
                     "Pod {name}: {why}. If no node has room beside the old members, set restoreInPlace.stopFirst"
                 )),
                 Some(trouble) => Some(format!("Pod {name}: {}", trouble.message())),
-                None => m
-                    .refused
-                    .as_ref()
-                    .map(|why| format!("member {name}: {why}"))
-                    .or_else(|| from_snapshot::stalled(m, s.now)),
+                None => match &m.refused {
+                    Some(why)
+                        if r.stage == RestoreStage::Preparing
+                            && why.contains("exceeded quota")
+                            && m.pvc.present().is_some() =>
+                    {
+                        Some(format!(
+                            "member {name}: {why}. If the quota has no room beside the old members, set restoreInPlace.stopFirst"
+                        ))
+                    }
+                    Some(why) => Some(format!("member {name}: {why}")),
+                    None => from_snapshot::stalled(m, s.now),
+                },
             }
         }
         RestoreStage::Saving => match s.cluster.in_place.as_ref()?.snapshot.as_ref()? {

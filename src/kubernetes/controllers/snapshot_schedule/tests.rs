@@ -168,6 +168,9 @@ async fn a_snapshot_that_is_not_kept_goes_after_its_file_and_leaves_no_pod() {
             "imageID": "", "ready": false, "restartCount": 1, "state": {},
             "lastState": {"terminated": {"exitCode": 1, "message": report}}}]});
     });
+    assert_eq!(scene.reconcile().await, Requeue::Now);
+    let expired = scene.api.get(&format!("{GROUP}/etcdsnapshots/nightly-9")).unwrap();
+    assert_eq!(expired["status"]["artifact"]["deletionFailedAt"], "2026-02-01T00:00:00Z");
     assert!(matches!(scene.reconcile().await, Requeue::After(_)));
     let (reason, message) = scene.ready();
     // Nothing was stored for a year.

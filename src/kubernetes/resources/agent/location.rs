@@ -1,13 +1,15 @@
 //! Tells the agent where backups are, and gives it the credentials and keys for them.
 
 use etcd_operator_api::{RestoreTarget, SnapshotLocation, names};
-use k8s_openapi::api::core::v1::LocalObjectReference;
+use k8s_openapi::api::core::v1::{EnvVar, KeyToPath, LocalObjectReference};
 
 use super::ContainerInputs;
 use crate::resources::volumes;
 
 /// Where the Secret with age's private keys is mounted.
 const PRIVATE_KEYS: &str = "/etc/age";
+/// Where the store's Secret is mounted.
+const CREDENTIALS: &str = "/etc/store";
 
 impl ContainerInputs {
     /// A volume is mounted at `path`.
@@ -47,6 +49,29 @@ impl ContainerInputs {
             // Unless the claim is read-only, the kubelet changes the group of every file to fsGroup, even for a read-only mount.
             self.mount(volumes::pvc("snapshots", pvc.claim_name.clone(), read_only), path, read_only);
         }
+    }
+
+    /// Mounts the variables that come from a Secret as files too, which the kubelet keeps up to date. Comes right after
+    /// [`Self::location`], while no other variable is from a Secret.
+    pub(super) fn renewed_credentials(&mut self) {
+        let from_secret = |variable: &EnvVar| {
+            let source = variable.value_from.as_ref()?.secret_key_ref.as_ref()?;
+            Some((
+                source.name.clone(),
+                KeyToPath { key: source.key.clone(), path: variable.name.clone(), mode: None },
+            ))
+        };
+        let (mut secrets, items): (Vec<String>, Vec<KeyToPath>) =
+            self.env.iter().filter_map(from_secret).unzip();
+        let Some(secret) = secrets.pop() else { return };
+        self.set("CREDENTIALS_DIR", CREDENTIALS);
+        self.set(
+            "CREDENTIAL_VARIABLES",
+            Vec::from_iter(items.iter().map(|item| item.path.as_str())).join(" "),
+        );
+        let mut volume = volumes::secret("store", secret, Some(items));
+        volume.secret.iter_mut().for_each(|source| source.optional = Some(true));
+        self.mount(volume, CREDENTIALS, true);
     }
 
     /// The name of the Secret. Without one, the Pod runs as the ServiceAccount, and the platform adds a token.

@@ -53,8 +53,9 @@ pub(crate) fn recorder_pod(
 ) -> Result<Pod, BuildError> {
     let owner = Owner::of(schedule)?;
     let mut inputs = ContainerInputs::default();
-    inputs.etcd(cluster, members);
     inputs.location(&schedule.spec.destination, SNAPSHOTS, false);
+    inputs.renewed_credentials();
+    inputs.etcd(cluster, members);
     inputs.set("TIMELINE", timeline(owner.name, cluster));
     if let Some(seconds) = schedule.spec.continuous.as_ref().and_then(|own| own.interval_seconds) {
         inputs.set("SEGMENT_SECONDS", seconds.to_string());

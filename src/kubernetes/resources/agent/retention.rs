@@ -23,7 +23,7 @@ pub fn deletion_pod(
 ) -> Result<Pod, BuildError> {
     let (owner, expired) = (Owner::of(schedule)?, Owner::of(snapshot)?);
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(snapshot, expired.uid, false);
+    inputs.snapshot(&with_current_access(snapshot, schedule), expired.uid, false);
     if location_key(&newest.spec.destination) == location_key(&snapshot.spec.destination) {
         expect_newest(&mut inputs, newest);
     }
@@ -54,12 +54,22 @@ pub fn finding_pod(
 ) -> Result<Pod, BuildError> {
     let (owner, sought) = (Owner::of(schedule)?, Owner::of(newest)?);
     let mut inputs = ContainerInputs::default();
-    inputs.snapshot(newest, sought.uid, true);
+    inputs.snapshot(&with_current_access(newest, schedule), sought.uid, true);
     expect_newest(&mut inputs, newest);
     let name = names::finding_pod(sought.name, sought.uid);
     let mut pod = agent_pod(&owner, name, inputs, "find-snapshot", cluster, image);
     pod.annotations_mut().insert(labels::FINDS.to_owned(), sought.name.to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
+}
+
+/// The snapshot with the credentials that the schedule has for its location by now.
+fn with_current_access(snapshot: &EtcdSnapshot, schedule: &EtcdSnapshotSchedule) -> EtcdSnapshot {
+    let (mut snapshot, current) = (snapshot.clone(), schedule.spec.destination.clone());
+    let had = &mut snapshot.spec.destination;
+    if location_key(had) == location_key(&current) {
+        (had.s3, had.azure, had.gcs) = (current.s3, current.azure, current.gcs);
+    }
+    snapshot
 }
 
 fn expect_newest(inputs: &mut ContainerInputs, newest: &EtcdSnapshot) {

@@ -276,3 +276,34 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert!(matches!(seen(pod, "install-tools", no_image), Some(NotRaised::Blocked(_))));
     assert!(matches!(seen(built(PodSettings::default()), "", json!({})), Some(NotRaised::Skipped(_))));
 }
+
+fn in_bucket(key: &str, secret: &str) -> Value {
+    let s3 = json!({"endpoint": "e", "bucket": "b", "key": key, "credentialsSecretRef": {"name": secret}});
+    json!({"clusterRef": {"name": "db"}, "schedule": "@daily", "destination": {"s3": s3}})
+}
+
+#[test]
+fn an_expired_file_is_deleted_with_the_credentials_that_the_schedule_has_for_its_location() {
+    let snapshot = object(in_bucket("a", "old"));
+    for (folder, secret) in [("a", "new"), ("b", "old")] {
+        let schedule = object(in_bucket(folder, "new"));
+        let pod =
+            resources::deletion_pod(&schedule, &snapshot, None, &snapshot, &cluster(json!({})), "operator");
+        let text = json!(pod.unwrap()).to_string();
+        assert!(text.contains(&format!(r#""key":"AWS_ACCESS_KEY_ID","name":"{secret}""#)), "{text}");
+    }
+}
+
+#[test]
+fn a_recorder_mounts_the_keys_of_the_store_and_no_other_secret_beside_them() {
+    let cluster = cluster(
+        json!({"auth": {"enabled": true, "allowPlaintext": true, "rootCredentialsSecretRef": {"name": "r"}}}),
+    );
+    let pod =
+        json!(resources::recorder_pod(&object(in_bucket("a", "keys")), &cluster, &[], "operator").unwrap());
+    let secret = &pod["spec"]["volumes"][0]["secret"];
+    let files =
+        Vec::from_iter(secret["items"].as_array().unwrap().iter().map(|item| item["path"].as_str().unwrap()));
+    assert_eq!((&secret["secretName"], &secret["optional"]), (&json!("keys"), &json!(true)));
+    assert_eq!(files, ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "S3_CA"]);
+}

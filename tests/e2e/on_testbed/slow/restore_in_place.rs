@@ -2,8 +2,8 @@
 
 use etcd_operator_api::{EtcdCluster, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually, object};
-use k8s_openapi::api::core::v1::Service;
-use kube::ResourceExt as _;
+use k8s_openapi::api::core::v1::{ResourceQuota, Service};
+use kube::{ResourceExt as _, api::PostParams};
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
@@ -148,5 +148,42 @@ async fn a_restore_with_the_older_version_undoes_an_upgrade() {
     converged(&scene, "db", 2, LIMIT).await;
     runs("3.5.35").await.unwrap();
     assert_eq!(ask(&scene, &["get", "before"]).await["count"], 1);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn latest_is_not_the_copy_that_the_restore_takes_before_it_has_room_to_read_its_source() {
+    let (scene, store) = begin("in-place-latest").await;
+    let memory = |amount: &str| json!({"requests": {"memory": amount}});
+    let mut cluster = spec::cluster_with("db", 1, |_| ());
+    cluster.spec.resources = serde_json::from_value(memory("512Mi")).unwrap();
+    cluster.spec.helper_pods = serde_json::from_value(json!({"resources": memory("64Mi")})).unwrap();
+    scene.create(&cluster).await;
+    let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+    ask(&scene, &["put", "good", "1"]).await;
+    save(&scene, &store).await;
+    ask(&scene, &["del", "good"]).await;
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"requests.memory": "800Mi"}}});
+    let quota: ResourceQuota = serde_json::from_value(quota).unwrap();
+    scene.api::<ResourceQuota>().create(&PostParams::default(), &quota).await.unwrap();
+    let counted =
+        |quota: Option<&ResourceQuota>| quota.and_then(|q| q.status.clone()?.used).ok_or_else(String::new);
+    object(scene.api::<ResourceQuota>(), "q", "the usage", LIMIT, counted).await.unwrap();
+
+    let (folder, mut source) = (snapshots::location(&store, "saved"), snapshots::location(&store, "saved"));
+    source["target"] = json!({"latest": true});
+    let request = json!({"clusterID": id, "source": source, "snapshotBefore": {"destination": folder}});
+    scene.edit("db", json!({"spec": {"restoreInPlace": request}})).await;
+    wait_condition_within(
+        &scene,
+        "db",
+        [conditions::PROGRESSING, "False", "RestoreHeldBack", "stopFirst"],
+        LIMIT,
+    )
+    .await;
+    scene.edit("db", json!({"spec": {"restoreInPlace": {"stopFirst": true}}})).await;
+    let restored = reaches(&scene, RestoreInPlacePhase::Restored).await.restored.unwrap();
+    assert!(restored.contains("/one.db (") && restored.contains("left out"), "{restored}");
+    assert_eq!(ask(&scene, &["get", "good"]).await["count"], 1);
     scene.finish().await;
 }

@@ -243,6 +243,20 @@ async fn a_restore_whose_keys_or_file_changed_meanwhile_is_never_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_git_creates_again_overwrites_no_live_key() {
+    let etcd = Shared::start("3.6", &[]).await;
+    etcd.put("/a/k", "saved").await;
+    etcd.save("/a/", &[]).unwrap();
+    let restore = |uid, name| etcd.restore(uid, "/a/", &[REPLACE, ("RESTORE_NAME", name)]);
+    restore("1", "back").unwrap();
+    etcd.put("/a/k", "live").await;
+    fails(restore("2", "back"), &["choose another name", "Nothing was changed"]);
+    assert_eq!(etcd.pair("/a/k").await.value(), b"live");
+    restore("3", "back-again").unwrap();
+    assert_eq!(etcd.pair("/a/k").await.value(), b"saved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
     let etcd = Shared::start("3.6", &[]).await;
     etcd.fill("/a/", 3, 10).await;

@@ -3,7 +3,10 @@
 use std::{
     fs,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Instant,
 };
 
@@ -134,4 +137,80 @@ async fn a_restore_outlasts_throttling_and_ignores_foreign_objects() {
     assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
     expire(&place).unwrap();
     shell(&folder, "ls segments/*/20261230 segments/other/7");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_recorders_share_a_chain_only_if_the_store_refuses_a_taken_name() {
+    for (ignored, chains) in [(None, "1"), (Some("if-none-match"), "2")] {
+        let (store, is_down) = (Store::start(false).await, Arc::new(AtomicBool::new(false)));
+        let down = is_down.clone();
+        let refuses = move |head: &str| {
+            (head.starts_with("PUT") && down.load(Ordering::Relaxed)).then(|| (403, vec![]))
+        };
+        let front = Front::without(ignored, store.store.address(), refuses).await;
+        let place = with(store.at("prod"), "S3_ENDPOINT", &front.url);
+        let (server, mut old) = begin(&place).await;
+        is_down.store(true, Ordering::Relaxed);
+        put(&server, "a", "1").await;
+        let mut new = Recorder::start(&[&server], &place);
+        for recorder in [&mut old, &mut new] {
+            recorder.until("a segment waits", |report| report["problem"].is_string()).await;
+        }
+        let last = put(&server, "b", "1").await;
+        is_down.store(false, Ordering::Relaxed);
+        old.reaches(last).await;
+        new.reaches(last).await;
+        old.kill().await;
+        // Its next container knows its chain.
+        new.kill().await;
+        save_base(&server, &place, "1");
+        new.reaches(put(&server, "c", "1").await).await;
+        assert_eq!(shell(&store.store.file("prod"), "ls segments | wc -l").trim(), chains);
+        assert_eq!(keys_at(&place, "2").await.unwrap(), "a");
+        assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recorder_takes_up_new_keys_without_a_restart_and_stores_what_has_waited() {
+    let (store, mount, valid) = (Store::start(false).await, Folder::new(), Arc::new(Mutex::new("old")));
+    let accepted = valid.clone();
+    let is_revoked = move |head: &str| !head.contains(&format!("Credential={}/", accepted.lock().unwrap()));
+    let place = behind(&store, 403, b"<Error><Code>InvalidAccessKeyId</Code></Error>", is_revoked).await;
+    let mounted =
+        [("CREDENTIALS_DIR", mount.0.to_str().unwrap()), ("CREDENTIAL_VARIABLES", "AWS_ACCESS_KEY_ID")];
+    let place = changed(with(place, "AWS_ACCESS_KEY_ID", "old"), &mounted);
+    // As if the Secret were deleted, which must not end the keys in use.
+    let (server, mut recorder) = begin(&place).await;
+    let process = recorder.process.id();
+    *valid.lock().unwrap() = "new";
+    let last = put(&server, "a", "1").await;
+    recorder.until("the keys are refused", |report| report["problem"].is_string()).await;
+    shell(&mount.0, "mkdir ..1; echo new >..1/AWS_ACCESS_KEY_ID; ln -s ..1 ..data");
+    let report = recorder.reaches(last).await;
+    assert_eq!((recorder.process.id(), report["recorded"].as_array().unwrap().len()), (process, 1));
+    assert_eq!(keys_at(&store.at("prod"), "latest").await.unwrap(), "a");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_are_revoked_during_a_restore_make_no_backup_look_unusable() {
+    let (store, is_revoked) = (Store::start(false).await, AtomicBool::new(false));
+    recorded(&store.at("prod")).await;
+    let refuses = move |head: &str| {
+        is_revoked.fetch_or(head.contains("/1.db.json "), Ordering::Relaxed);
+        is_revoked.load(Ordering::Relaxed)
+    };
+    let place = behind(&store, 403, b"<Error><Code>ExpiredToken</Code></Error>", refuses).await;
+    let refused = keys_at(&place, "latest").await.unwrap_err();
+    assert!(refused.contains("cannot list") && refused.contains("markers-v1"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_segment_that_the_store_keeps_holds_up_no_other() {
+    let store = Store::start(false).await;
+    let is_held = |head: &str| head.starts_with("DELETE") && head.contains("/000000000000 ");
+    let place = behind(&store, 403, b"<Error><Code>AccessDenied</Code></Error>", is_held).await;
+    recorded(&place).await;
+    assert!(expire(&place).unwrap().contains("and 2 segments"));
+    assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b c d");
 }

@@ -72,3 +72,28 @@ async fn a_restore_states_the_time_of_its_data_and_whether_its_users_are_older()
     save_base(&server, &place, "1");
     assert!(!said("latest").contains(OLDER_USERS));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn latest_in_a_restore_in_place_is_the_state_at_the_time_of_the_request() {
+    let folder = Folder::new();
+    let place = volume(&folder.0, "");
+    let (server, mut recorder) = begin(&place).await;
+    let report = recorder.reaches(put(&server, "good", "1").await).await;
+    let id = report["recorded"][0]["clusterID"].as_str().unwrap();
+    let requested = now();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    recorder.reaches(put(&server, "later", "1").await).await;
+    save_base(&server, &place, "scheduled");
+    save_base(&server, &place, "db-x7k2p-before-restore");
+    let at = |time: &str| changed(place.clone(), &[("RESTORE_REPLACES", id), ("RESTORE_REQUESTED_AT", time)]);
+    assert_eq!(keys_at(&at(&requested), "latest").await.unwrap(), "good");
+    assert!(
+        keys_at(&at("2020-01-01T00:00:00Z"), "latest")
+            .await
+            .unwrap_err()
+            .contains("when the restore was requested")
+    );
+    // The clock of the snapshot's Pod may be behind.
+    let said = restores(&with(at(&now()), "RESTORE_TARGET", "latest")).unwrap();
+    assert!(said.contains("scheduled.db (") && said.contains("left out, such as db-x7k2p"), "{said}");
+}
