@@ -830,6 +830,18 @@ spec:
                     - PreferDualStack
                     - RequireDualStack
                     type: string
+                  loadBalancerClass:
+                    description: 'With type LoadBalancer: the controller that provides it. Kubernetes changes it only if you delete the Service.'
+                    maxLength: 317
+                    minLength: 1
+                    type: string
+                  loadBalancerSourceRanges:
+                    description: 'With type LoadBalancer: the networks that may connect, such as 10.0.0.0/8, if the cloud supports that.'
+                    items:
+                      maxLength: 64
+                      type: string
+                    maxItems: 256
+                    type: array
                   trafficDistribution:
                     description: 'Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them.'
                     enum:
@@ -852,13 +864,18 @@ spec:
                 items:
                   description: An application that connects to the cluster.
                   properties:
+                    commonName:
+                      description: |-
+                        For a client whose user has a password: whether its certificate has the CN too, which logs in without that password.
+                        Absent means false, unless the client was listed before it had a password, or under an earlier release.
+                      type: boolean
                     httpGateway:
                       description: |-
                         Whether the client uses etcd's HTTP gateway, as Patroni does. Its certificate then has no CN, which the gateway would
                         refuse, and with auth it needs a password.
                       type: boolean
                     name:
-                      description: Name of the client, and the common name (CN) of its certificate. With auth, it must be a name in auth.users.
+                      description: Name of the client, and without a password the common name (CN) of its certificate. With auth, it must be a name in auth.users.
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
@@ -2045,6 +2062,8 @@ spec:
               rule: '!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || has(self.auth.rootCredentialsSecretRef)'
             - message: clientService.dnsNames and ipAddresses need selfSigned or certManager in tls.client. With your own Secret, put the names into its certificate
               rule: '!has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || (has(self.tls) && has(self.tls.client) && !has(self.tls.client.serverSecretRef))'
+            - message: clientService.loadBalancerClass and loadBalancerSourceRanges need the type LoadBalancer
+              rule: '!has(self.clientService) || (has(self.clientService.type) && self.clientService.type == ''LoadBalancer'') || !(has(self.clientService.loadBalancerClass) || (has(self.clientService.loadBalancerSourceRanges) && size(self.clientService.loadBalancerSourceRanges) > 0))'
             - message: two clientService.ipFamilies need the ipFamilyPolicy PreferDualStack or RequireDualStack
               rule: '!has(self.clientService) || !has(self.clientService.ipFamilies) || size(self.clientService.ipFamilies) < 2 || (has(self.clientService.ipFamilyPolicy) && self.clientService.ipFamilyPolicy != ''SingleStack'')'
             - message: clients needs an issuer of this namespace in operatorClientIssuerRef. A ClusterIssuer would sign the names of other clusters' users
@@ -3122,6 +3141,11 @@ spec:
                 description: The generation of the spec that this status describes. -1 until the operator has seen the object.
                 format: int64
                 type: integer
+              passwordOnlyClients:
+                description: The clients whose certificate has no CN, so that only their password logs them in.
+                items:
+                  type: string
+                type: array
               progressDeadline:
                 description: When the change in progress is reported as stuck. Absent when nothing is in progress.
                 format: date-time
@@ -3259,6 +3283,13 @@ spec:
                   replacedAt:
                     description: When those members were replaced.
                     format: date-time
+                    type: string
+                  requestedAt:
+                    description: When the operator first saw the request. The target `latest` means the newest backup at this time.
+                    format: date-time
+                    type: string
+                  restored:
+                    description: The file, revision and time of the data on the new member's volume. Absent until the source has been read.
                     type: string
                   revision:
                     description: The restored cluster begins at this revision or a later one.

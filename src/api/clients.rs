@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[x_kube(validation = Rule::new("self.name != 'root'").message("a client cannot be named root, because etcd takes its name as the user"))]
 pub struct ClientSpec {
-    /// Name of the client, and the common name (CN) of its certificate. With auth, it must be a name in auth.users.
+    /// Name of the client, and without a password the common name (CN) of its certificate. With auth, it must be a name in auth.users.
     #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
 
@@ -15,4 +15,9 @@ pub struct ClientSpec {
     /// refuse, and with auth it needs a password.
     #[serde(default, rename = "httpGateway", skip_serializing_if = "std::ops::Not::not")]
     pub http_gateway: bool,
+
+    /// For a client whose user has a password: whether its certificate has the CN too, which logs in without that password.
+    /// Absent means false, unless the client was listed before it had a password, or under an earlier release.
+    #[serde(default, rename = "commonName", skip_serializing_if = "Option::is_none")]
+    pub common_name: Option<bool>,
 }

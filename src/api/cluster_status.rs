@@ -86,6 +86,10 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<String>,
 
+    /// The clients whose certificate has no CN, so that only their password logs them in.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub password_only_clients: Vec<String>,
+
     /// The last accepted recovery from lost quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,

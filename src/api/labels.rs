@@ -98,6 +98,9 @@ pub const RECOVER_FROM: &str = "etcd-operator.cozystack.io/recover-from";
 /// On the first EtcdMember of a restore in place: the lowest revision that its data may begin with.
 pub const RESTORE_REVISION: &str = "etcd-operator.cozystack.io/restore-revision";
 
+/// On an EtcdMember whose volume was filled from a backup: the file, revision and time of that data.
+pub const RESTORED: &str = "etcd-operator.cozystack.io/restored";
+
 /// On an EtcdCluster: each new value restarts every member once, like `kubectl rollout restart`. On an EtcdMember: the value
 /// that it was last restarted for, or that was set when it was created.
 pub const RESTARTED_AT: &str = "etcd-operator.cozystack.io/restarted-at";

@@ -54,6 +54,9 @@ values:
   IssuerRef.kind: &issuers [Issuer, ClusterIssuer]
   .issuerRef.kind: *issuers
   .ipFamilies[]: [IPv4]
+  .clientService: [{type: LoadBalancer}]
+  .loadBalancerClass: [a]
+  .loadBalancerSourceRanges[]: [192.0.2.0/24, 10.0.0.0/8]
   .ipAddresses[]: [192.0.2.1, "2001:db8::1"]
   .permissions[]: [{access: read, key: a}]
   .rangeEnd: [b, c]

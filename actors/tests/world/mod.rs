@@ -239,7 +239,7 @@ impl World {
                 clients: Vec::new(),
                 client_service_differs: false,
                 client_service_excludes: None,
-                client_service_is_local: false,
+                client_service_keeps_selector: false,
                 from_snapshot: false,
                 tls: Default::default(),
                 root: None,

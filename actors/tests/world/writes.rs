@@ -609,6 +609,7 @@ fn create_member(
         name: name.clone(),
         uid: uid.clone(),
         founds: super::etcd::founded_at(&peer_url),
+        restored: None,
         peer_url,
         seed,
         waiting: new == New::Waiting,

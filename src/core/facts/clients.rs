@@ -14,6 +14,12 @@ pub struct ClientView {
     pub name: String,
     /// Whether it is in the spec.
     pub is_listed: bool,
+    /// Whether the spec gives its user a password.
+    pub has_password: bool,
+    /// `commonName` in the spec.
+    pub wants_common_name: Option<bool>,
+    /// Whether the certificate in its Secret logs in by its CN. None if there is no certificate.
+    pub has_common_name: Option<bool>,
     /// Its Secret.
     pub secret: Signed<ClientSecret>,
     /// Its cert-manager Certificate. None if cert-manager issues no client certificates.

@@ -51,6 +51,8 @@ pub struct RootView {
     pub wanted: SpecPassword,
     /// The passwords in the operator's own Secret.
     pub kept: StoredPasswords,
+    /// Whether the operator sends no password, because a member lacks TLS and the spec has never allowed that.
+    pub is_withheld: bool,
     /// `status.authEnabled`.
     pub was_enabled: bool,
     /// Whether the status has UsersReady=True for this generation of the spec.

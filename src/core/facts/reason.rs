@@ -188,8 +188,8 @@ reasons! {
     /// members or clients, or the members' Secret is missing. The members keep their current certificate. The message says
     /// what to do.
     Warning CertificatesHeldBack,
-    /// The members run with --peer-auto-tls, so peer traffic is encrypted but any peer is accepted. Set tls.peer to
-    /// [give them certificates](tls.md#leaving-auto-tls).
+    /// Members accept any peer, although clients are checked, or they run with --peer-auto-tls. Set tls.peer to
+    /// [give them certificates](tls.md#turning-tls-on-and-off).
     Warning PeersUnverified,
     /// The next rollout that [turns TLS on or off](tls.md#turning-tls-on-and-off) cannot begin. The cluster keeps running
     /// unchanged. The message says what is missing.
@@ -233,6 +233,11 @@ reasons! {
     /// The cluster has auth.allowPlaintext, so passwords may be readable on the network.
     /// [Turn TLS on](tls.md#turning-tls-on-and-off), then remove that field.
     Warning PasswordsUnencrypted,
+    /// A client has a password, and a certificate whose CN logs it in without that password. Set commonName on the client.
+    Warning CertificateBypassesPassword,
+    /// A user has the name of the CN in the members' or the operator's certificate, so requests through etcd's HTTP gateway can
+    /// act as that user without a login. Rename the user.
+    Warning UserNameReserved,
     /// The client Service is a NodePort or a LoadBalancer, and etcd lets every client in. Turn on mTLS or authentication, or
     /// remove clientService.type.
     Warning ClusterExposed,

@@ -41,6 +41,8 @@ pub struct ClusterRecord {
     pub upgrade_waits_since: Option<Time>,
     /// The clients that may have a Secret.
     pub clients: Vec<String>,
+    /// Those of them whose certificate has no CN.
+    pub password_only: Vec<String>,
     /// The last accepted recovery.
     pub recovery: Option<Recovery>,
     /// See [`Self::last_recovered`]. It outlasts `recovery`, and is adopted with the volumes.
@@ -218,6 +220,10 @@ pub struct InPlace {
     pub stage: RestoreStage,
     /// When that stage began, by the operator's clock.
     pub since: Time,
+    /// When the request was first seen. None once it is withdrawn, and in the record of an earlier release.
+    pub requested: Option<Time>,
+    /// See [`crate::view::MemberView::restored`].
+    pub restored: Option<String>,
     /// The lowest revision that the restored cluster may begin with.
     pub revision: u64,
     /// The EtcdSnapshot of the data from before. None if it is not due yet, or was skipped.

@@ -88,6 +88,11 @@ impl MemberFacts {
         self.state >= MemberState::Stalled && !self.probe.serves()
     }
 
+    /// Whether it keeps its Pod, because the next one would be refused.
+    pub(crate) fn keeps_its_pod(&self) -> bool {
+        self.dry_run.as_ref().is_some_and(|last| last.refusal.is_some())
+    }
+
     /// See [`PodView::crashes`].
     pub(crate) fn crashes(&self) -> bool {
         self.pod.present().is_some_and(PodView::crashes)

@@ -102,8 +102,9 @@ pub struct ClusterView {
     pub client_service_differs: bool,
     /// The member that the client Service leaves out for its defragmentation.
     pub client_service_excludes: Option<MemberName>,
-    /// Whether a traffic policy of the client Service is Local.
-    pub client_service_is_local: bool,
+    /// Whether no member may be taken out of the client Service. With a traffic policy of Local, the clients on its node would
+    /// have no endpoint at all. A load balancer takes minutes to register it again.
+    pub client_service_keeps_selector: bool,
     /// Risky settings in the spec. They are reported and stop nothing.
     pub warnings: Vec<SpecWarning>,
     /// Seconds after which Progressing stops claiming progress.
@@ -225,6 +226,8 @@ pub struct MemberView {
     pub initial_cluster: String,
     /// Whether its volume is filled with a snapshot before etcd first starts on it (`spec.restore`).
     pub restores: bool,
+    /// The agent's description of the data that it has restored there.
+    pub restored: Option<String>,
     /// When it was created, by the API server's clock.
     pub created: Time,
     /// `metadata.deletionTimestamp`, by the API server's clock.

@@ -228,7 +228,7 @@ fn too_few_voters(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     if case.s.voters().count() >= wanted || in_time || case.s.list.list().is_none() {
         return None;
     }
-    let joining = case.s.staying().filter(|m| !case.s.is_voter(m));
+    let joining = case.s.staying().filter(|m| !case.s.is_voter(m) && !case.s.is_replaced(&m.member.name));
     let joining: Vec<&str> = joining.map(|m| m.member.name.as_str()).collect();
     let who = if joining.is_empty() { "none yet".to_owned() } else { joining.join(" ") };
     Some((Reason::MembersUnhealthy, format!("{}. Joining: {who}", voter_count_message(case.s))))

@@ -146,7 +146,8 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
             .iter()
             .filter_map(|port| Some((*port, rotation::expires(s, *port)?)))
             .collect(),
-        auth_enabled: s.cluster.root.is_some() && s.login != Login::Unknown,
+        auth_enabled: s.cluster.root.as_ref().is_some_and(|root| !root.is_withheld)
+            && s.login != Login::Unknown,
         users: None,
         clients: clients::condition(s),
         available,
@@ -168,6 +169,8 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     all.extend(nospace::pressure(s));
     all.extend(compaction::warning(s));
     all.extend(s.cluster.warnings.iter().map(|w| (w.reason, w.message.clone())));
+    all.extend(root_password::plaintext_warning(s));
+    all.extend(clients::warning(s));
     all.extend(record.target.iter().flat_map(|target| budget::warnings(s, &target.blueprint)));
     all.extend(placement::warning(s));
     let messages: Vec<&str> = all.iter().map(|(_, message)| message.as_str()).collect();

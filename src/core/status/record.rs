@@ -55,7 +55,7 @@ pub(super) fn record(
     record.recovered = record.last_recovered().or(s.cluster.recorded.last_recovered());
     restore_in_place::advance(s, &mut record);
     record.upgrade_waits_since = upgrade::waits_since(s);
-    record.clients = clients::record(s);
+    (record.clients, record.password_only) = (clients::record(s), clients::password_only(s));
     record.tls_repair = repair::record(s);
     (record.rejected, record.client_cas) = (canary::rejected(s), client_ca_grace::record(s));
     let restored = restore_in_place::applies_spec(s, &record).then(|| target::after_restore(s));

@@ -9,7 +9,7 @@ use crate::{
     action::{ClusterAction, ClusterDecision, unless_held},
     certificates::{Ca, Certificates, Issuer, MemberTls, PortView, Signed, Source},
     clients::{ClientContent, ClientSecret, ClientView, Issuance, NewCertificate},
-    condition::{Condition, ConditionStatus},
+    condition::{Condition, ConditionStatus, ReasonMessage},
     login::SpecPassword,
     reason::Reason,
     running::is_up_to_date,
@@ -28,10 +28,41 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// The clients for the next status.
 pub(crate) fn record(s: &ClusterSituation) -> Vec<String> {
-    let stays = |client: &&ClientView| {
-        client.is_listed || matches!(client.secret, Signed::Unknown | Signed::Present(_))
+    let stays = |client: &&ClientView| match client.secret {
+        Signed::Unknown => s.cluster.recorded.clients.contains(&client.name),
+        Signed::Present(_) => true,
+        Signed::Absent | Signed::Foreign(_) => client.is_listed,
     };
     s.cluster.clients.iter().filter(stays).map(|client| client.name.clone()).collect()
+}
+
+/// The clients that get no CN unless the spec asks for it. A CN would be a second login, which no change of the password ends.
+/// But a client that has had one may rely on it, so it keeps it even if its Secret is deleted.
+pub(crate) fn password_only(s: &ClusterSituation) -> Vec<String> {
+    let recorded = &s.cluster.recorded;
+    let is_one = |client: &&ClientView| {
+        let is_new = !recorded.clients.contains(&client.name) && client.secret != Signed::Unknown;
+        let by_default = recorded.password_only.contains(&client.name)
+            || client.has_common_name.map_or(is_new, |has| !has);
+        client.is_listed && client.has_password && client.wants_common_name.map_or(by_default, |wants| !wants)
+    };
+    s.cluster.clients.iter().filter(is_one).map(|client| client.name.clone()).collect()
+}
+
+/// The warning about a CN that a client has kept without asking for it.
+pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
+    s.cluster.tls.client.as_ref().filter(|port| port.issuer != Issuer::User && s.cluster.root.is_some())?;
+    let has_both = |client: &&ClientView| {
+        let is_unasked = client.wants_common_name.is_none() && client.has_common_name == Some(true);
+        client.is_listed && client.has_password && is_unasked && s.cluster.tls.mutual
+    };
+    let names: Vec<&str> =
+        s.cluster.clients.iter().filter(has_both).map(|client| client.name.as_str()).collect();
+    let message = format!(
+        "the certificates of these clients log in without their password, so a new password does not end a leak: {}. Set commonName: false on those that send their password, and true on the others",
+        names.join(" ")
+    );
+    (!names.is_empty()).then_some((Reason::CertificateBypassesPassword, message))
 }
 
 fn usable(source: &Source) -> Option<&Certificates> {

@@ -26,6 +26,11 @@ pub fn halt_reason(s: &ClusterSituation) -> Option<ReasonMessage> {
     CHECKS.iter().find_map(|check| check(s))
 }
 
+/// Whether anything but a refused spec halts the cluster.
+pub(crate) fn is_halted_anyway(s: &ClusterSituation) -> bool {
+    CHECKS.iter().filter_map(|check| check(s)).any(|(reason, _)| reason != Reason::InvalidSpec)
+}
+
 fn paused(s: &ClusterSituation) -> Option<ReasonMessage> {
     let message = "reconciliation is paused by the annotation reconcile-paused. The operator only renews certificates. Remove the annotation to continue";
     s.cluster.paused.then(|| (Reason::ReconcilePaused, message.into()))

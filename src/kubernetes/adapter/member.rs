@@ -74,6 +74,9 @@ impl Kubernetes {
                 if let Some(quota) = quota {
                     change["spec"]["options"] = json!({ "quotaBackendBytes": quota });
                 }
+                if let Some(message) = &said {
+                    change["metadata"]["annotations"][labels::RESTORED] = json!(message);
+                }
                 let outcome = self.patch_member(&member, change).await?;
                 if let Some(message) = said {
                     if message.contains(OLDER_USERS) {

@@ -9,6 +9,7 @@ use etcd_operator_core::{
     endpoint::endpoint,
     ids::{MemberName, Uid},
     kinds::defrag::DefragQueue,
+    login::RootView,
     nodes::NodesView,
     observed::{Endpoint, ObservedCluster, ObservedMember},
     reason::Reason,
@@ -42,7 +43,8 @@ use crate::{
     ports::{ClusterKey, KubeReads},
     resources::{
         PodSettings, certificate, client_service, owners,
-        service::{excluded, is_local},
+        service::{excluded, keeps_selector},
+        withholds_password,
     },
 };
 
@@ -245,7 +247,9 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
     }
     ObservedCluster {
         cluster: present(cluster.map(|cluster| {
-            let root = root_password::view(cluster, get);
+            let members: Vec<_> = cached.members.iter().map(|member| member.object.clone()).collect();
+            let is_withheld = withholds_password(cluster, &members);
+            let root = root_password::view(cluster, get).map(|root| RootView { is_withheld, ..root });
             let users = users::view(cluster, get);
             let mut tls = tls::view(cluster, get);
             tls::in_domain(&mut tls, cluster, settings);
@@ -273,10 +277,8 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             {
                 view.client_service_differs = client_service::patch(&service, cluster).is_some();
                 view.client_service_excludes = excluded(&service).map(Into::into);
-                view.client_service_is_local = is_local(&service);
-                let reason = Reason::ClientServiceFieldIgnored;
-                view.warnings
-                    .extend(client_service::dropped(&service).map(|message| SpecWarning { reason, message }));
+                view.client_service_keeps_selector = keeps_selector(&service);
+                view.warnings.splice(..0, client_service::warnings(&service, cluster));
             }
             let unretained = (cluster.spec.storage.retains() && view.recorded.cluster_id.is_some())
                 .then(|| unretained(cached, &secrets))

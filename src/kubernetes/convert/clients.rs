@@ -64,12 +64,14 @@ fn leaf(content: &SecretData, known: &[pki::Ca]) -> Option<Certificates> {
     Some(x509::certificates(&leaf, known, &[]))
 }
 
-/// Whether the operator has signed this certificate before `httpGateway` was changed.
-fn is_misnamed(cluster: &EtcdCluster, client: &str, content: &SecretData) -> bool {
-    let Ok(leaf) = x509::leaf(content, Purpose::default(), &[]) else { return false };
-    let has_gateway_name = leaf.names.iter().any(|name| name.ends_with(".invalid"));
-    self_signed::signed(cluster, Port::Client).is_some()
-        && has_gateway_name != certificate::gateway_name(cluster, client).is_some()
+/// None without a certificate.
+fn has_common_name(content: &SecretData) -> Option<bool> {
+    let leaf = x509::leaf(content, Purpose::default(), &[]).ok()?;
+    Some(!leaf.names.iter().any(|name| name.ends_with(".invalid")))
+}
+
+fn has_password(cluster: &EtcdCluster, client: &str) -> bool {
+    users::users(cluster).iter().any(|user| user.name == client && user.password_secret_ref.is_some())
 }
 
 /// The endpoints, user and password. While a user's Secret is unusable, etcd keeps the password, and so does the client.
@@ -83,10 +85,7 @@ fn login(cluster: &EtcdCluster, client: &str, https: bool, get: impl GetSecret) 
     )]);
     if let Some(password) = users::password(cluster, client, get) {
         data.extend([(USERNAME, Some(client.to_owned())), (PASSWORD, Some(password.text))]);
-    } else if !users::users(cluster)
-        .iter()
-        .any(|user| user.name == client && user.password_secret_ref.is_some())
-    {
+    } else if !has_password(cluster, client) {
         data.extend([(USERNAME, None), (PASSWORD, None)]);
     }
     data
@@ -102,6 +101,11 @@ pub(crate) fn view(
     let known = if clients.is_empty() { Vec::new() } else { known_cas(cluster, &get) };
     let one = |client: &String| {
         let name = names::client_secret(&cluster.name_any(), client);
+        let listed = cluster.spec.clients.iter().find(|listed| listed.name == *client);
+        let has_common_name = get(&name).owned_by(cluster).and_then(|content| has_common_name(&content));
+        // The operator signs such a certificate again.
+        let is_misnamed = self_signed::signed(cluster, Port::Client).is_some()
+            && has_common_name == Some(certificate::name_without_cn(cluster, client).is_some());
         let secret = match get(&name) {
             SecretState::Unknown | SecretState::Refused(_) => Signed::Unknown,
             SecretState::Absent => Signed::Absent,
@@ -114,14 +118,17 @@ pub(crate) fn view(
                         .all(|(key, value)| content.text(key) == *value),
                     trusts: x509::trusted(&content).unwrap_or_default().iter().map(x509::ca).collect(),
                     ca_added: x509::seconds(content.ca_added_at),
-                    certificate: leaf(&content, &known).filter(|_| !is_misnamed(cluster, client, &content)),
+                    certificate: leaf(&content, &known).filter(|_| !is_misnamed),
                 })
             }
             SecretState::Present(_) => Signed::Foreign(format!("Secret {name}")),
         };
         ClientView {
             name: client.clone(),
-            is_listed: cluster.spec.clients.iter().any(|listed| listed.name == *client),
+            is_listed: listed.is_some(),
+            has_password: has_password(cluster, client),
+            wants_common_name: listed.and_then(|listed| listed.common_name),
+            has_common_name,
             secret,
             issuance: certificate::of_client(cluster, client).map(|wanted| {
                 let live = certificates

@@ -98,7 +98,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         clients: Vec::new(),
         client_service_differs: false,
         client_service_excludes: None,
-        client_service_is_local: false,
+        client_service_keeps_selector: false,
         warnings: warnings(object),
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
@@ -121,6 +121,8 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
         (Reason::RetentionNotRevisions, object.spec.retention_not_revisions()),
         (Reason::CompactionNeedsRoot, object.spec.compaction_needs_root()),
         (Reason::ClientServiceFieldIgnored, object.invalid_address()),
+        (Reason::UserNameReserved, resources::certificate::reserved_user(object)),
+        (Reason::PeersUnverified, object.peers_unchecked()),
     ];
     found
         .into_iter()
@@ -196,6 +198,7 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         },
         upgrade_waits_since: status.upgrade_waits_since.as_ref().map(from_api),
         clients: status.clients.clone(),
+        password_only: status.password_only_clients.clone(),
         recovery: status.recovery.as_ref().map(recovery::recorded),
         recovered: status.recovered_at.as_ref().map(from_api),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),
@@ -227,6 +230,7 @@ pub fn member(object: &EtcdMember) -> MemberView {
         memory,
         initial_cluster: object.spec.initial_cluster.clone(),
         restores: object.spec.restore.is_some() && !adopted,
+        restored: object.annotations().get(labels::RESTORED).cloned(),
         created: object.metadata.creation_timestamp.as_ref().map(from_api).unwrap_or_default(),
         deleting: object.metadata.deletion_timestamp.as_ref().map(from_api),
         finalizer: object.finalizers().iter().any(|f| f == labels::MEMBER_FINALIZER),

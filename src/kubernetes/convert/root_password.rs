@@ -78,7 +78,7 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<RootVie
     let users_ready = users.is_some_and(|users| {
         users.status == "True" && users.observed_generation == cluster.metadata.generation
     });
-    Some(RootView { secret, wanted, kept, was_enabled, users_ready })
+    Some(RootView { secret, wanted, kept, is_withheld: false, was_enabled, users_ready })
 }
 
 /// The passwords that root may have, most likely first. None until all Secrets are read.

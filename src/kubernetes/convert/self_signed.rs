@@ -200,8 +200,11 @@ pub(crate) fn sign(
             let mut hosts = hosts(cluster, of, &settings.cluster_domain);
             let former = own(&secret(owner.name, of))
                 .and_then(|former| x509::leaf(&former, Purpose::default(), &[]).ok());
-            let former =
-                former.into_iter().flat_map(|former| former.names).filter(|name| name.contains(".svc"));
+            let namespace = cluster.namespace().unwrap_or_default();
+            let services = certificate::dns_names(of, owner.name, &namespace, "");
+            let is_service =
+                |name: &String| services.iter().any(|own| own.ends_with('.') && name.starts_with(own));
+            let former = former.into_iter().flat_map(|former| former.names).filter(is_service);
             for name in of_resolver.chain(former) {
                 if !hosts.contains(&name) {
                     hosts.push(name);
@@ -246,7 +249,7 @@ pub(crate) fn sign_client(
     let (name, certificate, key) =
         (ca_name(&cluster.name_any(), Port::Client), content.get(TLS_CRT)?, content.get(TLS_KEY)?);
     let purpose = purpose(CertificateKind::OperatorClient);
-    let host = certificate::gateway_name(cluster, client);
+    let host = certificate::name_without_cn(cluster, client);
     let request = Request {
         name: if host.is_some() { "" } else { client },
         hosts: host.as_slice(),

@@ -124,10 +124,24 @@ pub fn certificate(
     Ok(Some(Certificate { metadata, spec, status: None }))
 }
 
-/// The SAN that stands for the CN of a client of the HTTP gateway, because a certificate must have some name.
-pub(crate) fn gateway_name(cluster: &EtcdCluster, client: &str) -> Option<String> {
+/// The SAN that stands for the CN of a client that logs in by password, because a certificate must have some name.
+pub(crate) fn name_without_cn(cluster: &EtcdCluster, client: &str) -> Option<String> {
     let uses_gateway = cluster.spec.clients.iter().any(|listed| listed.name == client && listed.http_gateway);
-    uses_gateway.then(|| format!("{client}.invalid"))
+    let mut password_only = cluster.status.iter().flat_map(|status| &status.password_only_clients);
+    (uses_gateway || password_only.any(|name| name == client)).then(|| format!("{client}.invalid"))
+}
+
+/// A warning about a user that etcd takes the server's or the operator's certificate for.
+pub(crate) fn reserved_user(cluster: &EtcdCluster) -> Option<String> {
+    cluster.spec.tls.as_ref()?.client.as_ref().filter(|client| client.server_secret_ref.is_none())?;
+    let reserved = [CertificateKind::Server, CertificateKind::OperatorClient]
+        .map(|of| common_name(of, &cluster.name_any()));
+    let user =
+        cluster.spec.auth.as_ref()?.users.iter().flatten().find(|user| reserved.contains(&user.name))?;
+    Some(format!(
+        "user {} has the CN of one of the cluster's own certificates, so other clients may act as that user without a login. Rename the user",
+        user.name
+    ))
 }
 
 /// The Certificate of an entry of `spec.clients`. None if cert-manager issues no client certificates.
@@ -135,7 +149,7 @@ pub(crate) fn of_client(cluster: &EtcdCluster, client: &str) -> Option<Certifica
     let mut built = certificate(cluster, CertificateKind::OperatorClient, "").ok()??;
     let name = names::client_certificate(&cluster.name_any(), client);
     built.spec.secret_name = names::certificate_secret(&name);
-    built.spec.dns_names = Vec::from_iter(gateway_name(cluster, client));
+    built.spec.dns_names = Vec::from_iter(name_without_cn(cluster, client));
     built.spec.common_name = built.spec.dns_names.is_empty().then(|| client.to_owned());
     built.metadata.name = Some(name);
     Some(built)

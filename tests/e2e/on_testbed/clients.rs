@@ -1,8 +1,9 @@
 //! An application connects with nothing but its Secret, and stays connected while authentication is turned on.
 
-use etcd_operator_api::conditions::{CLIENTS_READY, READY};
+use etcd_operator_api::conditions::{CLIENTS_READY, DEGRADED, READY, SPEC_WARNINGS};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use kube::api::{DeleteParams, PostParams};
 use serde_json::{from_value, json};
 
 use crate::auth;
@@ -14,6 +15,10 @@ const SECRET: &str = "db-client-orders";
 
 /// Writes a key with the files in the client's Secret. etcdctl verifies that the server's certificate has `address`.
 async fn put(scene: &Scene, address: &str, key: &str) -> Result<(), String> {
+    put_with(scene, address, &["put", key, "v"]).await
+}
+
+async fn put_with(scene: &Scene, address: &str, words: &[&str]) -> Result<(), String> {
     let data = scene.api::<Secret>().get(SECRET).await.unwrap().data.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let flags = [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")].map(|(flag, file)| {
@@ -23,8 +28,9 @@ async fn put(scene: &Scene, address: &str, key: &str) -> Result<(), String> {
     let address = if address.contains(':') { &format!("[{address}]") } else { address };
     let endpoint = String::from_utf8_lossy(&data["endpoints"].0);
     let endpoint = endpoint.replace(&format!("db-client.{}.svc", scene.namespace.name()), address);
-    let words =
-        Vec::from_iter(flags.iter().map(String::as_str).chain(["--command-timeout=20s", "put", key, "v"]));
+    let words = Vec::from_iter(
+        flags.iter().map(String::as_str).chain(["--command-timeout=20s"]).chain(words.iter().copied()),
+    );
     scene.testbed.etcdctl(VERSION, &[&endpoint], &words).await.map(drop).map_err(|error| error.to_string())
 }
 
@@ -82,5 +88,92 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
     .unwrap();
     assert_eq!(pods.objects(), 1, "no member has restarted");
     auth::nowhere_to_be_read(&scene, &["r00t-passw0rd"]).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_client_with_a_password_is_no_login_and_a_deleted_service_keeps_its_ranges() {
+    let scene = Scene::new("clients-password").await;
+    auth::wish(&scene, "r00t-passw0rd").await;
+    let labels = json!({"etcd-operator.cozystack.io/password-for": "db"});
+    let password =
+        json!({"metadata": {"name": "own", "labels": labels}, "stringData": {"password": "0rders"}});
+    scene.api::<Secret>().create(&PostParams::default(), &from_value(password).unwrap()).await.unwrap();
+    let settings = json!({"type": "LoadBalancer", "loadBalancerClass": "example.com/own", "loadBalancerSourceRanges": ["10.0.0.0/8"]});
+    let cluster = spec::cluster_with("db", 1, |spec| {
+        spec.tls = from_value(json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}})).unwrap();
+        (spec.clients, spec.client_service) = from_value(json!([[{"name": "orders"}], settings])).unwrap();
+        spec.auth = from_value(json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"},
+            "users": [{"name": "orders", "roles": ["root"], "passwordSecretRef": {"name": "own"}}]}))
+        .unwrap();
+    });
+    let services = scene.api::<Service>();
+    scene.create(&cluster).await;
+    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    services.delete("db-client", &DeleteParams::default()).await.unwrap();
+    let first =
+        |service: Option<&Service>| service.and_then(|service| service.spec.clone()).ok_or_else(String::new);
+    let service =
+        etcd_operator_testbed::object(services, "db-client", "a new Service", LIMIT, first).await.unwrap();
+    for (field, value) in settings.as_object().unwrap() {
+        assert_eq!(json!(service)[field], *value);
+    }
+
+    let address = service.cluster_ip.unwrap();
+    scene.edit("db", json!({"spec": {"clientService": {"ipAddresses": [address]}}})).await;
+    let login = ["--user=orders:0rders", "put", "/a", "v"];
+    eventually("the password", LIMIT, async || put_with(&scene, &address, &login).await).await.unwrap();
+    assert!(put(&scene, &address, "/a").await.unwrap_err().contains("user name is empty"));
+    scene.edit("db", json!({"spec": {"clients": [{"name": "orders", "commonName": true}]}})).await;
+    eventually("the CN", LIMIT, async || put(&scene, &address, "/a").await).await.unwrap();
+    scene.edit("db", json!({"spec": {"clients": [{"name": "orders"}]}})).await;
+    wait_condition_within(
+        &scene,
+        "db",
+        [SPEC_WARNINGS, "True", "CompactionNeedsRoot", "log in without their password"],
+        LIMIT,
+    )
+    .await;
+    put(&scene, &address, "/a").await.unwrap();
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn root_logs_in_to_a_plain_member_only_once_the_spec_allows_that() {
+    let scene = Scene::new("clients-plain").await;
+    auth::wish(&scene, "r00t-passw0rd").await;
+    let cluster = spec::cluster_with("db", 1, |spec| {
+        (spec.tls, spec.auth) = (None, None);
+        spec.update_strategy = from_value(json!({"type": "OnDelete"})).unwrap();
+    });
+    scene.create(&cluster).await;
+    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    let address = scene.pods().await[0].status.clone().unwrap().pod_ip.unwrap();
+    let endpoint = format!("http://{}", std::net::SocketAddr::new(address.parse().unwrap(), 2379));
+    for line in ["user add root:r00t-passw0rd", "user grant-role root root", "auth enable"] {
+        scene.testbed.etcdctl(VERSION, &[&endpoint], &Vec::from_iter(line.split(' '))).await.unwrap();
+    }
+    let refused = |why| [DEGRADED, "True", "AuthRequiredNotConfigured", why];
+    wait_condition_within(&scene, "db", refused("spec.auth is not set"), LIMIT).await;
+    let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"}});
+    scene.edit("db", json!({"spec": {"auth": auth, "tls": {"client": {"selfSigned": {}}}}})).await;
+    wait_condition_within(&scene, "db", refused("does not send root's password"), LIMIT).await;
+    assert!(!scene.get("db").await.status_or_default().auth_enabled);
+
+    scene.edit("db", json!({"spec": {"auth": {"allowPlaintext": true}}})).await;
+    eventually("the login", LIMIT, async || {
+        let cluster = scene.get("db").await;
+        if cluster.status_or_default().auth_enabled { Ok(()) } else { Err(message(&cluster)) }
+    })
+    .await
+    .unwrap();
+    scene.edit("db", json!({"spec": {"auth": {"allowPlaintext": null}}})).await;
+    wait_condition_within(
+        &scene,
+        "db",
+        [SPEC_WARNINGS, "True", "CompactionNeedsRoot", "until all members take only TLS"],
+        LIMIT,
+    )
+    .await;
     scene.finish().await;
 }

@@ -24,10 +24,12 @@ spec:
     roles: [{name: app, permissions: [{key: a, rangeEnd: b, access: readwrite}]}]
     prune: true
     allowPlaintext: true
-  clients: [{name: app, httpGateway: true}]
+  clients: [{name: app, httpGateway: true, commonName: false}]
   clientService:
     type: LoadBalancer
     annotations: {example.com/internal: "true"}
+    loadBalancerClass: example.com/lb
+    loadBalancerSourceRanges: [10.0.0.0/8]
     trafficDistribution: PreferClose
     ipFamilyPolicy: PreferDualStack
     ipFamilies: [IPv6, IPv4]
@@ -129,6 +131,7 @@ status:
   mtlsRemoval: Acknowledged
   mtlsAcknowledgement: "2026-01-01"
   clients: [orders]
+  passwordOnlyClients: [orders]
   upgradeWaitsSince: "2026-01-01T00:00:00Z"
   observed: &observed
     replicas: 5
@@ -193,6 +196,8 @@ status:
     snapshot: example-x7k2p-before-restore
     replaced: [example-a1b2c]
     replacedAt: "2026-01-01T00:00:00Z"
+    requestedAt: "2025-12-31T23:59:00Z"
+    restored: db/2.db
   refusedRecovery:
     request: example-a1b2c
     why: "recover-from: the data of example-a1b2c is lost; name another voter"

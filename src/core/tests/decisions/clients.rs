@@ -8,6 +8,7 @@ use etcd_operator_core::{
     clients::*,
     login::RootView,
     reason::Reason,
+    situation::ClusterSituation,
 };
 
 use crate::{
@@ -23,8 +24,13 @@ fn issued(ca: &str) -> Option<Issuance> {
 fn with_client() -> World {
     let mut world = World::running(Port::Client, by("o", "o"));
     world.view().issuer = Issuer::CertManager { certificate: "c-server".into(), trouble: None };
-    let client =
-        ClientView { name: "app".into(), is_listed: true, secret: Signed::Absent, issuance: issued("o") };
+    let client = ClientView {
+        name: "app".into(),
+        is_listed: true,
+        secret: Signed::Absent,
+        issuance: issued("o"),
+        ..ClientView::default()
+    };
     world.s.cluster.clients = vec![client];
     assert_eq!(decide(&world.s), ClusterDecision::Settled, "the status comes first");
     world
@@ -114,4 +120,35 @@ fn a_removed_client_stays_in_the_status_until_its_secret_is_gone() {
         s.cluster.clients[0].secret = gone;
         assert_eq!((decide(s), report(s).record.clients.len()), (ClusterDecision::Settled, 0));
     }
+}
+
+#[test]
+fn a_new_client_with_a_password_gets_no_cn_and_one_that_had_a_cn_keeps_it_with_a_warning() {
+    let mut world = with_client();
+    let s = &mut world.s;
+    (s.cluster.root, s.cluster.tls.mutual, s.cluster.clients[0].has_password) =
+        (Some(RootView::default()), true, true);
+    let outcome = |s: &ClusterSituation| {
+        let report = report(s);
+        let warnings = report.spec_warnings.map(|warnings| warnings.message).unwrap_or_default();
+        (report.record.password_only.len(), warnings.contains("log in without their password"))
+    };
+    s.cluster.clients[0].secret = Signed::Unknown;
+    assert_eq!((report(s).record.clients.len(), outcome(s)), (0, (0, false)), "its Secret may have a CN");
+    s.cluster.clients[0].secret = Signed::Absent;
+    let new = report(s).record;
+    assert_eq!(outcome(s), (1, false));
+
+    s.cluster.recorded.clients = vec!["app".into()];
+    assert_eq!(outcome(s), (0, false), "the Secret of an earlier client was deleted");
+    s.cluster.clients[0].has_common_name = Some(true);
+    for (wants, expected) in [(Some(true), (0, false)), (Some(false), (1, false)), (None, (0, true))] {
+        s.cluster.clients[0].wants_common_name = wants;
+        assert_eq!(outcome(s), expected, "{wants:?}");
+    }
+
+    (s.cluster.recorded, s.cluster.clients[0].has_common_name) = (new, None);
+    assert_eq!(outcome(s), (1, false), "the Secret of the new client was deleted");
+    s.cluster.clients[0].has_password = false;
+    assert_eq!(outcome(s), (0, false), "its CN is its only login");
 }

@@ -310,3 +310,26 @@ fn a_cluster_with_clients_gets_tls_and_its_users_before_authentication() {
     s.members[1].member.blueprint.tls.also_plain = true;
     assert_eq!(steps(&s), (false, false));
 }
+
+#[test]
+fn authentication_that_was_enabled_by_hand_does_not_make_the_operator_send_a_password_in_plain() {
+    let root = RootView { wanted: SpecPassword::Usable(A), is_withheld: true, ..RootView::default() };
+    let r = report(&locked_out(Some(root), 3));
+    assert_eq!((r.auth_enabled, r.degraded.reason), (false, Reason::AuthRequiredNotConfigured));
+    assert!(r.degraded.message.contains("auth.allowPlaintext"), "{}", r.degraded.message);
+}
+
+#[test]
+fn unencrypted_logins_are_reported_until_no_member_takes_them() {
+    use etcd_operator_core::certificates::Port;
+
+    use crate::tls_rotation::{World, by};
+
+    let mut s = World::running(Port::Client, by("o", "o")).s;
+    s.cluster.root = Some(RootView { was_enabled: true, ..RootView::default() });
+    for also_plain in [true, false] {
+        s.members[1].member.blueprint.tls.also_plain = also_plain;
+        let is_warned = report(&s).spec_warnings.is_some_and(|w| w.message.contains("unencrypted"));
+        assert_eq!(is_warned, also_plain);
+    }
+}

@@ -245,6 +245,16 @@ fn a_spec_that_says_nothing_of_users_deletes_none_and_reports_those_that_are_lef
 }
 
 #[test]
+fn a_removed_user_loses_its_access_although_the_rest_of_the_spec_is_invalid() {
+    let mut world = World::new(reader());
+    world.run(None);
+    let invalid =
+        etcd_operator_core::spec::RefusedField { field: "spec.version".into(), why: "unknown".into() };
+    (world.s.cluster.users, world.s.cluster.refused) = (Some(Arc::default()), vec![invalid]);
+    assert_eq!((world.run(None), world.etcd.users.len()), (Some(Reason::UsersApplied), 1));
+}
+
+#[test]
 fn other_data_gets_the_users_at_once_and_a_change_by_hand_is_undone_at_the_next_check() {
     let mut world = World::new(reader());
     world.run(None);

@@ -34,6 +34,7 @@ fn taken(day: u64, state: SnapshotState) -> ScheduledSnapshot {
         corrupt: false,
         extra: false,
         verified: false,
+        deletion_failed: None,
         state,
     }
 }

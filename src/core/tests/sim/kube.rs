@@ -263,7 +263,7 @@ impl Server {
             clients: Vec::new(),
             client_service_differs: false,
             client_service_excludes: None,
-            client_service_is_local: false,
+            client_service_keeps_selector: false,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

@@ -358,6 +358,7 @@ impl Server {
             seed,
             adopted: false,
             founds: founded_by(m),
+            restored: None,
             waiting: false,
             dormant: false,
             memory: self.memory,

@@ -84,6 +84,12 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
     let is_nowhere = |has| root.wanted != SpecPassword::Usable(has) && !kept.contains(&Some(has));
     match &root.wanted {
         SpecPassword::Unknown => None,
+        _ if refused && root.is_withheld => {
+            let message = format!(
+                "etcd requires authentication, and the operator does not send root's password to members without TLS. {unchanged}. Set auth.allowPlaintext until they have TLS, and change the password afterwards"
+            );
+            Some((Reason::AuthRequiredNotConfigured, message))
+        }
         _ if matches!(s.login, Login::Accepted(has) if is_nowhere(has)) => {
             let message = "no Secret holds root's current password. The operator has the password in memory and writes it to its own Secret. Do not restart the operator until this message is gone";
             Some((Reason::AuthCredentialsUnusable, message.to_owned()))
@@ -112,6 +118,18 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
         }
         SpecPassword::Usable(_) => None,
     }
+}
+
+/// The warning after `allowPlaintext` has left the spec, for as long as members still take logins without TLS.
+pub(crate) fn plaintext_warning(s: &ClusterSituation) -> Option<ReasonMessage> {
+    s.cluster.root.as_ref().filter(|root| root.was_enabled && s.cluster.tls.client.is_some())?;
+    // A Pod may still be in the stage before that of its member.
+    let before = s.cluster.recorded.tls_pass.iter().map(|pass| &pass.from);
+    let mut in_force = s.staying().map(|m| &m.member.blueprint.tls).chain(before);
+    let is_warned = s.cluster.warnings.iter().any(|warning| warning.reason == Reason::PasswordsUnencrypted);
+    let message = "passwords and tokens may cross the network unencrypted, also root's, until all members take only TLS. Change the passwords afterwards";
+    (!is_warned && in_force.any(|tls| tls.client.is_none() || tls.also_plain))
+        .then(|| (Reason::PasswordsUnencrypted, message.to_owned()))
 }
 
 /// The problem, if it keeps the operator from probing etcd.

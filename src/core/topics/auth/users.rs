@@ -18,7 +18,7 @@ use crate::{
             enabling,
             grants::{UserChange, managed_users, plan},
         },
-        halt::halt_reason,
+        halt::is_halted_anyway,
         recovery::quorum_loss,
     },
 };
@@ -177,7 +177,8 @@ fn is_unread(s: &ClusterSituation) -> bool {
 }
 
 fn obstacle(s: &ClusterSituation) -> Option<&'static str> {
-    if s.cluster.deleting || halt_reason(s).is_some() || quorum_loss::active(s).is_some() {
+    // A mistake elsewhere in the spec must not keep a removed user in.
+    if s.cluster.deleting || is_halted_anyway(s) || quorum_loss::active(s).is_some() {
         Some("changes to this cluster are stopped")
     } else if enabling::awaits_tls(s) {
         Some("a member lacks the client TLS of the spec")

@@ -580,3 +580,19 @@ fn a_snapshot_is_being_restored_only_while_something_runs() {
     let sized = json!({"terminated": {"exitCode": 0, "message": message}});
     assert_eq!(restoring("Succeeded", ended, sized).restore, Some(Restore::Done(Some(4_096))));
 }
+
+#[test]
+fn a_plain_peer_port_beside_mtls_and_a_user_with_the_servers_cn_are_reported() {
+    let reasons = |tls: serde_json::Value, user: &str| {
+        let spec =
+            json!({"version": "3.6.16", "tls": tls, "auth": {"enabled": false, "users": [{"name": user}]}});
+        let object = EtcdCluster::new("db", serde_json::from_value(spec).unwrap());
+        Vec::from_iter(warnings(&object).into_iter().map(|warning| warning.reason))
+    };
+    let own = json!({"selfSigned": {}});
+    assert_eq!(reasons(json!({"client": own, "peer": own}), "app"), []);
+    assert_eq!(
+        reasons(json!({"client": own}), "db-server"),
+        [Reason::UserNameReserved, Reason::PeersUnverified]
+    );
+}

@@ -154,6 +154,18 @@ fn a_new_certificate_also_works_in_the_domain_of_the_resolver() {
 }
 
 #[test]
+fn a_name_that_leaves_the_spec_leaves_the_next_certificate() {
+    let mut world = World::new();
+    for (hour, names) in [(9_000, vec!["etcd.svc.example.com"]), (9_007, vec![])] {
+        world.cluster.spec.client_service = serde_json::from_value(json!({"dnsNames": names})).unwrap();
+        world.settle(hour * HOUR);
+        let tls = tls::view(&world.cluster, |name| world.get(name));
+        let Source::Usable(found) = &tls.port(Port::Client).unwrap().source else { panic!("{tls:?}") };
+        assert_eq!(found.names.contains("etcd.svc.example.com"), !names.is_empty());
+    }
+}
+
+#[test]
 fn an_operator_that_is_wrong_about_the_cluster_domain_drops_no_san() {
     let mut world = World::new();
     let names = |world: &World, port| {
