@@ -3142,7 +3142,7 @@ spec:
                 format: int64
                 type: integer
               passwordOnlyClients:
-                description: The clients whose certificate has no CN, so that only their password logs them in.
+                description: The clients whose certificate has no CN unless they set commonName, because they have had a password from the start.
                 items:
                   type: string
                 type: array

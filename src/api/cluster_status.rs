@@ -86,7 +86,7 @@ pub struct EtcdClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<String>,
 
-    /// The clients whose certificate has no CN, so that only their password logs them in.
+    /// The clients whose certificate has no CN unless they set commonName, because they have had a password from the start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub password_only_clients: Vec<String>,
 

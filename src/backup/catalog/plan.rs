@@ -92,7 +92,8 @@ impl Catalog {
         let mut runs = std::mem::take(&mut self.chains.runs);
         runs.retain(|run| run.span.from.time <= requested);
         for run in runs.iter_mut().filter(|run| run.span.to.time > requested) {
-            run.span.to = self.point_at(run, requested, Duration::MAX).await?;
+            // While the recorder was away, any of the writes may have come before the request.
+            run.span.to = self.point_at(run, requested).await?.unwrap_or_else(|unknown| unknown.to);
         }
         self.chains.runs = runs;
         Ok(later
@@ -106,7 +107,12 @@ impl Catalog {
         match (target, self.chains.runs.iter().rfind(has_it)) {
             (Target::Latest, _) => self.latest(),
             (Target::Time(time), Some(run)) => {
-                let point = self.point_at(run, time, PRECISION).await?;
+                let point = self.point_at(run, time).await?.map_err(|unknown| {
+                    self.refusal(&format!(
+                        "has no times for {}, when the recorder was away. Restore one of these revisions",
+                        describe(&unknown)
+                    ))
+                })?;
                 let mut plan = self.through(run, point.revision, Some(point.time));
                 // A later snapshot may have the same revision, but other users.
                 plan.bases.retain(|found| found.time <= time);
@@ -181,8 +187,8 @@ impl Catalog {
         }
     }
 
-    /// The last point that was read by `time`, by the recorder or for a snapshot.
-    async fn point_at(&self, run: &Run, time: Time, precision: Duration) -> Result<Point, Failure> {
+    /// The last point that was read by `time`, by the recorder or for a snapshot. Or the span around `time` that has no times.
+    async fn point_at(&self, run: &Run, time: Time) -> Result<Result<Point, Span>, Failure> {
         let folder = &*self.folder;
         let number = run.find(folder, time, |end| end.time >= time).await?;
         let marks = search::segment(folder, &run.chain, number).await?.header.marks;
@@ -196,16 +202,13 @@ impl Catalog {
         let (before, after): (Vec<Point>, Vec<Point>) =
             marks.chain(snapshots).partition(|point| point.time <= time);
         let last = before.into_iter().max().unwrap_or_default();
-        match after.into_iter().min() {
-            Some(next) if next.revision > last.revision && time.since(last.time) > precision => {
-                let unknown = describe(&Span { from: last, to: next, ..run.span });
-                Err(self.refusal(&format!(
-                    "has no times for {unknown}, when the recorder was away. Restore one of these revisions"
-                )))
+        Ok(match after.into_iter().min() {
+            Some(next) if next.revision > last.revision && time.since(last.time) > PRECISION => {
+                Err(Span { from: last, to: next, ..run.span })
             }
             Some(next) if next.revision == last.revision => Ok(Point { time, ..last }),
             _ => Ok(last),
-        }
+        })
     }
 
     /// Why the snapshot that seems to be the newest may not be, if it has no entry.

@@ -187,8 +187,9 @@ impl Folder for Objects {
             match self.store.put_opts(&path, Bytes::new().into(), PutMode::Create.into()).await {
                 Ok(_) => {}
                 Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => return Ok(true),
+                // The refusal is about the condition only if a plain write works.
                 Err(error) if is_refusal(&error) => {
-                    return self.put(PROBE, Bytes::new()).await.map(|()| false);
+                    return self.create(PROBE, Bytes::new()).await.map(|_| false);
                 }
                 Err(error) => return Err(self.failure("write", &path, &error)),
             }

@@ -48,6 +48,11 @@ impl Backoff {
         delay
     }
 
+    /// Forgets the last failure.
+    pub fn take_back(&mut self) {
+        self.failures = self.failures.saturating_sub(1);
+    }
+
     /// The number of failures since the delays last started over.
     pub fn failures(&self) -> u32 {
         self.failures

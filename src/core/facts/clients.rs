@@ -16,10 +16,10 @@ pub struct ClientView {
     pub is_listed: bool,
     /// Whether the spec gives its user a password.
     pub has_password: bool,
-    /// `commonName` in the spec.
-    pub wants_common_name: Option<bool>,
-    /// Whether the certificate in its Secret logs in by its CN. None if there is no certificate.
-    pub has_common_name: Option<bool>,
+    /// Whether the spec says if its certificate has a CN, with `commonName` or `httpGateway`.
+    pub chooses_login: bool,
+    /// Whether its Secret has a certificate with a CN.
+    pub has_common_name: bool,
     /// Its Secret.
     pub secret: Signed<ClientSecret>,
     /// Its cert-manager Certificate. None if cert-manager issues no client certificates.

@@ -36,15 +36,15 @@ pub(crate) fn record(s: &ClusterSituation) -> Vec<String> {
     s.cluster.clients.iter().filter(stays).map(|client| client.name.clone()).collect()
 }
 
-/// The clients that get no CN unless the spec asks for it. A CN would be a second login, which no change of the password ends.
-/// But a client that has had one may rely on it, so it keeps it even if its Secret is deleted.
+/// The clients that get no CN unless the spec asks for it: those that have had a password from the start. A CN would be a second
+/// login, which no change of the password ends. Any other client may rely on its CN, so it keeps it even if its Secret is deleted.
 pub(crate) fn password_only(s: &ClusterSituation) -> Vec<String> {
     let recorded = &s.cluster.recorded;
     let is_one = |client: &&ClientView| {
-        let is_new = !recorded.clients.contains(&client.name) && client.secret != Signed::Unknown;
-        let by_default = recorded.password_only.contains(&client.name)
-            || client.has_common_name.map_or(is_new, |has| !has);
-        client.is_listed && client.has_password && client.wants_common_name.map_or(by_default, |wants| !wants)
+        let is_new = !recorded.clients.contains(&client.name)
+            && client.secret != Signed::Unknown
+            && !client.has_common_name;
+        client.is_listed && client.has_password && (is_new || recorded.password_only.contains(&client.name))
     };
     s.cluster.clients.iter().filter(is_one).map(|client| client.name.clone()).collect()
 }
@@ -53,8 +53,10 @@ pub(crate) fn password_only(s: &ClusterSituation) -> Vec<String> {
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
     s.cluster.tls.client.as_ref().filter(|port| port.issuer != Issuer::User && s.cluster.root.is_some())?;
     let has_both = |client: &&ClientView| {
-        let is_unasked = client.wants_common_name.is_none() && client.has_common_name == Some(true);
-        client.is_listed && client.has_password && is_unasked && s.cluster.tls.mutual
+        let recorded = &s.cluster.recorded;
+        let has_kept =
+            recorded.clients.contains(&client.name) && !recorded.password_only.contains(&client.name);
+        client.is_listed && client.has_password && has_kept && !client.chooses_login && s.cluster.tls.mutual
     };
     let names: Vec<&str> =
         s.cluster.clients.iter().filter(has_both).map(|client| client.name.as_str()).collect();

@@ -70,10 +70,6 @@ fn has_common_name(content: &SecretData) -> Option<bool> {
     Some(!leaf.names.iter().any(|name| name.ends_with(".invalid")))
 }
 
-fn has_password(cluster: &EtcdCluster, client: &str) -> bool {
-    users::users(cluster).iter().any(|user| user.name == client && user.password_secret_ref.is_some())
-}
-
 /// The endpoints, user and password. While a user's Secret is unusable, etcd keeps the password, and so does the client.
 fn login(cluster: &EtcdCluster, client: &str, https: bool, get: impl GetSecret) -> Data {
     let (service, namespace) =
@@ -85,7 +81,7 @@ fn login(cluster: &EtcdCluster, client: &str, https: bool, get: impl GetSecret) 
     )]);
     if let Some(password) = users::password(cluster, client, get) {
         data.extend([(USERNAME, Some(client.to_owned())), (PASSWORD, Some(password.text))]);
-    } else if !has_password(cluster, client) {
+    } else if !certificate::has_password(cluster, client) {
         data.extend([(USERNAME, None), (PASSWORD, None)]);
     }
     data
@@ -126,9 +122,9 @@ pub(crate) fn view(
         ClientView {
             name: client.clone(),
             is_listed: listed.is_some(),
-            has_password: has_password(cluster, client),
-            wants_common_name: listed.and_then(|listed| listed.common_name),
-            has_common_name,
+            has_password: certificate::has_password(cluster, client),
+            chooses_login: listed.is_some_and(|listed| listed.http_gateway || listed.common_name.is_some()),
+            has_common_name: has_common_name == Some(true),
             secret,
             issuance: certificate::of_client(cluster, client).map(|wanted| {
                 let live = certificates

@@ -126,9 +126,17 @@ pub fn certificate(
 
 /// The SAN that stands for the CN of a client that logs in by password, because a certificate must have some name.
 pub(crate) fn name_without_cn(cluster: &EtcdCluster, client: &str) -> Option<String> {
-    let uses_gateway = cluster.spec.clients.iter().any(|listed| listed.name == client && listed.http_gateway);
-    let mut password_only = cluster.status.iter().flat_map(|status| &status.password_only_clients);
-    (uses_gateway || password_only.any(|name| name == client)).then(|| format!("{client}.invalid"))
+    let listed = cluster.spec.clients.iter().find(|listed| listed.name == client)?;
+    let by_default =
+        !cluster.status.iter().flat_map(|status| &status.password_only_clients).any(|name| name == client);
+    let has_cn = listed.common_name.unwrap_or(by_default) || !has_password(cluster, client);
+    (listed.http_gateway || !has_cn).then(|| format!("{client}.invalid"))
+}
+
+/// Whether the spec gives the client's user a password.
+pub(crate) fn has_password(cluster: &EtcdCluster, client: &str) -> bool {
+    let mut users = cluster.spec.auth.iter().flat_map(|auth| auth.users.iter().flatten());
+    users.any(|user| user.name == client && user.password_secret_ref.is_some())
 }
 
 /// A warning about a user that etcd takes the server's or the operator's certificate for.

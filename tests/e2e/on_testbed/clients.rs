@@ -104,7 +104,8 @@ async fn the_certificate_of_a_client_with_a_password_is_no_login_and_a_deleted_s
         spec.tls = from_value(json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}})).unwrap();
         (spec.clients, spec.client_service) = from_value(json!([[{"name": "orders"}], settings])).unwrap();
         spec.auth = from_value(json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"},
-            "users": [{"name": "orders", "roles": ["root"], "passwordSecretRef": {"name": "own"}}]}))
+            "roles": [{"name": "all", "permissions": [{"prefix": "/", "access": "readwrite"}]}],
+            "users": [{"name": "orders", "roles": ["all"], "passwordSecretRef": {"name": "own"}}]}))
         .unwrap();
     });
     let services = scene.api::<Service>();
@@ -127,14 +128,11 @@ async fn the_certificate_of_a_client_with_a_password_is_no_login_and_a_deleted_s
     scene.edit("db", json!({"spec": {"clients": [{"name": "orders", "commonName": true}]}})).await;
     eventually("the CN", LIMIT, async || put(&scene, &address, "/a").await).await.unwrap();
     scene.edit("db", json!({"spec": {"clients": [{"name": "orders"}]}})).await;
-    wait_condition_within(
-        &scene,
-        "db",
-        [SPEC_WARNINGS, "True", "CompactionNeedsRoot", "log in without their password"],
-        LIMIT,
-    )
-    .await;
-    put(&scene, &address, "/a").await.unwrap();
+    let is_refused = async || match put(&scene, &address, "/a").await {
+        Err(why) if why.contains("user name is empty") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    eventually("no CN", LIMIT, is_refused).await.unwrap();
     scene.finish().await;
 }
 

@@ -140,14 +140,14 @@ fn a_new_client_with_a_password_gets_no_cn_and_one_that_had_a_cn_keeps_it_with_a
     assert_eq!(outcome(s), (1, false));
 
     s.cluster.recorded.clients = vec!["app".into()];
-    assert_eq!(outcome(s), (0, false), "the Secret of an earlier client was deleted");
-    s.cluster.clients[0].has_common_name = Some(true);
-    for (wants, expected) in [(Some(true), (0, false)), (Some(false), (1, false)), (None, (0, true))] {
-        s.cluster.clients[0].wants_common_name = wants;
-        assert_eq!(outcome(s), expected, "{wants:?}");
-    }
+    assert_eq!(outcome(s), (0, true), "the Secret of an earlier client was deleted");
+    s.cluster.clients[0].chooses_login = true;
+    assert_eq!(outcome(s), (0, false), "it gets its CN back if commonName: false is taken back");
+    (s.cluster.clients[0].chooses_login, s.cluster.clients[0].has_common_name) = (false, true);
+    s.cluster.recorded.clients.clear();
+    assert_eq!(outcome(s).0, 0, "the status was lost");
 
-    (s.cluster.recorded, s.cluster.clients[0].has_common_name) = (new, None);
+    (s.cluster.recorded, s.cluster.clients[0].has_common_name) = (new, false);
     assert_eq!(outcome(s), (1, false), "the Secret of the new client was deleted");
     s.cluster.clients[0].has_password = false;
     assert_eq!(outcome(s), (0, false), "its CN is its only login");

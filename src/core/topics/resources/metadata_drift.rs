@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::{
+    backoff::Backoff,
     time::Time,
     view::{MetadataDrift, Owned},
 };
@@ -19,7 +20,7 @@ const CONTESTED_AFTER: u32 = 3;
 /// The entries that were repaired, how often, and when each may be repaired again. Not a map, because every member has
 /// one entry, and a map has room for eleven.
 #[derive(Debug, Clone, Default)]
-pub struct DriftRepairs(Vec<(MetadataDrift, u32, Time)>);
+pub struct DriftRepairs(Vec<(MetadataDrift, Backoff, Time)>);
 
 impl DriftRepairs {
     /// Whether this entry may be repaired now.
@@ -38,23 +39,21 @@ impl DriftRepairs {
         self.0.retain(|(_, _, not_before)| now.since(*not_before) < MAX_DELAY);
         let mut contested = None;
         for entry in due.iter().filter(|entry| entry.object == object) {
-            let times =
-                self.0.extract_if(.., |(known, ..)| known == entry).next().map_or(0, |(_, times, _)| times);
-            let delay = FIRST_DELAY.saturating_mul(2_u32.saturating_pow(times)).min(MAX_DELAY);
-            self.0.push((entry.clone(), times + 1, now + delay));
-            if times + 1 == CONTESTED_AFTER {
-                contested = contested.or(Some(entry));
-            }
+            let known = self.0.extract_if(.., |(known, ..)| known == entry).next();
+            let mut backoff = known.map_or(Backoff::new(FIRST_DELAY, MAX_DELAY), |(_, backoff, _)| backoff);
+            let not_before = now + backoff.next_delay();
+            contested = contested.or((backoff.failures() == CONTESTED_AFTER).then_some(entry));
+            self.0.push((entry.clone(), backoff, not_before));
         }
         contested
     }
 
     /// Takes back the count of the last repair of `object`, which an unrelated write or overload has kept from being applied.
     pub fn missed(&mut self, object: Owned) {
-        for (_, times, _) in
-            self.0.iter_mut().filter(|(entry, times, _)| entry.object == object && *times < CONTESTED_AFTER)
-        {
-            *times = times.saturating_sub(1);
+        for (entry, backoff, _) in &mut self.0 {
+            if entry.object == object && backoff.failures() < CONTESTED_AFTER {
+                backoff.take_back();
+            }
         }
     }
 }

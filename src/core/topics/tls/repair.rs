@@ -172,10 +172,9 @@ pub(crate) fn record(s: &ClusterSituation) -> Option<Repair> {
     let outage = Port::ALL.iter().any(|port| is_broken(s, *port));
     let locks_out = refuses_operator(s);
     let is_due = |port: &Port| {
-        let was_broken = recorded.is_some_and(|repair| repair.ports.contains(port));
         is_broken(s, *port)
             || (*port == Port::Client && locks_out)
-            || (was_broken && s.cluster.tls.port(*port).is_some())
+            || (writes(s, *port) && s.cluster.tls.port(*port).is_some())
     };
     let ports: Vec<Port> = Port::ALL.into_iter().filter(is_due).collect();
     // A restart closes the open connections, so both ports must work afterwards.

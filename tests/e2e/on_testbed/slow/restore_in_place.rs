@@ -153,7 +153,8 @@ async fn a_restore_with_the_older_version_undoes_an_upgrade() {
 
 #[tokio::test]
 async fn latest_is_not_the_copy_that_the_restore_takes_before_it_has_room_to_read_its_source() {
-    let (scene, store) = begin("in-place-latest").await;
+    let (mut scene, store) = begin("in-place-latest").await;
+    scene.expect_refusals();
     let memory = |amount: &str| json!({"requests": {"memory": amount}});
     let mut cluster = spec::cluster_with("db", 1, |_| ());
     cluster.spec.resources = serde_json::from_value(memory("512Mi")).unwrap();
@@ -184,6 +185,7 @@ async fn latest_is_not_the_copy_that_the_restore_takes_before_it_has_room_to_rea
     scene.edit("db", json!({"spec": {"restoreInPlace": {"stopFirst": true}}})).await;
     let restored = reaches(&scene, RestoreInPlacePhase::Restored).await.restored.unwrap();
     assert!(restored.contains("/one.db (") && restored.contains("left out"), "{restored}");
+    converged(&scene, "db", 1, LIMIT).await;
     assert_eq!(ask(&scene, &["get", "good"]).await["count"], 1);
     scene.finish().await;
 }

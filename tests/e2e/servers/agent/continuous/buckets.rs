@@ -173,20 +173,22 @@ async fn two_recorders_share_a_chain_only_if_the_store_refuses_a_taken_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recorder_takes_up_new_keys_without_a_restart_and_stores_what_has_waited() {
-    let (store, mount, valid) = (Store::start(false).await, Folder::new(), Arc::new(Mutex::new("old")));
-    let accepted = valid.clone();
-    let is_revoked = move |head: &str| !head.contains(&format!("Credential={}/", accepted.lock().unwrap()));
-    let place = behind(&store, 403, b"<Error><Code>InvalidAccessKeyId</Code></Error>", is_revoked).await;
+    let (store, mount) = (Store::start(false).await, Folder::new());
     let mounted =
-        [("CREDENTIALS_DIR", mount.0.to_str().unwrap()), ("CREDENTIAL_VARIABLES", "AWS_ACCESS_KEY_ID")];
-    let place = changed(with(place, "AWS_ACCESS_KEY_ID", "old"), &mounted);
+        [("CREDENTIALS_DIR", mount.0.to_str().unwrap()), ("CREDENTIAL_VARIABLES", "AWS_SECRET_ACCESS_KEY")];
     // As if the Secret were deleted, which must not end the keys in use.
-    let (server, mut recorder) = begin(&place).await;
+    let (server, mut recorder) = begin(&changed(store.at("prod"), &mounted)).await;
     let process = recorder.process.id();
-    *valid.lock().unwrap() = "new";
+    let mount_key = |key: &str| {
+        shell(
+            &mount.0,
+            &format!("mkdir {key}; printf {key} >{key}/AWS_SECRET_ACCESS_KEY; ln -sfn {key} ..data"),
+        );
+    };
+    mount_key("revoked");
     let last = put(&server, "a", "1").await;
     recorder.until("the keys are refused", |report| report["problem"].is_string()).await;
-    shell(&mount.0, "mkdir ..1; echo new >..1/AWS_ACCESS_KEY_ID; ln -s ..1 ..data");
+    mount_key(etcd_operator_testbed::ObjectStore::SECRET);
     let report = recorder.reaches(last).await;
     assert_eq!((recorder.process.id(), report["recorded"].as_array().unwrap().len()), (process, 1));
     assert_eq!(keys_at(&store.at("prod"), "latest").await.unwrap(), "a");
