@@ -63,7 +63,7 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
         let cluster = scene.get("db").await;
         // etcd refuses a write that it accepted just before the switch and applies after it.
         if let Err(why) = put(&scene, &address, "/orders/1").await {
-            assert!(why.contains("user name is empty"), "{why}");
+            assert!(why.contains("permission denied"), "{why}");
         }
         if cluster.status_or_default().auth_enabled { Ok(()) } else { Err(message(&cluster)) }
     })
@@ -124,12 +124,12 @@ async fn the_certificate_of_a_client_with_a_password_is_no_login_and_a_deleted_s
     scene.edit("db", json!({"spec": {"clientService": {"ipAddresses": [address]}}})).await;
     let login = ["--user=orders:0rders", "put", "/a", "v"];
     eventually("the password", LIMIT, async || put_with(&scene, &address, &login).await).await.unwrap();
-    assert!(put(&scene, &address, "/a").await.unwrap_err().contains("user name is empty"));
+    assert!(put(&scene, &address, "/a").await.unwrap_err().contains("permission denied"));
     scene.edit("db", json!({"spec": {"clients": [{"name": "orders", "commonName": true}]}})).await;
     eventually("the CN", LIMIT, async || put(&scene, &address, "/a").await).await.unwrap();
     scene.edit("db", json!({"spec": {"clients": [{"name": "orders"}]}})).await;
     let is_refused = async || match put(&scene, &address, "/a").await {
-        Err(why) if why.contains("user name is empty") => Ok(()),
+        Err(why) if why.contains("permission denied") => Ok(()),
         other => Err(format!("{other:?}")),
     };
     eventually("no CN", LIMIT, is_refused).await.unwrap();

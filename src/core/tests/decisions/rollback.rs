@@ -605,6 +605,19 @@ fn a_member_that_is_leaving_goes_back_only_if_the_quorum_needs_it() {
 }
 
 #[test]
+fn a_new_member_that_finds_no_quorum_does_not_take_the_cure_back() {
+    let mut s = healthy(1);
+    edit(&mut s, bad);
+    let mut new = MemberFacts { pod: Presence::Present(idle_pod(1)), ..newcomer(1) };
+    new.member.blueprint = target(&s);
+    s.members.push(new);
+    crash_loop(&mut s, 1);
+    assert_eq!(takes(s.clone()), Some(0));
+    crash_loop(&mut s, 0);
+    assert_eq!(takes(s), None);
+}
+
+#[test]
 fn a_voter_that_is_down_does_not_wait_for_a_member_that_etcd_does_not_list() {
     let mut s = healthy(3);
     edit(&mut s, bad);

@@ -100,9 +100,10 @@ fn backoff(s: &ClusterSituation, m: &MemberFacts, before: Option<Retry>) -> Retr
     })
 }
 
-/// The members that have failed. One that is leaving counts while the quorum needs it.
+/// The members that have failed. Without a quorum, one that is leaving is needed, and a new one cannot start with any spec.
 fn failed(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
-    s.members.iter().filter(|m| m.has_failed() && must_run(s, m) && (m.member.stays() || !s.has_quorum()))
+    let counts = |m: &MemberFacts| if s.has_quorum() { m.member.stays() } else { m.member.had_data() };
+    s.members.iter().filter(move |m| m.has_failed() && must_run(s, m) && counts(m))
 }
 
 /// Whether the rollback ends. An attempt costs no write: a voter can be spared, is down anyway, or no write is taken.
