@@ -842,6 +842,9 @@ spec:
                       type: string
                     maxItems: 256
                     type: array
+                    x-kubernetes-validations:
+                    - message: each range needs a prefix length. For one address, write 192.0.2.1/32
+                      rule: self.all(range, range.contains('/'))
                   trafficDistribution:
                     description: 'Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them.'
                     enum:
@@ -885,6 +888,8 @@ spec:
                   x-kubernetes-validations:
                   - message: a client cannot be named root, because etcd takes its name as the user
                     rule: self.name != 'root'
+                  - message: 'httpGateway excludes commonName: true, because etcd''s gateway refuses a certificate with a CN'
+                    rule: '!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)'
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:

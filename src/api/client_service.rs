@@ -25,6 +25,10 @@ pub struct ClientService {
     /// With type LoadBalancer: the networks that may connect, such as 10.0.0.0/8, if the cloud supports that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(max = 64)))]
+    #[schemars(extend("x-kubernetes-validations" = [{
+        "rule": "self.all(range, range.contains('/'))",
+        "message": "each range needs a prefix length. For one address, write 192.0.2.1/32",
+    }]))]
     pub load_balancer_source_ranges: Vec<String>,
 
     /// Which members a client prefers: PreferClose, PreferSameZone or PreferSameNode, as far as Kubernetes supports them.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 /// An application that connects to the cluster.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[x_kube(validation = Rule::new("self.name != 'root'").message("a client cannot be named root, because etcd takes its name as the user"))]
+#[x_kube(validation = Rule::new("!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)").message("httpGateway excludes commonName: true, because etcd's gateway refuses a certificate with a CN"))]
 pub struct ClientSpec {
     /// Name of the client, and without a password the common name (CN) of its certificate. With auth, it must be a name in auth.users.
     #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]

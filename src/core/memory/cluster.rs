@@ -97,6 +97,11 @@ impl ClusterMemory {
     /// The input of a cluster decision. None if the cache has no EtcdCluster.
     pub fn situation(&mut self, observed: &Arc<ObservedCluster>, now: Time) -> Option<Arc<ClusterSituation>> {
         if !self.observed.as_ref().is_some_and(|last| Arc::ptr_eq(last, observed)) {
+            // An edit may correct what was refused.
+            let generation = |of: &ObservedCluster| of.cluster.present().map(|cluster| cluster.generation);
+            if self.observed.as_deref().is_some_and(|before| generation(before) != generation(observed)) {
+                self.held.clear();
+            }
             self.version += 1;
             (self.observed, self.last) = (Some(observed.clone()), None);
         }

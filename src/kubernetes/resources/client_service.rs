@@ -136,7 +136,7 @@ pub(crate) fn warnings(live: &Service, cluster: &EtcdCluster) -> Vec<SpecWarning
     let may_be_public = is_load_balancer(live)
         && !is_claimed
         && has(AWS_SCHEME, &["internal"])
-        && !annotations.contains_key(AWS_INTERNAL);
+        && (!annotations.contains_key(AWS_INTERNAL) || has(AWS_INTERNAL, &["", "false"]));
     let public = "the client Service asks for an internal load balancer, but on EKS it may be public, because the AWS Load Balancer Controller has not claimed it. Delete the Service, and the operator creates a private one with another address";
     let class = cluster.spec.client_service.as_ref().and_then(|wanted| wanted.load_balancer_class.as_ref());
     let has_other_class =
@@ -241,7 +241,10 @@ mod tests {
             &json!({"metadata": {"annotations": {AWS_INTERNAL: null, labels::CLIENT_SERVICE: record}}}),
         );
         assert_eq!(patch(&older, &cluster), None, "it keeps its address");
-        assert!(warnings(&older, &cluster)[0].message.contains("may be public"));
+        let refused = merged(&live, &json!({"metadata": {"annotations": {AWS_INTERNAL: "false"}}}));
+        for public in [older, refused] {
+            assert!(warnings(&public, &cluster)[0].message.contains("may be public"));
+        }
     }
 
     #[test]

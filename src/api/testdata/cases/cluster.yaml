@@ -668,6 +668,12 @@
 - case: source ranges without a load balancer
   spec: {version: 3.6.16, clientService: {type: NodePort, loadBalancerSourceRanges: [10.0.0.0/8]}}
   refused: clientService.loadBalancerClass and loadBalancerSourceRanges need
+- case: an address as a source range
+  spec: {version: 3.6.16, clientService: {type: LoadBalancer, loadBalancerSourceRanges: [203.0.113.7]}}
+  refused: each range needs a prefix length
+- case: a CN for a client of the gateway
+  spec: {version: 3.6.16, clients: [{name: a, httpGateway: true, commonName: true}]}
+  refused: httpGateway excludes commonName
 - case: two IP families without a policy
   spec: {version: 3.6.16, clientService: {ipFamilies: [IPv4, IPv6]}}
   refused: two clientService.ipFamilies need

@@ -112,3 +112,13 @@ fn a_service_that_is_deleted_while_clients_move_to_tls_comes_back_open() {
     s.members.iter_mut().for_each(|m| m.member.blueprint.tls.also_plain = true);
     assert_eq!(does(&s), Some(ClusterAction::Create(CLIENT)));
 }
+
+#[test]
+fn an_edit_does_not_wait_for_the_backoff_of_the_settings_before_it() {
+    let mut s = crate::steps::healthy(3);
+    let mut memory = remembered(&s);
+    memory.hold("the client Service".into(), NOW + std::time::Duration::from_secs(60));
+    assert_eq!(memory.situation(&observed(&s), NOW).unwrap().held.len(), 1);
+    s.cluster.generation += 1;
+    assert!(memory.situation(&observed(&s), NOW).unwrap().held.is_empty());
+}

@@ -227,7 +227,11 @@ fn refusals(spec: &UsersView) -> Option<ReasonMessage> {
             _ => {}
         }
         for role in user.roles.iter().filter(|role| !spec.roles.contains_key(*role)) {
-            let message = format!("user {name} does not get role {role}. Add that role to spec.auth.roles");
+            let remedy = match role.as_str() {
+                "root" => "The operator never grants it. Give the user a role from spec.auth.roles",
+                _ => "Add that role to spec.auth.roles",
+            };
+            let message = format!("user {name} does not get role {role}. {remedy}");
             all.push((Reason::UserRoleUnknown, message));
         }
     }
