@@ -218,7 +218,7 @@ fn a_restored_members_pod_loses_its_annotations() {
 fn a_learner_gets_wrong_sans_after_the_canary_has_passed() {
     converges(
         ROTATIONS.start,
-        4_436,
+        26,
         &[|at| {
             let is_canary = |other: &Moment<'_>| {
                 other.wrong_copy() == at.wrong_copy() && other.process().is_some_and(|p| at.w.etcd.serves(p))
@@ -329,7 +329,7 @@ fn a_restore_fences_members_whose_restart_is_permitted() {
 fn the_operator_restarts_during_a_crash_loop() {
     converges(
         EDITS.start,
-        51,
+        19,
         &[|at| {
             let crashes = at.pod().and_then(|pod| pod.killed).map_or(0, |(_, times)| times);
             matches!(at.event, Event::OperatorStarted)
