@@ -157,3 +157,15 @@ fn a_late_member_of_a_paused_cluster_is_let_go_with_etcds_word() {
     s.members.push(newcomer(2));
     assert!(matches!(decide(&s), ClusterDecision::Act(ClusterAction::WakeMember { .. })));
 }
+
+#[test]
+fn the_last_voter_is_not_parked_without_a_list_while_a_learner_may_be_left() {
+    let mut s = cluster(0, vec![dead(0)]);
+    (s.list, s.pdb) =
+        (ObservedList::Unknown { since: NOW }, PdbState::Present { min_available: 1, right: true });
+    let parks =
+        |s: &ClusterSituation| matches!(decide(s), ClusterDecision::Act(ClusterAction::ParkMember { .. }));
+    assert!(parks(&s), "{:?}", decide(&s));
+    s.removed.push(leaving(joined(1)));
+    assert!(!parks(&s));
+}

@@ -530,3 +530,19 @@ fn an_api_server_that_cuts_certificates_off_is_not_told_of_a_new_deadline_each_t
     assert_eq!(report(&world.s).record.progress_deadline, settled.progress_deadline);
     assert_eq!(report(&world.s).record.target, settled.target);
 }
+
+#[test]
+fn no_copy_gets_another_ca_while_the_seed_is_restarted_before_it_is_known_as_a_voter() {
+    let mut world = World::running(Port::Peer, by("o", "o"));
+    world.take(by("n", "n"));
+    let s = &mut world.s;
+    s.members.truncate(1);
+    s.list = ObservedList::Unknown { since: NOW };
+    let seed = &mut s.members[0];
+    (seed.member.seed, seed.member.recorded.is_voter, seed.probe) = (true, false, unknown());
+    let writes =
+        |s: &ClusterSituation| matches!(decide(s), ClusterDecision::Act(ClusterAction::PutCertificates(_)));
+    assert!(writes(s), "{:?}", decide(s));
+    crate::update_checks::permit(s, 0);
+    assert!(!writes(s));
+}

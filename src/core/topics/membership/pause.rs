@@ -56,7 +56,9 @@ fn is_the_cluster(s: &ClusterSituation, last: &MemberFacts) -> bool {
         }
         ObservedList::Unknown { .. } => {
             let recorded = &last.member.recorded;
-            last.is_down() && recorded.member_id.is_some() && recorded.is_voter && !last.member.adopted
+            // Without a list, a member that seems removed may still be a learner.
+            let is_last = s.removed.is_empty() && !last.member.adopted;
+            is_last && last.is_down() && recorded.member_id.is_some() && recorded.is_voter
         }
     }
 }

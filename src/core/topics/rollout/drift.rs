@@ -124,9 +124,9 @@ pub(super) fn changes_spec(reason: Reason) -> bool {
 
 /// Whether every member has reached the target.
 pub(crate) fn is_over(s: &ClusterSituation) -> bool {
-    let due = |target| {
-        s.voters().any(|m| s.is_restarting(m)) || s.members.iter().any(|m| renewal(s, target, m).is_some())
-    };
+    // The seed runs before it is known as a voter.
+    let restarts = |m: &MemberFacts| s.is_restarting(m) && (s.is_voter(m) || m.member.seed);
+    let due = |target| s.members.iter().any(|m| restarts(m) || renewal(s, target, m).is_some());
     !s.followed().is_some_and(due)
 }
 
