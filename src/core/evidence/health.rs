@@ -121,6 +121,15 @@ pub(crate) fn has_both_ends(s: &ClusterSituation, link: &BrokenLink) -> bool {
     [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && m.is_stalled())))
 }
 
+/// The links for which an edit that begins now is not to blame. Without a quorum, none is known to work.
+pub(crate) fn broken_before(s: &ClusterSituation) -> Vec<BrokenLink> {
+    let all = s.voters().flat_map(|from| s.voters().map(move |to| (&from.member.name, &to.member.name)));
+    let all = all
+        .filter(|(from, to)| from != to)
+        .map(|(from, to)| BrokenLink { from: from.clone(), to: to.clone() });
+    if s.has_quorum() { s.cluster.recorded.broken_links.clone() } else { all.collect() }
+}
+
 /// The links that broke between two members with the last good settings, or while their ends kept their settings.
 pub(crate) fn broken_anyway(s: &ClusterSituation, good: &LastGood) -> Vec<BrokenLink> {
     until_confirmed(s, &good.broken_links, |link| {

@@ -110,6 +110,25 @@ fn a_link_that_was_broken_before_an_edit_excuses_no_other() {
 }
 
 #[test]
+fn a_cure_is_not_blamed_for_the_member_that_lacks_it_and_refuses_the_others() {
+    let mut s = healthy(3);
+    (0..3).for_each(|n| s.members[n].probe = answers(n as u64));
+    edit(&mut s, |b| b.pod = "cure".into());
+    for n in 0..3 {
+        serve(&mut s, n);
+    }
+    for n in 1..3 {
+        s.members[n].member.blueprint = target(&s);
+    }
+    read(&mut s, &[(1, 0), (2, 0)], Time(0));
+    record(&mut s);
+    assert_eq!(s.rollback(), None);
+    assert_eq!(s.cluster.recorded.last_good.as_ref().unwrap().broken_links.len(), 2);
+    settle(&mut s);
+    assert_eq!(s.members[0].member.blueprint.pod, "cure", "{}", report(&s).progressing.message);
+}
+
+#[test]
 fn a_link_that_dies_long_after_a_restart_takes_no_member_back() {
     let mut s = healthy(3);
     edit(&mut s, |b| b.pod = "new".into());

@@ -35,7 +35,7 @@ pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift
     let recorded = s.cluster.recorded.last_good.clone();
     let is_new = recorded.is_none();
     let begin = |had: &Blueprint| {
-        let broken_links = s.cluster.recorded.broken_links.clone();
+        let broken_links = health::broken_before(s);
         Box::new(LastGood { broken_links, ..LastGood::of(had.clone(), s.wanted().unwrap_or(0)) })
     };
     let mut good = recorded.or_else(|| before_edit(s, next, drift).map(begin))?;
