@@ -532,7 +532,7 @@ fn an_api_server_that_cuts_certificates_off_is_not_told_of_a_new_deadline_each_t
 }
 
 #[test]
-fn no_copy_gets_another_ca_while_the_seed_is_restarted_before_it_is_known_as_a_voter() {
+fn no_copy_gets_another_ca_while_a_member_that_is_no_known_voter_has_its_old_pod() {
     let mut world = World::running(Port::Peer, by("o", "o"));
     world.take(by("n", "n"));
     let s = &mut world.s;

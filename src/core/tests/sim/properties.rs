@@ -480,8 +480,10 @@ impl World {
     /// Whether what is left of volumes and objects can still make a quorum.
     pub(crate) fn recoverable(&self) -> bool {
         let Some(index) = self.main_instance() else {
-            // What a seed formed on a volume that is on its way out may be recorded all the same, and is lost then.
-            let lost = |v: &super::kube::PvcObj| v.view.deleting && self.etcd.volumes[v.volume].is_some();
+            // What a seed formed on a volume that is broken or on its way out may be recorded all the same, and is lost then.
+            let lost = |v: &super::kube::PvcObj| {
+                (v.view.deleting || v.cursed) && self.etcd.volumes[v.volume].is_some()
+            };
             return !self.server.memory && !self.server.pvcs.iter().any(|v| lost(v));
         };
         let i = &self.etcd.instances[index];

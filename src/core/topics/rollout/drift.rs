@@ -9,7 +9,7 @@ use crate::{
     evidence::volume_drift::is_to_be_replaced,
     health::is_on_trial,
     reason::Reason,
-    running::{has_outdated_pod, predates_spec},
+    running::{has_outdated_pod, is_up_to_date, predates_spec},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     topics::rollout::volume_expansion::is_smaller,
@@ -124,8 +124,8 @@ pub(super) fn changes_spec(reason: Reason) -> bool {
 
 /// Whether every member has reached the target.
 pub(crate) fn is_over(s: &ClusterSituation) -> bool {
-    // The seed runs before it is known as a voter.
-    let restarts = |m: &MemberFacts| s.is_restarting(m) && (s.is_voter(m) || m.member.seed);
+    // A voter must be back. Any other member must at least have its new Pod.
+    let restarts = |m: &MemberFacts| s.is_restarting(m) && (s.is_voter(m) || !is_up_to_date(m));
     let due = |target| s.members.iter().any(|m| restarts(m) || renewal(s, target, m).is_some());
     !s.followed().is_some_and(due)
 }
