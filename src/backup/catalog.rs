@@ -53,6 +53,7 @@ pub struct StoredSnapshot {
     /// None without an entry.
     pub(crate) checksum: Option<String>,
     cluster_created: Option<Time>,
+    origin: Option<u32>,
     recovery: u64,
     /// Why its entry is not used.
     doubt: Option<String>,
@@ -71,6 +72,7 @@ impl StoredSnapshot {
         let point = Point { revision: self.revision.unwrap_or_default(), time: self.time };
         Base {
             created: self.cluster_created,
+            origin: self.origin,
             cluster: self.revision.and(self.cluster_id),
             recovery: self.recovery,
             point,
@@ -88,7 +90,9 @@ impl StoredSnapshot {
             }
             entry => entry?,
         };
-        let Some(Entry { cluster, cluster_created_at, recovery, taken_at, recipients, artifact, .. }) = entry
+        let Some(Entry {
+            cluster, cluster_created_at, origin, recovery, taken_at, recipients, artifact, ..
+        }) = entry
         else {
             return match folder.get(&found.file, PREFIX_MAGIC.len()).await {
                 // A restore that needs the file names the cause.
@@ -102,6 +106,7 @@ impl StoredSnapshot {
             time: time::from_date(taken_at),
             cluster,
             cluster_created: cluster_created_at.map(time::from_date),
+            origin,
             recovery,
             cluster_id: artifact.cluster_id.and_then(|id| id.parse().ok()),
             revision: artifact.revision,

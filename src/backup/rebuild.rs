@@ -137,13 +137,24 @@ impl Rebuild {
                 Ok::<_, Failure>((segment, opened))
             })
         };
-        let mut segments =
+        let segments =
             stream::iter((first..=last).rev()).map(download).buffered(PARALLEL).map(unpack).buffered(2);
-        let (mut reached, mut expected) = (self.target, None);
+        let mut segments = segments.zip(stream::iter((first..=last).rev()));
+        let (mut reached, mut expected, mut needed) = (self.target, None, last);
         while reached > self.boundary
-            && let Some(segment) = segments.next().await
+            && let Some((segment, number)) = segments.next().await
         {
-            let (segment, opened) = segment.map_err(|error| Failure::Transient(error.to_string()))??;
+            let (segment, opened) = match segment.map_err(|error| Failure::Transient(error.to_string()))? {
+                _ if number > needed => continue,
+                // An idle cluster's segments have no writes, and are not needed.
+                Err(lost @ Failure::Permanent(_)) if number > first => {
+                    let (before, _) = search::nearest(&**folder, &run.chain, number - 1, first).await?;
+                    (needed, expected) =
+                        (before.filter(|before| before.last == reached).ok_or(lost)?.number, None);
+                    continue;
+                }
+                segment => segment?,
+            };
             let header = &segment.header;
             let refused = |why: &str| search::unusable(&**folder, &run.chain, header.number, why);
             let follows = match &expected {

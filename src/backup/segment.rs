@@ -61,9 +61,22 @@ pub(crate) struct Header {
     /// A member's ID, and its `dbSizeInUse` at about revision `last`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) in_use: Option<(u64, u64)>,
+    /// The voters' sizes, read at one moment. They differ if only some are defragmented.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sizes: Vec<Size>,
     /// The unpacked size of about the last 1,000 revisions.
     #[serde(default)]
     pub(crate) recent_bytes: u64,
+}
+
+/// The database of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Size {
+    pub(crate) member: u64,
+    pub(crate) in_use: u64,
+    /// Only a defragmentation makes the file smaller.
+    pub(crate) file: u64,
 }
 
 /// How often the revision of users and roles is read. That call goes through raft.

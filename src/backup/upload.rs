@@ -72,6 +72,9 @@ impl Destination {
             (Entry::new(self.uid.clone(), optional("CLUSTER_NAME"), recipients), self.packing.begin()?);
         entry.recovery = number("RECOVERY").unwrap_or_default();
         entry.cluster_created_at = optional("CLUSTER_CREATED_AT").and_then(|time| time.parse().ok());
+        let root_ca =
+            optional("KUBE_ROOT_CA").map(|ca| ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()));
+        entry.origin = root_ca.and_then(|hash| hash.as_ref().first_chunk().copied()).map(u32::from_be_bytes);
         let sink = self.location.write(&self.uid, if self.packing.compressed { 0 } else { size }).await?;
         Ok(Upload { destination: self, entry, packer, sink, stored: 0 })
     }

@@ -9,6 +9,7 @@ use tonic::{Streaming, metadata::MetadataValue};
 
 use crate::{
     classify,
+    keys::Keys,
     rpc::{Header, Rpc},
     snapshot::{Access, Connection, STREAM_TIMEOUT},
 };
@@ -120,6 +121,8 @@ fn another_cluster() -> EtcdFailure {
 pub struct History {
     /// The voter's Status.
     pub status: MemberStatus,
+    /// The Status of each voter that answered then.
+    pub voters: Vec<MemberStatus>,
     connection: Connection,
 }
 
@@ -129,8 +132,10 @@ impl Access {
     /// # Errors
     /// The last member's failure, if there is no such voter.
     pub async fn history(&self) -> Result<History, EtcdFailure> {
-        let (status, connection) = self.keys().await?.into_voter();
-        Ok(History { status, connection })
+        let (voters, last) = self.reachable_voters().await?;
+        let statuses = voters.iter().map(|(_, _, status)| status.clone()).collect();
+        let (status, connection) = Keys::through(voters, last).await?.into_voter();
+        Ok(History { status, voters: statuses, connection })
     }
 }
 
@@ -144,12 +149,12 @@ impl History {
         if responder.cluster_id == self.status.cluster_id { Ok(revision) } else { Err(another_cluster()) }
     }
 
-    /// The member's `dbSizeInUse`.
+    /// The member's Status at this moment.
     ///
     /// # Errors
     /// If the member does not answer.
-    pub async fn bytes_in_use(&self) -> Result<u64, EtcdFailure> {
-        Ok(self.connection.call(Rpc::status).await?.db_size_in_use)
+    pub async fn current_status(&self) -> Result<MemberStatus, EtcdFailure> {
+        self.connection.call(Rpc::status).await
     }
 
     /// The revision of users and roles, or 0 if authentication is off. The call goes through raft.

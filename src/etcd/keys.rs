@@ -10,7 +10,7 @@ use etcd_operator_core::etcd::{EtcdFailure, MemberStatus};
 
 use crate::{
     rpc::Rpc,
-    snapshot::{Access, Connection},
+    snapshot::{Access, Connection, Voter},
 };
 
 /// Maximum size in bytes of a key with its value, and of a response. `options.maxRequestBytes` is at most 10 MiB.
@@ -97,7 +97,14 @@ impl Access {
     /// # Errors
     /// The last member's failure, if there is no such voter.
     pub async fn keys(&self) -> Result<Keys, EtcdFailure> {
-        let (mut voters, mut last) = self.reachable_voters().await?;
+        let (voters, last) = self.reachable_voters().await?;
+        Keys::through(voters, last).await
+    }
+}
+
+impl Keys {
+    /// Through the first of `voters` that reaches a quorum. `last` is the failure if there is none to ask.
+    pub(crate) async fn through(mut voters: Vec<Voter>, mut last: EtcdFailure) -> Result<Self, EtcdFailure> {
         while !voters.is_empty() {
             let (_, connection, status) = voters.remove(0);
             match connection.call(Rpc::revision).await {

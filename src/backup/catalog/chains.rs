@@ -52,7 +52,7 @@ pub(crate) fn timeline(chain: &str) -> &str {
     chain.split_once('-').map_or("", |(_, timeline)| timeline)
 }
 
-/// Consecutive segments of one chain.
+/// Segments of one chain with consecutive revisions.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     pub(crate) chain: String,
@@ -105,7 +105,20 @@ impl Chains {
                 (start, hidden) = nearest(folder, chain, first, end.number).await?;
                 let span = Span { from: start.as_ref().unwrap_or(&end).span().from, ..end.span() };
                 let (numbers, hides_start) = (first..=end.number, hidden.is_some());
-                found.runs.push(Run { numbers, chain: end.chain, cluster: end.cluster, span, hides_start });
+                match found.runs.last_mut().filter(|run| run.span.to.revision == span.from.revision) {
+                    // The segments between the two had no writes.
+                    Some(run) => {
+                        (run.numbers, run.span.to) = (*run.numbers.start()..=end.number, span.to);
+                        (missing, hidden) = (None, None);
+                    }
+                    None => found.runs.push(Run {
+                        numbers,
+                        chain: end.chain,
+                        cluster: end.cluster,
+                        span,
+                        hides_start,
+                    }),
+                }
             }
             let breaks = [&missing, &hidden, &damage].into_iter().flatten();
             found.breaks.extend(breaks.map(|why| (chain.to_owned(), why.to_string())));

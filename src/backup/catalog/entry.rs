@@ -52,6 +52,9 @@ pub(crate) struct Entry {
     /// When that was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_created_at: Option<DateTime<Utc>>,
+    /// A hash of the CA of its Kubernetes cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<u32>,
     /// As in the header of a segment.
     pub(crate) recovery: u64,
     /// The cluster had reached the artifact's revision by then.
@@ -77,6 +80,7 @@ impl Entry {
             uid,
             cluster,
             cluster_created_at: None,
+            origin: None,
             recovery: 0,
             taken_at,
             recipients,

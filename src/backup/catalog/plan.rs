@@ -63,7 +63,7 @@ impl Catalog {
                 let choice =
                     |one: &Lifetime| format!("{} ({} to {})", one.cluster, show(one.from), show(one.to));
                 return Err(self.refusal(&format!(
-                    "has backups of clusters that ran at the same time. Choose an ID with target.cluster, or --of for kubectl etcd: {}",
+                    "has backups of clusters that may have run at the same time. Choose an ID with target.cluster, or --of for kubectl etcd: {}",
                     Vec::from_iter(several.iter().map(choice)).join(", ")
                 )));
             }

@@ -47,7 +47,7 @@ pub(crate) async fn segment(folder: &dyn Folder, chain: &str, number: u64) -> Re
 
 /// The header that ends the unreadable segments at `from`, in the direction of `to`. Also what is wrong with the last of them, or
 /// with `from` if none can be read.
-pub(super) async fn nearest(
+pub(crate) async fn nearest(
     folder: &dyn Folder,
     chain: &str,
     from: u64,

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::{etcd::EtcdFailure, kinds::windows::Point};
+use etcd_operator_core::{
+    etcd::{EtcdFailure, MemberStatus},
+    kinds::windows::Point,
+};
 use etcd_operator_etcd::{Changes, Event, History, KeyValue, Watch};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
@@ -19,7 +22,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    segment::{self, AUTH_INTERVAL, Lease},
+    segment::{self, AUTH_INTERVAL, Lease, Size},
     settings::access,
     time,
 };
@@ -44,6 +47,8 @@ enum End {
     /// The chain cannot be continued.
     Gap(String),
     SpoolFull,
+    /// The next watch compares the voters' sizes again.
+    Defragmented,
     Fatal(Failure),
 }
 
@@ -97,6 +102,7 @@ pub(super) async fn follow<'a>(
                 log(&format!("{why}. A new chain begins"));
                 *writer = None;
             }
+            End::Defragmented => {}
             End::SpoolFull => log("the spool is full. Waiting for the store"),
             End::Fatal(failure) => return failure,
         }
@@ -124,9 +130,13 @@ async fn connect() -> Result<History, End> {
 
 /// The time is taken after the read, so that no later write is in that revision.
 async fn mark(history: &History) -> Result<Sample, EtcdFailure> {
-    let in_use = history.bytes_in_use().await?;
+    let size = size(&history.current_status().await?);
     let revision = history.revision().await?;
-    Ok(Sample { at: Point { revision, time: time::now() }, member: history.status.member_id.0, in_use })
+    Ok(Sample { at: Point { revision, time: time::now() }, size })
+}
+
+fn size(status: &MemberStatus) -> Size {
+    Size { member: status.member_id.0, in_use: status.db_size_in_use, file: status.db_size }
 }
 
 /// Fails if a cluster that is `at` this point has gone back, or the clock has.
@@ -214,8 +224,10 @@ async fn watch(
 ) -> Result<std::convert::Infallible, End> {
     let (mut watch, mut received) = resume(history, writer).await?;
     note(start.at, writer, report);
+    writer.compared(history.voters.iter().map(size).collect());
     report.problem(Part::Etcd, None);
     let (mut next_mark, mut next_auth) = (Instant::now() + MARK, Instant::now());
+    let mut file = start.size.file;
     // The samples at revisions that are not recorded yet.
     let (mut ahead, mut ttls, mut silent_marks) = (VecDeque::from([start]), HashMap::new(), 0);
     loop {
@@ -244,6 +256,10 @@ async fn watch(
                     return Err(silent());
                 }
                 note(now.at, writer, report);
+                if now.size.file < file {
+                    return Err(End::Defragmented);
+                }
+                file = now.size.file;
                 ahead.push_back(now);
                 if spool.is_full() {
                     return Err(End::SpoolFull);

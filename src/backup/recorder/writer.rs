@@ -18,7 +18,7 @@ use crate::{
     catalog::chains,
     failure::Failure,
     pack::{Packer, Packing},
-    segment::{self, Body, Header, Lease, MARKS},
+    segment::{self, Body, Header, Lease, MARKS, Size},
 };
 
 /// Unpacked bytes at which a segment is sealed before its time.
@@ -80,14 +80,14 @@ impl<'a> Writer<'a> {
         config: &'a Config,
         spool: &'a Spool,
         id: ClusterId,
-        Sample { at, member, in_use }: Sample,
+        Sample { at, size }: Sample,
     ) -> Result<Self, Failure> {
         let header = Header {
             chain: chains::name(&config.timeline),
             cluster: config.cluster.clone(),
             cluster_id: id.to_string(),
             recovery: config.recovery,
-            in_use: Some((member, in_use)),
+            in_use: Some((size.member, size.in_use)),
             after: at.revision,
             last: at.revision,
             marks: vec![(at.time.0, at.revision)],
@@ -129,7 +129,12 @@ impl<'a> Writer<'a> {
 
     /// Notes the size of a member's database at a revision that is recorded.
     pub(super) fn sized(&mut self, sample: Sample) {
-        self.header.in_use = Some((sample.member, sample.in_use));
+        self.header.in_use = Some((sample.size.member, sample.size.in_use));
+    }
+
+    /// Notes how the voters' sizes compare.
+    pub(super) fn compared(&mut self, sizes: Vec<Size>) {
+        self.header.sizes = sizes;
     }
 
     /// Notes the revision of users and roles. A change is sealed at once, so that a restore can warn of it.

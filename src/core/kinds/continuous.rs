@@ -248,7 +248,8 @@ impl ContinuousView {
             span.from.revision
         );
         if !self.has_base(span) {
-            return Some(if is_new { starting() } else { (Reason::BackupGap, gap) });
+            // A new destination has no snapshot yet.
+            return Some(if is_new || self.bases.is_empty() { starting() } else { (Reason::BackupGap, gap) });
         }
         lagging("users or roles have changed. The operator takes a snapshot, which stores them")
             .filter(|_| self.lacks_users(report))

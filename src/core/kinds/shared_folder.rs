@@ -13,6 +13,9 @@ use crate::{
 /// A recorder that has stored nothing for this long has stopped. An idle one stores a segment each minute.
 const STOPPED: Duration = Duration::from_secs(120);
 
+/// The time between snapshots that is assumed for a cluster that has only one.
+const DAILY: Duration = Duration::from_secs(24 * 3600);
+
 /// From a cluster's first backup to its last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lifetime {
@@ -65,9 +68,23 @@ pub fn candidates(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Life
         let was_passed = snapshots(last.cluster).filter(|base| base.point.time > other.to).count() > 1;
         target == Target::Latest && is_younger(other) && (has_stopped || was_passed)
     };
+    // One Kubernetes cluster has one EtcdCluster of a name. In another, a cluster without a recorder may run until it misses a snapshot.
+    let origin = |one: &Lifetime| snapshots(one.cluster).find_map(|base| base.origin);
+    let may_still_run = |other: &Lifetime| {
+        let mut times: Vec<Time> = snapshots(other.cluster).map(|base| base.point.time).collect();
+        times.sort_unstable();
+        let period = times.windows(2).map(|pair| pair[1].since(pair[0])).max().unwrap_or(DAILY);
+        let is_elsewhere = origin(other).zip(origin(&last)).is_some_and(|(one, other)| one != other);
+        target == Target::Latest
+            && is_elsewhere
+            && spans(other.cluster).next().is_none()
+            && last.to < other.to + period
+    };
     // A cluster that began beside another may be a drill, whether or not the other has the target.
     all.retain(|other| {
-        other.to >= last.from && (!is_younger(other) || has_target(other)) && !came_and_went(other)
+        (other.to >= last.from || may_still_run(other))
+            && (!is_younger(other) || has_target(other))
+            && !came_and_went(other)
     });
     all.sort_by_key(began);
     all
@@ -112,5 +129,16 @@ mod tests {
         assert_eq!(meant(400, 990, Target::Latest), [1, 2]);
         assert_eq!(meant(400, 9_000, Target::Latest), [1, 2]);
         assert_eq!(meant(1_001, 9_000, Target::Latest), [2]);
+    }
+
+    #[test]
+    fn a_snapshot_from_another_kubernetes_may_be_a_drill_until_the_first_cluster_misses_one() {
+        let clusters = |origin: Option<u32>, time: i64| {
+            let ours = |time| Base { origin: Some(1), ..base(time) };
+            let later = Base { cluster: Some(ClusterId(2)), origin, ..base(time) };
+            candidates(&[ours(100), ours(200), later], &[], Target::Latest).len()
+        };
+        assert_eq!([clusters(Some(2), 250), clusters(Some(2), 310)], [2, 1]);
+        assert_eq!([clusters(Some(1), 250), clusters(None, 250)], [1, 1], "a successor");
     }
 }

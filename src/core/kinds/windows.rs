@@ -29,6 +29,8 @@ pub struct Span {
 pub struct Base {
     /// When its EtcdCluster was created. None if that was not recorded.
     pub created: Option<Time>,
+    /// Names the Kubernetes cluster that it ran in. None if that was not recorded.
+    pub origin: Option<u32>,
     /// None if nothing but its time is known.
     pub cluster: Option<ClusterId>,
     /// As in [`Span`].
@@ -131,7 +133,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn base(revision: i64) -> Base {
-        Base { created: None, cluster: Some(ClusterId(1)), recovery: 0, point: point(revision) }
+        Base { created: None, origin: None, cluster: Some(ClusterId(1)), recovery: 0, point: point(revision) }
     }
 
     #[test]

@@ -41,7 +41,13 @@ pub(crate) fn base(snapshot: &EtcdSnapshot) -> Option<Base> {
     // The status has whole seconds, and the window must not begin before the snapshot.
     let time = from_api(status.completed_at.as_ref()?) + Duration::from_secs(1);
     let point = Point { revision: artifact.revision?, time };
-    Some(Base { created: None, cluster: artifact.cluster_id.as_ref()?.parse().ok(), recovery: 0, point })
+    Some(Base {
+        created: None,
+        origin: None,
+        cluster: artifact.cluster_id.as_ref()?.parse().ok(),
+        recovery: 0,
+        point,
+    })
 }
 
 pub(crate) fn record(status: &ContinuousStatus) -> ContinuousRecord {

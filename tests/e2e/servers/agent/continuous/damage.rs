@@ -143,3 +143,29 @@ async fn a_damaged_end_counts_for_its_own_cluster_until_a_snapshot_follows_whate
     assert_eq!(keys_at(&of("db"), "latest").await.unwrap(), "a");
     Recorder::start(&[&server], &place).reaches(2).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_segment_without_writes_holds_up_no_later_revision() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.6"), &[]).await);
+    let place = volume(&folder.0, "prod");
+    let mut recorder = Recorder::start(&[&server], &place);
+    recorder.reaches(1).await;
+    save_base(&server, &place, "0");
+    recorder.reaches(put(&server, "a", "1").await).await;
+    recorder.kill().await;
+    // A recorder that is stopped seals its marks.
+    let mut idle = Recorder::start(&[&server], &place);
+    idle.reaches(2).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    shell(&folder.0, &format!("kill {}", idle.process.id().unwrap()));
+    idle.process.wait().await.unwrap();
+    let empty = "000000000002";
+    assert!(shell(&chain(&folder), &format!("head -2 {empty}")).contains(r#""after":2,"last":2"#));
+    Recorder::start(&[&server], &place).reaches(put(&server, "b", "1").await).await;
+
+    for script in ["truncate -s -5", "truncate -s 30", "rm"] {
+        shell(&chain(&folder), &format!("{script} {empty}"));
+        assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b", "{script}");
+        assert_eq!(keys_at(&place, "2").await.unwrap(), "a", "{script}");
+    }
+}
