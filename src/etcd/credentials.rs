@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use etcd_operator_core::etcd::EtcdFailure;
+use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
 use futures::future::BoxFuture;
 
 /// An etcd auth token. It is a secret: neither `Debug` nor any error shows it.
@@ -31,14 +31,18 @@ impl fmt::Debug for Token {
 /// A token belongs to the cluster, not to a connection, and is sent with each call. Nothing is sent on connect, because a
 /// learner refuses Authenticate.
 pub trait Credentials: Send + Sync {
-    /// The token for the next call. None if the cluster runs without auth.
+    /// The token for the next call to `target`. None if the cluster runs without auth.
     ///
     /// `refused` is the token that etcd has just refused. An implementation that still holds it logs in again. One that
     /// already holds a newer token returns that.
     ///
     /// # Errors
     /// If no token is available. The call is then not sent.
-    fn token<'a>(&'a self, refused: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>>;
+    fn token<'a>(
+        &'a self,
+        target: &'a Endpoint,
+        refused: Option<&'a Token>,
+    ) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>>;
 
     /// The token for a call that etcd has refused because it had none. None if there is no way to log in.
     ///
@@ -51,7 +55,11 @@ pub trait Credentials: Send + Sync {
 
 /// A fixed token, or none for a cluster without auth.
 impl Credentials for Option<Token> {
-    fn token<'a>(&'a self, _: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
+    fn token<'a>(
+        &'a self,
+        _: &'a Endpoint,
+        _: Option<&'a Token>,
+    ) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async { Ok(self.clone()) })
     }
 }

@@ -99,7 +99,7 @@ impl Etcd {
         F: Future<Output = Result<T, etcd_client::Error>> + Send,
     {
         let failed = |error| CallError::Rpc { member: call.target.member.clone(), error };
-        let mut token = self.credentials.token(None).await.map_err(CallError::NotSent)?;
+        let mut token = self.credentials.token(call.target, None).await.map_err(CallError::NotSent)?;
         let mut fresh = false;
         loop {
             let rpc = Rpc::new(call.channel.clone(), token.as_ref(), call.limit)
@@ -112,7 +112,7 @@ impl Etcd {
                     if !fresh && classify::login_helps(&status, token.is_some()) =>
                 {
                     let another = match &token {
-                        Some(refused) => self.credentials.token(Some(refused)).await,
+                        Some(refused) => self.credentials.token(call.target, Some(refused)).await,
                         None => self.credentials.required().await,
                     };
                     match another {

@@ -3,8 +3,12 @@
 //! All calls share one login. It is made when etcd first requires one, and again when etcd refuses the token: etcd forgets a
 //! token after five minutes without use, and a member forgets it on restart. A login costs etcd a tenth of a second of CPU.
 //! Under a low CPU limit that takes longer than any caller can wait, so a login runs as a task that outlives its caller.
+//!
+//! While a JWT key is replaced, members refuse each other's tokens. So a member that has refused one is asked for the next, and
+//! keeps it.
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -13,6 +17,7 @@ use std::{
 use etcd_client::Client;
 use etcd_operator_core::{
     etcd::{EtcdFailure, Refusal},
+    ids::MemberName,
     login::{Login, Password, PasswordId},
     observed::Endpoint,
 };
@@ -73,13 +78,25 @@ type LoginLock = OwnedMutexGuard<()>;
 
 #[derive(Default)]
 struct LoginState {
+    /// Of the last login.
     token: Option<Token>,
+    /// When that was, and how many there have been.
+    at: Option<Instant>,
+    logins: usize,
+    /// The token that each member was asked for, in a series of logins.
+    by_member: BTreeMap<MemberName, Token>,
     /// Includes the plaintext, which may no longer be in any Secret.
     accepted: Option<Password>,
     /// How the last login failed, and from when that counts.
     failed: Option<(Login, Instant)>,
     /// The passwords of the last unsuccessful login, and when it finished.
     tried: Option<(Vec<PasswordId>, Instant)>,
+}
+
+impl LoginState {
+    fn token_for(&self, member: Option<&Endpoint>) -> Option<Token> {
+        member.and_then(|target| self.by_member.get(&target.member)).or(self.token.as_ref()).cloned()
+    }
 }
 
 /// etcd's answer to a login.
@@ -108,7 +125,7 @@ impl Session {
 
     /// Records that authentication is off. etcd ignores tokens then, so no other call reveals it.
     pub(crate) fn note_auth_disabled(&self) {
-        self.hold(LoginResult::Off);
+        self.hold(LoginResult::Off, None);
     }
 
     // Only whole values are assigned, so a panic cannot leave the state half updated.
@@ -130,11 +147,15 @@ impl Session {
     }
 
     /// A token other than `refused`. Logs in if there is none.
-    async fn renew(&self, refused: Option<&Token>) -> Result<Option<Token>, EtcdFailure> {
+    async fn renew(
+        &self,
+        refused: Option<&Token>,
+        by: Option<&Endpoint>,
+    ) -> Result<Option<Token>, EtcdFailure> {
         let deadline = self.deadline();
         let renewed = async {
             let lock = self.lock.clone().lock_owned().await;
-            let held = self.held().token.clone();
+            let held = self.held().token_for(by);
             if held.is_some() && held.as_ref() != refused {
                 return Ok(held);
             }
@@ -145,7 +166,7 @@ impl Session {
                 return Err(EtcdFailure::Auth("the last login has just failed".to_owned()));
             }
             self.note_required(deadline);
-            let (_lock, _) = self.log_in(lock, passwords).await?;
+            let (_lock, _) = self.log_in(lock, passwords, by).await?;
             Ok(self.held().token.clone())
         };
         let slow = |_| Err(EtcdFailure::Ambiguous("the login is still under way".to_owned()));
@@ -164,15 +185,23 @@ impl Session {
         &self,
         lock: LoginLock,
         passwords: Vec<Password>,
+        first: Option<&Endpoint>,
     ) -> Result<(LoginLock, LoginResult), EtcdFailure> {
-        let this = self.clone();
+        let (this, mut members) = (self.clone(), self.root.members());
+        // A learner takes no login, so the voters take turns in its place.
+        if let Some(first) = first {
+            let turn = self.held().logins.checked_rem(members.len()).unwrap_or(0);
+            members.rotate_left(turn);
+            members.sort_by_key(|one| one.member != first.member);
+        }
+        let first = first.map(|first| first.member.clone());
         let task = async move {
-            let answer = this.ask(&passwords).await;
+            let answer = this.ask(&passwords, &members).await;
             // The retry delay starts when the login finishes. Otherwise slow logins with a wrong password would use all of
             // etcd's CPU.
             this.held().tried = Some((ids(&passwords), Instant::now()));
             let answer = answer?;
-            this.hold(answer.clone());
+            this.hold(answer.clone(), first);
             Ok((lock, answer))
         };
         let ended = tokio::spawn(task.in_current_span()).await;
@@ -180,13 +209,26 @@ impl Session {
     }
 
     /// Stores the result of a login.
-    fn hold(&self, answer: LoginResult) {
+    fn hold(&self, answer: LoginResult, asked: Option<MemberName>) {
         let mut held = self.held();
         let tried = held.tried.take();
         *held = match answer {
             LoginResult::Off => LoginState::default(),
             LoginResult::Accepted(password, token) => {
-                LoginState { token: Some(token), accepted: Some(password), ..LoginState::default() }
+                // A token that has lasted was refused for another reason than its key, and one login serves all again.
+                let is_series = asked.is_some() && held.at.is_some_and(|at| at.elapsed() < FAILURE_TTL);
+                let mut by_member =
+                    if is_series { std::mem::take(&mut held.by_member) } else { BTreeMap::new() };
+                by_member.extend(asked.map(|member| (member, token.clone())));
+                let (at, logins) = (Some(Instant::now()), held.logins.wrapping_add(1));
+                LoginState {
+                    token: Some(token),
+                    at,
+                    logins,
+                    by_member,
+                    accepted: Some(password),
+                    ..LoginState::default()
+                }
             }
             LoginResult::Refused => {
                 LoginState { failed: Some((Login::Refused, Instant::now())), tried, ..LoginState::default() }
@@ -195,10 +237,10 @@ impl Session {
     }
 
     /// Tries the passwords in order.
-    async fn ask(&self, passwords: &[Password]) -> Result<LoginResult, EtcdFailure> {
-        let (members, limit) = (self.root.members(), self.etcd.deadlines().read);
+    async fn ask(&self, passwords: &[Password], members: &[Endpoint]) -> Result<LoginResult, EtcdFailure> {
+        let limit = self.etcd.deadlines().read;
         for password in passwords {
-            let answer = first_answer(&members, limit, |target| async move {
+            let answer = first_answer(members, limit, |target| async move {
                 let login = |rpc: Rpc| async move { rpc.authenticate(ROOT, &password.text).await };
                 let channel = self.etcd.channels().get(self.etcd.dialer(), target)?.channel();
                 match self.send(channel, target, None, LOGIN_TIMEOUT, login).await {
@@ -299,7 +341,7 @@ impl Session {
             changed?;
         } else {
             let answer;
-            (lock, answer) = self.log_in(lock, passwords.clone()).await?;
+            (lock, answer) = self.log_in(lock, passwords.clone(), None).await?;
             match answer {
                 LoginResult::Off => self.enable_auth(password).await?,
                 LoginResult::Accepted(has, _) if has.id == wanted => return Ok(()),
@@ -310,7 +352,7 @@ impl Session {
             }
         }
         self.note_required(self.deadline());
-        match self.log_in(lock, vec![password.clone()]).await?.1 {
+        match self.log_in(lock, vec![password.clone()], None).await?.1 {
             LoginResult::Accepted(..) => Ok(()),
             LoginResult::Off | LoginResult::Refused => Err(EtcdFailure::Ambiguous(
                 "etcd does not accept root's new password after the change".to_owned(),
@@ -333,17 +375,21 @@ fn made(result: Result<(), EtcdFailure>) -> Result<bool, EtcdFailure> {
 }
 
 impl Credentials for Session {
-    fn token<'a>(&'a self, refused: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
+    fn token<'a>(
+        &'a self,
+        target: &'a Endpoint,
+        refused: Option<&'a Token>,
+    ) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async move {
             match refused {
-                None => Ok(self.held().token.clone()),
-                refused => self.renew(refused).await,
+                None => Ok(self.held().token_for(Some(target))),
+                refused => self.renew(refused, Some(target)).await,
             }
         })
     }
 
     fn required(&self) -> BoxFuture<'_, Result<Option<Token>, EtcdFailure>> {
-        Box::pin(self.renew(None))
+        Box::pin(self.renew(None, None))
     }
 }
 
@@ -357,7 +403,8 @@ impl RootAccess for Session {
     }
 
     fn forget_token(&self) {
-        self.held().token = None;
+        let mut held = self.held();
+        (held.token, held.by_member) = Default::default();
     }
 
     fn accepted(&self) -> Option<Password> {

@@ -106,7 +106,11 @@ impl Login {
 }
 
 impl Credentials for Login {
-    fn token<'a>(&'a self, refused: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
+    fn token<'a>(
+        &'a self,
+        _: &'a Endpoint,
+        refused: Option<&'a Token>,
+    ) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async move {
             match refused {
                 None => Ok(self.cached()),

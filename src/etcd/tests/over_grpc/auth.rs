@@ -29,7 +29,11 @@ struct Rotated {
 }
 
 impl Credentials for Rotated {
-    fn token<'a>(&'a self, refused: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
+    fn token<'a>(
+        &'a self,
+        _: &'a etcd_operator_core::observed::Endpoint,
+        refused: Option<&'a Token>,
+    ) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async move {
             if refused == Some(&Token::new("old")) {
                 self.fetched.fetch_add(1, Ordering::SeqCst);

@@ -19,7 +19,11 @@ use super::server::{Server, etcd, patiently, version};
 struct Fixed(String);
 
 impl Credentials for Fixed {
-    fn token<'a>(&'a self, _: Option<&'a Token>) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
+    fn token<'a>(
+        &'a self,
+        _: &'a etcd_operator_core::observed::Endpoint,
+        _: Option<&'a Token>,
+    ) -> BoxFuture<'a, Result<Option<Token>, EtcdFailure>> {
         Box::pin(async { Ok(Some(Token::new(self.0.clone()))) })
     }
 }
