@@ -28,6 +28,11 @@ spec:
         !has(object.spec.clientService) || !has(object.spec.clientService.annotations) ||
         object.spec.clientService.annotations.all(key, key in ['example.com/contact'])
       message: "spec.clientService.annotations may have these keys only: example.com/contact"
+    - expression: >-
+        !has(object.spec.clients) || object.spec.clients.all(client, !has(client.additionalMetadata) || (
+        (!has(client.additionalMetadata.labels) || client.additionalMetadata.labels.all(key, key in ['team'])) &&
+        (!has(client.additionalMetadata.annotations) || client.additionalMetadata.annotations.all(key, key in ['example.com/contact']))))
+      message: "a client's additionalMetadata may have these keys only: team, example.com/contact"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

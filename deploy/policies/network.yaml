@@ -105,6 +105,11 @@ spec:
         - {port: 53, protocol: TCP}
         - {port: 5353, protocol: UDP}
         - {port: 5353, protocol: TCP}
+    # GKE redirects the requests of Workload Identity to this port. With Dataplane V2 they keep port 80, which is below.
+    - to:
+        - ipBlock: {cidr: 169.254.169.252/32}
+      ports:
+        - port: 988
     # The object store: S3, MinIO, SeaweedFS. Write the port of yours or of your proxy here, and narrow it down with `to`.
     - ports:
         - port: 443

@@ -15,6 +15,7 @@ pub struct ClientService {
 
     /// Annotations of the Service, such as those of a cloud's load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "crate::schema::metadata_entries")]
     pub annotations: BTreeMap<String, String>,
 
     /// With type LoadBalancer: the controller that provides it. Kubernetes changes it only if you delete the Service.

@@ -3,13 +3,15 @@
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::AdditionalMetadata;
+
 /// An application that connects to the cluster.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[x_kube(validation = Rule::new("self.name != 'root'").message("a client cannot be named root, because etcd takes its name as the user"))]
 #[x_kube(validation = Rule::new("!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)").message("httpGateway excludes commonName: true, because etcd's gateway refuses a certificate with a CN"))]
 pub struct ClientSpec {
     /// Name of the client, and without a password the common name (CN) of its certificate. With auth, it must be a name in auth.users.
-    #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    #[schemars(length(max = 63), regex(pattern = r"^[a-zA-Z0-9][-a-zA-Z0-9_.@]*$"))]
     pub name: String,
 
     /// Whether the client uses etcd's HTTP gateway, as Patroni does. Its certificate then has no CN, which the gateway would
@@ -21,4 +23,8 @@ pub struct ClientSpec {
     /// Absent means false, unless the client was listed before it had a password, or under an earlier release.
     #[serde(default, rename = "commonName", skip_serializing_if = "Option::is_none")]
     pub common_name: Option<bool>,
+
+    /// Labels and annotations for this client's Secret, such as those of a tool that copies it to another namespace.
+    #[serde(default, rename = "additionalMetadata", skip_serializing_if = "Option::is_none")]
+    pub additional_metadata: Option<AdditionalMetadata>,
 }

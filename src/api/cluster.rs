@@ -193,6 +193,16 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<EtcdOptions>,
 
+    /// Repository of the etcd image, among those that the operator's administrator allows. Absent means the operator's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::image_repository")]
+    pub image_repository: Option<String>,
+
+    /// Text that follows `v<version>` in the tag of the etcd image, such as -fips.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::image_tag_suffix")]
+    pub image_tag_suffix: Option<String>,
+
     /// Pull secrets for the images of members and helper Pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::local_object_references")]
@@ -271,6 +281,8 @@ impl EtcdClusterSpec {
             affinity: None,
             topology_spread_constraints: Vec::new(),
             options: None,
+            image_repository: None,
+            image_tag_suffix: None,
             image_pull_secrets: Vec::new(),
             priority_class_name: None,
             tolerations: Vec::new(),
@@ -318,6 +330,8 @@ impl From<&EtcdClusterSpec> for ObservedClusterSpec {
             topology_spread_constraints: spec.topology_spread_constraints.clone(),
             additional_metadata: spec.additional_metadata.clone(),
             options: spec.options.clone(),
+            image_repository: spec.image_repository.clone(),
+            image_tag_suffix: spec.image_tag_suffix.clone(),
             image_pull_secrets: spec.image_pull_secrets.clone(),
             priority_class_name: spec.priority_class_name.clone(),
             tolerations: spec.tolerations.clone(),

@@ -457,6 +457,14 @@ pub struct ObservedClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<EtcdOptions>,
 
+    /// Repository of the etcd image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_repository: Option<String>,
+
+    /// Text that follows the version in the image's tag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_tag_suffix: Option<String>,
+
     /// Pull secrets for the etcd image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::local_object_references")]

@@ -70,16 +70,6 @@ impl EtcdCluster {
         })
     }
 
-    /// A warning if the client port checks its clients, and the peer port does not.
-    #[must_use]
-    pub fn peers_unchecked(&self) -> Option<String> {
-        let is_plain = self.spec.tls.as_ref().is_none_or(|tls| tls.peer.is_none());
-        let has_auto_tls =
-            self.metadata.annotations.iter().any(|all| all.contains_key(crate::labels::PEER_AUTO_TLS));
-        let message = "the peer port has no TLS, so any Pod that reaches port 2380 can bypass mTLS and authentication. Set tls.peer";
-        (is_plain && !has_auto_tls && self.client_checks() != (false, false)).then(|| message.to_owned())
-    }
-
     /// A warning if the Service is to lead outside Kubernetes, and the members let every client in.
     #[must_use]
     pub fn exposed(&self) -> Option<String> {

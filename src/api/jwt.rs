@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Jwt {
-    /// Secret with the private key in `jwt-token.pem`. Members read it when they start.
+    /// Secret with the private key in `jwt-token.pem`. A new key in it takes effect with `kubectl etcd restart`.
     #[schemars(schema_with = "crate::schema::named_reference")]
     pub secret_ref: LocalObjectReference,
 

@@ -52,6 +52,7 @@ mod snapshot_schedule;
 mod storage;
 #[allow(unreachable_pub, reason = "see above")]
 mod tls;
+mod tls_policy;
 mod update_strategy;
 #[allow(unreachable_pub, reason = "see above")]
 mod users;
@@ -90,7 +91,8 @@ pub use location::{
 };
 pub use member::{EtcdMember, EtcdMemberSpec, EtcdMemberStatus};
 pub use options::{
-    AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, LogLevel, MetricsDetail,
+    AdditionalMetadata, AutoCompactionMode, EtcdOption, EtcdOptions, Flag, FreelistType, LogLevel,
+    MetricsDetail,
 };
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use printable::printable;
@@ -108,6 +110,7 @@ pub use tls::{
     AuthSpec, ClientCertManagerTls, ClientTls, EtcdClusterTls, EtcdMemberTls, IssuerReference,
     PeerCertManagerTls, PeerStage, PeerTls, SelfSigned,
 };
+pub use tls_policy::{CIPHER_SUITES, TlsVersion};
 pub use update_strategy::{MaintenanceWindowSpec, SnapshotBefore, UpdateStrategy, UpdateStrategyType};
 pub use users::{AuthAccess, AuthPermission, AuthRole, AuthUser};
 pub use validation::Invalid;

@@ -99,6 +99,16 @@ pub struct EtcdMemberSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<EtcdOptions>,
 
+    /// Repository of the etcd image. Absent means the operator's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::image_repository")]
+    pub image_repository: Option<String>,
+
+    /// Text that follows the version in the image's tag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::image_tag_suffix")]
+    pub image_tag_suffix: Option<String>,
+
     /// Pull secrets for the etcd image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::local_object_references")]
@@ -230,6 +240,8 @@ impl EtcdMemberSpec {
             affinity: target.affinity.clone(),
             topology_spread_constraints: target.topology_spread_constraints.clone(),
             options: target.options.clone(),
+            image_repository: target.image_repository.clone(),
+            image_tag_suffix: target.image_tag_suffix.clone(),
             image_pull_secrets: target.image_pull_secrets.clone(),
             priority_class_name: target.priority_class_name.clone(),
             tolerations: target.tolerations.clone(),
@@ -258,6 +270,8 @@ impl From<&EtcdMemberSpec> for ObservedClusterSpec {
             topology_spread_constraints: spec.topology_spread_constraints.clone(),
             additional_metadata: spec.additional_metadata.clone(),
             options: spec.options.clone(),
+            image_repository: spec.image_repository.clone(),
+            image_tag_suffix: spec.image_tag_suffix.clone(),
             image_pull_secrets: spec.image_pull_secrets.clone(),
             priority_class_name: spec.priority_class_name.clone(),
             tolerations: spec.tolerations.clone(),

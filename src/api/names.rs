@@ -213,13 +213,25 @@ pub fn client_service(cluster: &str) -> String {
 /// The Secret of an entry of `spec.clients`.
 #[must_use]
 pub fn client_secret(cluster: &str, client: &str) -> String {
-    format!("{cluster}-client-{client}")
+    format!("{cluster}-client-{}", client_in_names(client))
+}
+
+/// A client's name as a part of an object's name. etcd allows more in a user's name than a DNS label does. Such a name gets a hash,
+/// so that `a_b` and `a-b` have different Secrets.
+#[must_use]
+pub fn client_in_names(client: &str) -> String {
+    let label = client.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let label = label.trim_end_matches('-');
+    // FNV-1a.
+    let hash =
+        client.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    if label == client { client.to_owned() } else { format!("{label}.{hash:08x}") }
 }
 
 /// The cert-manager Certificate of an entry of `spec.clients`. Its Secret must not have the name of another client's.
 #[must_use]
 pub fn client_certificate(cluster: &str, client: &str) -> String {
-    format!("{cluster}-app-{client}")
+    format!("{cluster}-app-{}", client_in_names(client))
 }
 
 /// Name of the PodDisruptionBudget.
@@ -296,6 +308,12 @@ pub fn ca_secret(certificate: &str) -> String {
 #[must_use]
 pub fn root_password(cluster: &str) -> String {
     format!("{cluster}-root-password-copy")
+}
+
+/// The Secret with the key of `options.jwt` that is in force.
+#[must_use]
+pub fn jwt_key(cluster: &str) -> String {
+    format!("{cluster}-jwt-key-copy")
 }
 
 /// `--initial-cluster-token` of a new cluster. The UID keeps two clusters that had the same name apart.

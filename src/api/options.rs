@@ -7,7 +7,10 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::jwt::Jwt;
+use crate::{
+    jwt::Jwt,
+    tls_policy::{self, TlsVersion},
+};
 
 /// etcd's auto-compaction mode.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +49,17 @@ pub enum MetricsDetail {
     Basic,
     /// Histograms of each gRPC method too.
     Extensive,
+}
+
+/// `--backend-bbolt-freelist-type`. With array the file may grow less, and writes are slower if it has many free pages. Absent means
+/// etcd's map.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum FreelistType {
+    /// Reuses the lowest free pages first.
+    Array,
+    /// etcd's own default.
+    Map,
 }
 
 /// A flag of etcd, and the minors of etcd 3 that know it under this name.
@@ -116,7 +130,11 @@ options! {
     /// etcd's tuning flags. The set is closed on purpose: a free map could override flags that membership depends on.
     #[x_kube(
         validation = Rule::new("(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)")
-            .message("electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100")
+            .message("electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100"),
+        validation = Rule::new("!has(self.cipherSuites) || size(self.cipherSuites) == 0 || !has(self.tlsMinVersion) || self.tlsMinVersion != 'TLS1.3'")
+            .message("cipherSuites cannot be combined with tlsMinVersion TLS1.3, whose suites are fixed. etcd would not start"),
+        validation = Rule::new("!has(self.cipherSuites) || size(self.cipherSuites) == 0 || 'TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256' in self.cipherSuites || 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256' in self.cipherSuites")
+            .message("cipherSuites needs TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256. HTTP/2 requires one, and etcd serves no client without it")
     )]
     pub struct EtcdOptions {
         /// `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
@@ -191,6 +209,19 @@ options! {
         "peer-skip-client-san-verification" 6..=7, "experimental-peer-skip-client-san-verification" 5..=6;
         "true also sets `--peer-cert-allowed-hostname`", else "false";
 
+        /// `--tls-min-version`, for clients and peers. Absent means etcd's TLS1.2.
+        tls_min_version "tlsMinVersion": TlsVersion, "tls-min-version" 5..=7;
+            "TLS1.2, TLS1.3", else "TLS1.2";
+
+        /// `--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go's names. Absent means Go's defaults.
+        #[schemars(schema_with = "tls_policy::cipher_suites")]
+        cipher_suites "cipherSuites": Vec<String>, "cipher-suites" 5..=7;
+            "suites of TLS 1.2, with one that has ECDHE and AES_128_GCM", else "Go's list";
+
+        /// `--backend-bbolt-freelist-type`. Absent means etcd's map.
+        backend_bbolt_freelist_type "backendBboltFreelistType": FreelistType, "backend-bbolt-freelist-type" 5..=7;
+            "array, map", else "map";
+
         /// `--auth-token`: JSON Web Tokens, which stay valid when a member restarts. Absent means etcd's simple tokens. Only
         /// ttlSeconds can be changed after the cluster is created.
         jwt "jwt": Jwt, "auth-token" 5..=7;
@@ -223,8 +254,11 @@ impl EtcdOptions {
         if let Some(jwt) = &self.jwt {
             values["jwt"] = jwt.flag().into();
         }
+        if let Some(suites) = &self.cipher_suites {
+            values["cipherSuites"] = suites.join(",").into();
+        }
         Self::ALL.iter().filter_map(move |option| {
-            let value = values.get(option.field)?;
+            let value = values.get(option.field).filter(|value| *value != "")?;
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             (text != "0" || matches!(option.field, "maxWals" | "maxSnapshots")).then_some((option, text))
         })
@@ -259,10 +293,12 @@ impl EtcdOptions {
 pub struct AdditionalMetadata {
     /// Extra labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "crate::schema::metadata_entries")]
     pub labels: BTreeMap<String, String>,
 
     /// Extra annotations.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "crate::schema::metadata_entries")]
     pub annotations: BTreeMap<String, String>,
 }
 

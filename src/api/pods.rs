@@ -18,3 +18,10 @@ pub fn probe_reads_database(container: &Container) -> bool {
     let path = || container.liveness_probe.as_ref()?.http_get.as_ref()?.path.as_deref();
     container.name == names::CONTAINER && path() == Some("/livez")
 }
+
+/// Whether its containers are ready, and only a readiness gate keeps it from being Ready.
+#[must_use]
+pub fn is_gated(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|c| c.type_ == "Ready" && c.reason.as_deref() == Some("ReadinessGatesNotReady"))
+}

@@ -46,6 +46,39 @@ pub(crate) fn named_reference(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// Labels or annotations. More would not fit into a spec that the operator accepts, and far more would keep it from reading the object.
+pub(crate) fn metadata_entries(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object", "additionalProperties": { "type": "string" }, "maxProperties": 2048,
+        "x-kubernetes-validations": [{
+            "rule": "self.map(key, size(self[key])).sum() <= 65536",
+            "message": "these values have more than 64 KiB, which is the limit of the whole spec",
+        }]
+    })
+}
+
+/// The repository of an image, without a tag or a digest.
+pub(crate) fn image_repository(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "string", "maxLength": 255,
+        "x-kubernetes-validations": [{
+            "rule": "self == '' || self.matches('^([a-zA-Z0-9][-a-zA-Z0-9.]*(:[0-9]+)?/)?[a-z0-9][-a-z0-9._]*(/[a-z0-9][-a-z0-9._]*)*$')",
+            "message": "write a repository without a tag, such as registry.example.com/etcd. The tag comes from version and imageTagSuffix",
+        }]
+    })
+}
+
+/// The end of a tag. A digit at its start would make it the tag of another version.
+pub(crate) fn image_tag_suffix(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "string", "maxLength": 100,
+        "x-kubernetes-validations": [{
+            "rule": "self.matches('^([-_.a-zA-Z][-_.a-zA-Z0-9]*)?$')",
+            "message": "write the end of a tag, such as -fips. It cannot begin with a digit",
+        }]
+    })
+}
+
 /// A list of references by name.
 pub(crate) fn local_object_references(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "array", "items": local_object_reference(generator) })

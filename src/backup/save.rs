@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use etcd_operator_core::etcd::EtcdFailure;
+use etcd_operator_core::{etcd::EtcdFailure, kinds::snapshot::CANNOT_READ};
 use etcd_operator_etcd::{Access, Database};
 use futures::{StreamExt, pin_mut};
 use tokio::time::sleep;
@@ -27,7 +27,7 @@ pub(crate) async fn save(terminated: impl Future<Output = ()>) -> Result<Artifac
         Some(Earlier::File(checksum)) => return read_back(&destination, checksum).await,
         None => {}
     }
-    let failed = |failure| Failure::Transient(format!("cannot read the cluster's database: {failure}"));
+    let failed = |failure| Failure::Transient(format!("{CANNOT_READ}: {failure}"));
     let access = access()?;
     let (auth_revision, hash_kv) = for_continuous(&access).await.map_err(failed)?;
     let mut database = access.database().await.map_err(failed)?;

@@ -8,8 +8,9 @@ use std::{
 };
 
 use etcd_operator_etcd::{Access, TlsConfig};
+use etcd_operator_pki::{CA_CRT, TLS_CRT, TLS_KEY, TlsFiles, choose_client};
 
-use crate::failure::Failure;
+use crate::{failure::Failure, time};
 
 /// Environment variables. The plugin adds those that the operator would give to a Pod.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -88,17 +89,27 @@ pub(crate) fn program(variable: &str, name: &str) -> String {
     })
 }
 
+/// What members accept at this moment, among the mounted Secrets. Any of them may be missing.
+fn tls(ca: &Path) -> Result<TlsConfig, Failure> {
+    let read = |path: &Path| std::fs::read(path).ok().map(Into::into);
+    let beside = |ca: &Path| TlsFiles {
+        ca: read(ca),
+        certificate: read(&ca.with_file_name(TLS_CRT)),
+        key: read(&ca.with_file_name(TLS_KEY)),
+    };
+    let named = |variable: &str| read(Path::new(&optional(variable)?));
+    let own =
+        TlsFiles { ca: None, certificate: named("ETCD_TLS_CERT_PATH"), key: named("ETCD_TLS_KEY_PATH") };
+    let copies = optional("ETCD_TLS_COPIES").unwrap_or_default();
+    let copies = copies.split_whitespace().map(|folder| beside(&Path::new(folder).join(CA_CRT)));
+    let copies: Vec<_> = copies.filter(|copy| copy.ca.is_some()).collect();
+    let chosen = choose_client(Some(&beside(ca)), Some(&own), &copies, time::now().0 / 1000)
+        .ok_or_else(|| Failure::Transient(format!("cannot read {}", ca.display())))?;
+    Ok(TlsConfig::new(&chosen.ca, chosen.identity.or_else(|| own.pair()).as_ref()))
+}
+
 /// How the cluster is reached.
 pub(crate) fn access() -> Result<Access, Failure> {
-    let file = |name: &str| match optional(name) {
-        Some(path) => {
-            // The Secret may be created later.
-            let read = std::fs::read(&path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-            read.map(Some).map_err(|error| Failure::Transient(format!("cannot read {path}: {error}")))
-        }
-        None => Ok(None),
-    };
-    let identity = file("ETCD_TLS_CERT_PATH")?.zip(file("ETCD_TLS_KEY_PATH")?);
     let cluster_id = optional("ETCD_CLUSTER_ID").map(|id| id.parse());
     let cluster_id = cluster_id
         .transpose()
@@ -106,7 +117,7 @@ pub(crate) fn access() -> Result<Access, Failure> {
     Ok(Access {
         cluster_id,
         urls: required("ETCD_ENDPOINTS")?.split(',').map(|url| url.trim().to_owned()).collect(),
-        tls: file("ETCD_TLS_CA_PATH")?.map(|ca| TlsConfig::new(&ca, identity.as_ref())),
+        tls: optional("ETCD_TLS_CA_PATH").map(|ca| tls(Path::new(&ca))).transpose()?,
         user: optional("ETCD_PASSWORD")
             .map(|password| (optional("ETCD_USERNAME").unwrap_or_else(|| "root".to_owned()), password)),
     })

@@ -210,6 +210,8 @@ pub enum ClusterAction {
     PutClientSecret(ClientContent),
     /// Create or repair the cert-manager Certificate of this client.
     PutClientCertificate(String),
+    /// Copy the JWT key with this ID into the Secret that members mount.
+    PutJwtKey(PasswordId),
     /// Delete the objects of this client, which has left the spec.
     DeleteClient(String),
     /// Write the passwords that root may have to the operator's own Secret.
@@ -248,6 +250,7 @@ impl ClusterAction {
             ClusterAction::PrepareMember => "a waiting EtcdMember".to_owned(),
             ClusterAction::StageMember => "the EtcdMember for the restore".to_owned(),
             ClusterAction::RemoveVoterLabel { name } => format!("Pod {name}"),
+            ClusterAction::PutJwtKey(_) => "the Secret with the JWT key".to_owned(),
             ClusterAction::KeepPasswords(_) => "the Secret with the passwords of root".to_owned(),
             ClusterAction::SetPassword(_) => "the password of root".to_owned(),
             ClusterAction::Create(Owned::Certificate(of)) | ClusterAction::Repair(Owned::Certificate(of)) => {
@@ -284,6 +287,7 @@ impl ClusterAction {
             ClusterAction::PutClientSecret(_) => "PutClientSecret",
             ClusterAction::PutClientCertificate(_) => "PutClientCertificate",
             ClusterAction::DeleteClient(_) => "DeleteClient",
+            ClusterAction::PutJwtKey(_) => "PutJwtKey",
             ClusterAction::KeepPasswords(_) => "KeepPasswords",
             ClusterAction::SetPassword(_) => "SetPassword",
             ClusterAction::PadLog { .. } => "PadLog",
@@ -331,6 +335,7 @@ impl ClusterAction {
             | ClusterAction::Sign(..)
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
+            | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService
             | ClusterAction::KeepPasswords(_)
@@ -398,6 +403,8 @@ pub enum MemberAction {
         pvc_uid: Option<Uid>,
         /// Where it must go, if its member replaces another.
         successor: Option<Successor>,
+        /// Whether it has the label `role=voter` from the start.
+        voter_label: bool,
     },
     /// Create the Pod in which the survivor of a recovery runs once with `--force-new-cluster`. Live reads must first
     /// confirm that the recovery is still active, that all other members are being deleted, and that none of them has a Pod.

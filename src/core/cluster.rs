@@ -10,7 +10,7 @@ use crate::{
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::{
-        auth::{client_service, root_password},
+        auth::{client_service, jwt_key, root_password},
         clients, creation_limit,
         halt::{self, halt_reason},
         membership::{adoption, bootstrap, pause, replacement, scale_down, scale_up, waiting},
@@ -32,7 +32,9 @@ const ALWAYS: &[Check] = &[
     // A halt or a recovery may last for weeks, and no certificate may expire meanwhile.
     rotation::renew,
     self_signed::decide,
+    jwt_key::restore,
     stopped,
+    jwt_key::replace,
     rotation::decide,
     cert_manager::decide,
     waiting::discard,

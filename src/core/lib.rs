@@ -26,7 +26,7 @@ pub mod topics;
 
 pub use evidence::{endpoint, health, lost, lost_node, running, state::assess, termination_message, volume};
 pub use facts::{
-    accounts, backoff, certificates, clients, condition, disk, etcd, former, history, ids, links, login,
+    accounts, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links, login,
     nodes, observed, reason, record, revision, situation, spec, stage, state, time, version, view, wal,
     window,
 };

@@ -203,7 +203,12 @@ impl Inner {
             return self.review(seen.body.clone());
         }
         if seen.method == Method::POST && seen.query.contains("dryRun=All") {
-            return (201, seen.body.clone());
+            let mut admitted = seen.body.clone();
+            // As the webhook of the AWS Load Balancer Controller does.
+            if admitted["spec"]["type"] == "LoadBalancer" {
+                admitted["spec"]["loadBalancerClass"] = json!("service.k8s.aws/nlb");
+            }
+            return (201, admitted);
         }
         if seen.method == Method::POST {
             return self.create(&path, seen.body.clone());

@@ -148,7 +148,7 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
     let image = container.image.clone().unwrap_or_default();
     if !image.starts_with(&format!("{IMAGE}:")) {
         warnings.push(format!(
-            "members run image {image}. Pods that the new operator creates get {IMAGE}:v{}, or that of its --etcd-image-repository",
+            "members run image {image}. Pods that the new operator creates get {IMAGE}:v{}, or that of its --etcd-image-repository. To keep this image, set imageRepository and imageTagSuffix",
             spec.version
         ));
     }
@@ -205,10 +205,14 @@ fn options(flags: &mut BTreeMap<String, String>, refusals: &mut Vec<String>) -> 
     let mut fields = Map::new();
     for option in EtcdOptions::ALL {
         for flag in option.flags.iter().filter(|flag| !UNSAFE_TO_DROP.contains(&flag.name)) {
-            let Some(text) = flags.remove(flag.name) else { continue };
+            let Some(text) = flags.remove(flag.name).filter(|text| !text.is_empty()) else { continue };
             let fits =
                 |value: &Value| serde_json::from_value::<EtcdOptions>(json!({ option.field: value })).is_ok();
-            let spellings = [json!(text), text.parse::<i64>().map_or(Value::Null, Value::from)];
+            let spellings = [
+                json!(text),
+                text.parse::<i64>().map_or(Value::Null, Value::from),
+                json!(Vec::from_iter(text.split(',').filter(|word| !word.is_empty()))),
+            ];
             match spellings.into_iter().find(|value| !value.is_null() && !text.contains("$(") && fits(value)) {
                 Some(value) => drop(fields.insert(option.field.to_owned(), value)),
                 None => refusals.push(format!(

@@ -49,6 +49,11 @@ pub(crate) struct Args {
     #[arg(long, env = "ETCD_IMAGE_REPOSITORY", default_value = "quay.io/coreos/etcd")]
     pub(crate) etcd_image_repository: String,
 
+    /// Other repositories that an EtcdCluster may name in imageRepository, separated by commas. One that ends with a slash
+    /// allows all below it.
+    #[arg(long, env = "ALLOWED_ETCD_IMAGE_REPOSITORIES", value_delimiter = ',')]
+    pub(crate) allowed_etcd_image_repositories: Vec<String>,
+
     /// Maximum number of clusters that may replace a lost member at once. 0 disables replacement.
     #[arg(long, default_value = "5")]
     pub(crate) max_concurrent_replacements: usize,

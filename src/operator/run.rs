@@ -87,6 +87,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         leader_elect_namespace,
         operator_image,
         etcd_image_repository,
+        allowed_etcd_image_repositories,
         max_concurrent_replacements,
         max_api_calls,
         max_starts_per_second,
@@ -174,6 +175,10 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     };
     let settings = PodSettings {
         image_repository: etcd_image_repository,
+        allowed_repositories: allowed_etcd_image_repositories
+            .iter()
+            .map(|one| one.trim().to_owned())
+            .collect(),
         operator_image: image,
         cluster_domain,
         resolver_domain,

@@ -58,7 +58,7 @@ impl PrivateKey {
         Self::parse(&block.der).map_err(|why| format!("{TLS_KEY}: {why}"))
     }
 
-    fn parse(der: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(der: &[u8]) -> Result<Self, String> {
         let malformed = || "the key is not in PKCS #1, PKCS #8 or SEC 1 format".to_owned();
         let fields = sequence(der).unwrap_or_default();
         match fields.as_slice() {

@@ -44,7 +44,9 @@ impl Network {
         [("Egress", "to", from, to), ("Ingress", "from", to, from)].into_iter().all(
             |(direction, key, own, other)| {
                 let is_peer = |peer: &Value| {
-                    assert!(peer["ipBlock"].is_null(), "this test knows no addresses");
+                    if !peer["ipBlock"].is_null() {
+                        return other.0.is_empty();
+                    }
                     let in_namespace = peer.get("namespaceSelector").map_or(other.0 == own.0, |selector| {
                         !other.0.is_empty()
                             && selects(selector, &json!({"kubernetes.io/metadata.name": other.0}))

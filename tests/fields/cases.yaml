@@ -47,6 +47,10 @@ values:
   .minReadySeconds: [30, 0]
   .pendingTimeoutSeconds: [1800, 600]
   .signMethod: [RS256]
+  .cipherSuites: [[TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256], []]
+  .cipherSuites[]: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]
+  .imageRepository: [mirror/etcd, mirrored/etcd]
+  .imageTagSuffix: [-fips, ""]
   .passwordSecretRef.name: &secrets [a, b, missing]
   .serverSecretRef.name: *secrets
   .operatorClientSecretRef.name: *secrets
@@ -105,7 +109,7 @@ immutable:
 refused:
   ClientSecretIncomplete: ["EtcdCluster.clients*"]
   CertificatesUnusable: ["EtcdCluster.tls.*.name=missing"]
-  InvalidSpec: ["*.version=9.9.9", "*.autoCompactionRetention=9999999999h", "*.storage.size=1Mi"]
+  InvalidSpec: ["*.imageRepository=mirrored/etcd", "*.version=9.9.9", "*.autoCompactionRetention=9999999999h", "*.storage.size=1Mi"]
   StorageChangeRefused: ["*.storage.size=1Mi"]
   UserPasswordUnusable: ["*.passwordSecretRef.name=missing"]
   UserRoleUnknown: ["*.users[].roles[]=*"]

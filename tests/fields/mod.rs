@@ -21,6 +21,7 @@ mod api;
 #[path = "../../src/api/tests/apiserver/mod.rs"]
 #[allow(dead_code, reason = "shared with the tests of the CRDs")]
 mod apiserver;
+mod credentials;
 mod edits;
 #[path = "../../src/kubernetes/fake_api.rs"]
 #[allow(dead_code, reason = "shared with the tests of the Kubernetes crate")]

@@ -217,6 +217,7 @@ impl Platform {
             new.cluster_id = ClusterId(seed_cluster_id(&serde_json::from_value(member.clone()).unwrap()));
         }
         let (_, version) = text(&container["image"]).rsplit_once(":v").unwrap();
+        let version = version.split('-').next().unwrap();
         etcd.processes.get_mut(&address).unwrap().version = version.parse().unwrap();
         Ok(())
     }

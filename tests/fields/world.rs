@@ -90,6 +90,14 @@ impl World {
         })
     }
 
+    /// Does something to the objects, and waits until the operator rests.
+    pub(crate) fn after(&self, action: impl AsyncFnOnce(&Api)) -> Outcome {
+        self.runtime.block_on(async {
+            action(&self.api).await;
+            self.rest().await
+        })
+    }
+
     async fn rest(&self) -> Outcome {
         let began = Instant::now();
         let quiet_for = async |time: Duration| loop {
@@ -135,7 +143,11 @@ async fn operator(client: kube::Client, world: Arc<Shared>) {
     let stores = Stores::start(client.clone(), &namespaces);
     stores.ready().await;
     let secrets = Secrets::new(client.clone(), calls.clone(), &namespaces, stores.clone());
-    let settings = PodSettings { operator_image: Some("etcd-operator".to_owned()), ..PodSettings::default() };
+    let settings = PodSettings {
+        operator_image: Some("etcd-operator".to_owned()),
+        allowed_repositories: vec!["mirror/".to_owned()],
+        ..PodSettings::default()
+    };
     let parts = ControllerContext {
         stores: stores.clone(),
         reader: Reader::new(client.clone(), calls.clone()),

@@ -240,6 +240,7 @@ impl World {
                 client_service_differs: false,
                 client_service_excludes: None,
                 client_service_keeps_selector: false,
+                jwt: None,
                 from_snapshot: false,
                 tls: Default::default(),
                 root: None,

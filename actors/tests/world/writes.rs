@@ -301,6 +301,7 @@ impl KubeWrites for FakeApi {
             | ClusterAction::Sign(..)
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
+            | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService
             | ClusterAction::CloseService { .. }
@@ -717,6 +718,8 @@ fn create_pod(
         outdated: false,
         matches_spec: false,
         probe_reads_database: false,
+        gated: false,
+        jwt_key: None,
         data_dir: Some(".".to_owned()),
         restarts: 0,
         rewrites: false,

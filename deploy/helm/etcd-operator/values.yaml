@@ -29,6 +29,8 @@ manager:
 etcdImage:
   # The etcd image of the members, without a tag.
   repository: quay.io/coreos/etcd
+  # Other repositories that an EtcdCluster may name in imageRepository. One that ends with a slash allows all below it.
+  allowedRepositories: []
 
 crds:
   # Install the CustomResourceDefinitions, and upgrade them with the chart.

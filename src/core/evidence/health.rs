@@ -153,6 +153,11 @@ pub(crate) fn unhealthy_without<'a>(
 ) -> Option<String> {
     let (name, min_ready) = (&m.member.name, s.cluster.min_ready);
     let Some(since) = serving_since(m) else { return Some(format!("member {name} does not serve")) };
+    if m.pod.present().is_some_and(|pod| pod.gated) {
+        return Some(format!(
+            "the Pod of member {name} waits for a readiness gate, such as a load balancer's"
+        ));
+    }
     let good = fallback(s);
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));

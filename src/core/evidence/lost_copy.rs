@@ -1,7 +1,8 @@
-//! What members trust after the Secret with their certificates has been deleted.
+//! What members trust, and whether they can start, after a Secret that they mount has been deleted.
 
 use crate::{
-    certificates::{BACKDATED, Ca, Issuer, PortView, Source},
+    certificates::{BACKDATED, Ca, Issuer, PortView, Signed, Source},
+    login::SpecPassword,
     lost::lost_volume,
     running::has_ended,
     situation::{ClusterSituation, MemberFacts},
@@ -46,4 +47,11 @@ pub(crate) fn costs_quorum(s: &ClusterSituation) -> bool {
     let has_node = |m: &MemberFacts| m.pod.present().is_some_and(|pod| pod.node.is_some());
     let is_out = |m: &MemberFacts| has_no_sandbox(m) || m.stranded.is_some() || lost_volume(m).is_some();
     s.voters().any(|m| has_node(m) && has_no_sandbox(m) && blocks_start(s, m)) && !s.is_quorum(|m| !is_out(m))
+}
+
+/// Whether neither the spec's Secret nor the copy has a JWT key that etcd would start with.
+pub(crate) fn lacks_jwt_key(s: &ClusterSituation) -> bool {
+    s.cluster.jwt.as_ref().is_some_and(|jwt| {
+        matches!((&jwt.wanted, &jwt.copy), (SpecPassword::Unusable(_), Signed::Absent | Signed::Foreign(_)))
+    })
 }

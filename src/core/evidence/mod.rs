@@ -1,5 +1,6 @@
 //! Layer 2: what the facts prove. Only unambiguous evidence counts against a member.
 
+pub(crate) mod access;
 pub(crate) mod canary;
 pub mod endpoint;
 pub mod health;

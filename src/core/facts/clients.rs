@@ -12,6 +12,8 @@ use crate::{
 pub struct ClientView {
     /// Its name.
     pub name: String,
+    /// Name of its Secret.
+    pub secret_name: String,
     /// Whether it is in the spec.
     pub is_listed: bool,
     /// Whether the spec gives its user a password.

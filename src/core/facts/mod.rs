@@ -11,6 +11,7 @@ pub mod etcd;
 pub mod former;
 pub mod history;
 pub mod ids;
+pub mod jwt;
 pub mod links;
 pub mod login;
 pub mod nodes;

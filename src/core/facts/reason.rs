@@ -238,6 +238,14 @@ reasons! {
     /// A user has the name of the CN in the members' or the operator's certificate, so requests through etcd's HTTP gateway can
     /// act as that user without a login. Rename the user.
     Warning UserNameReserved,
+    /// The Secret of `options.jwt` is missing, or its key does not fit `signMethod`. Members keep the key that they have. Correct
+    /// the Secret.
+    Warning JwtKeyUnusable,
+    /// A member signs tokens with another key than the one in the Secret of `options.jwt`. Run `kubectl etcd restart`.
+    Warning JwtKeyNotInForce,
+    /// With `selfSigned`, the members' certificate comes from a new CA on the date in the message. Before that, restart the clients
+    /// that read `ca.crt` only at start.
+    Warning ServerCAChanges,
     /// The client Service is a NodePort or a LoadBalancer, and etcd lets every client in. Turn on mTLS or authentication, or
     /// remove clientService.type.
     Warning ClusterExposed,

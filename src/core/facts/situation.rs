@@ -536,6 +536,8 @@ pub struct MemberSituation {
     pub removed: bool,
     /// Whether the PodDisruptionBudget covers one more labelled voter (see [`crate::topics::resources::pdb::covers_label`]).
     pub pdb_covers_label: bool,
+    /// Whether its next Pod gets the voter label at its creation.
+    pub starts_labelled: bool,
     /// See [`crate::topics::resources::pdb::released`].
     pub is_released: bool,
 }

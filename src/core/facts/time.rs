@@ -14,6 +14,18 @@ impl Time {
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
+
+    /// The day in UTC, such as 2027-03-31.
+    pub fn date(self) -> String {
+        // Counted from March of the year 0, so that a leap day ends its year. The calendar repeats after 146,097 days.
+        let days = self.0 / 86_400_000 + 719_468;
+        let day_of_era = days % 146_097;
+        let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+        let day = day_of_era - (365 * year + year / 4 - year / 100);
+        let month = (5 * day + 2) / 153;
+        let year = days / 146_097 * 400 + year + month / 10;
+        format!("{year}-{:02}-{:02}", (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1)
+    }
 }
 
 impl Add<Duration> for Time {
@@ -63,5 +75,12 @@ mod tests {
     #[test]
     fn a_clock_that_jumps_back_yields_no_time_passed() {
         assert_eq!(Time(5).since(Time(9)), Duration::ZERO);
+    }
+
+    #[test]
+    fn dates_follow_the_calendar() {
+        let dates = [0, 1_709_164_800, 1_798_761_599, 4_107_542_400]
+            .map(|seconds| super::Time(seconds * 1_000).date());
+        assert_eq!(dates, ["1970-01-01", "2024-02-29", "2026-12-31", "2100-03-01"]);
     }
 }

@@ -7,6 +7,7 @@ use crate::{
     certificates::{CertificateKind, TlsView},
     clients::ClientView,
     ids::{ClusterId, MemberName, PeerUrl, Uid},
+    jwt::JwtView,
     login::RootView,
     reason::Reason,
     record::{ClusterRecord, MemberRecord},
@@ -94,6 +95,8 @@ pub struct ClusterView {
     pub tls: TlsView,
     /// The password of etcd's user root. None if the spec does not turn authentication on.
     pub root: Option<RootView>,
+    /// The key of `options.jwt`. None for simple tokens.
+    pub jwt: Option<JwtView>,
     /// etcd's other users, and their roles. None if the spec has neither.
     pub users: Option<Arc<UsersView>>,
     /// The applications that get a Secret, sorted by name.
@@ -321,6 +324,10 @@ pub struct PodView {
     pub started: bool,
     /// Whether it is Ready.
     pub ready: bool,
+    /// Whether only a readiness gate keeps it from being Ready, as until a load balancer has registered it.
+    pub gated: bool,
+    /// [`crate::jwt::JwtKey::tag`] of the key that it was created with. None if it records none.
+    pub jwt_key: Option<String>,
     /// Whether it carries the label `role=voter`.
     pub voter_label: bool,
     /// Whether all other labels that Services, watches and the PDB select by are correct.

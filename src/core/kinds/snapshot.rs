@@ -58,6 +58,9 @@ pub enum ClusterState {
     Formed,
 }
 
+/// How the agent's message begins if it gets no snapshot from etcd.
+pub const CANNOT_READ: &str = "cannot read the cluster's database";
+
 /// A helper Pod, judged by the agent's container alone: an injected sidecar may run for ever.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentView {
@@ -95,6 +98,13 @@ impl AgentView {
     /// the node is back or its Node is deleted. So no watch event comes.
     pub fn given_up(&self) -> Option<Time> {
         self.deleting.map(|due| due + OVERDUE)
+    }
+
+    /// Whether the next attempt runs with the cluster's label. The Go operator's snapshot Pod has it, and NetworkPolicies select it.
+    /// But it also puts the Pod under the members' egress rules and into the headless Service, so only every other attempt tries it.
+    pub fn tries_cluster_label(&self) -> bool {
+        let is_cut_off = matches!(&self.last_failure, Some(TerminationMessage::Failed(why)) if why.starts_with(CANNOT_READ));
+        is_cut_off && self.attempts % 2 == 1
     }
 
     /// Whether the Pod is to be force-deleted.

@@ -31,7 +31,7 @@ use crate::{
             dry_run,
             metadata_drift::DriftRepairs,
             pdb::{self, covers_label},
-            restart, shutdown,
+            pod, restart, shutdown,
         },
         rollout::{budget, log_padding::Padding, rollback},
         tls::repair,
@@ -245,6 +245,7 @@ impl ClusterMemory {
                 restore_in_place::role(situation, name).or_else(|| role(situation, name))
             }),
             pdb_covers_label: situation.is_some_and(|situation| covers_label(situation, name)),
+            starts_labelled: situation.is_some_and(|s| pod::starts_labelled(s, &facts)),
             restart: situation.map_or(RestartMethod::Later, |situation| restart::method(situation, &facts)),
             has_stale_certificates: situation.is_some_and(|situation| repair::is_next(situation, &facts)),
             awaited: situation.is_some_and(|situation| idle::is_awaited(situation, &facts)),

@@ -32,7 +32,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
-        auth::root_password,
+        auth::{self, jwt_key, root_password},
         clients,
         halt::halt_reason,
         maintenance::{compaction, nospace},
@@ -169,7 +169,8 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     all.extend(nospace::pressure(s));
     all.extend(compaction::warning(s));
     all.extend(s.cluster.warnings.iter().map(|w| (w.reason, w.message.clone())));
-    all.extend(root_password::plaintext_warning(s));
+    all.extend(auth::warnings::all(s));
+    all.extend(jwt_key::warning(s));
     all.extend(clients::warning(s));
     all.extend(record.target.iter().flat_map(|target| budget::warnings(s, &target.blueprint)));
     all.extend(placement::warning(s));

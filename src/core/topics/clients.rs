@@ -193,6 +193,9 @@ fn refusal(s: &ClusterSituation, client: &ClientView) -> Option<&'static str> {
 pub(crate) fn condition(s: &ClusterSituation) -> Option<Condition> {
     let listed = || s.cluster.clients.iter().filter(|client| client.is_listed);
     listed().next()?;
+    let other_names = listed().filter(|client| !client.secret_name.ends_with(&format!("-{}", client.name)));
+    let other_names =
+        other_names.map(|client| format!(". That of {} is {}", client.name, client.secret_name));
     let first = |reason: Reason, problem: fn(&ClusterSituation, &ClientView) -> Option<String>| {
         listed().find_map(|client| Some((reason, format!("client {}: {}", client.name, problem(s, client)?))))
     };
@@ -204,7 +207,11 @@ pub(crate) fn condition(s: &ClusterSituation) -> Option<Condition> {
             None => Condition {
                 status: ConditionStatus::True,
                 reason: Reason::ClientSecretsWritten,
-                message: format!("each client has its Secret {}-client-<name>", s.cluster.name),
+                message: format!(
+                    "each client has its Secret {}-client-<name>{}",
+                    s.cluster.name,
+                    other_names.collect::<String>()
+                ),
             },
         },
     )
@@ -224,8 +231,8 @@ fn obstacle(s: &ClusterSituation, client: &ClientView) -> Option<String> {
         )),
         (.., Some(SpecPassword::Unusable(why))) => Some(format!("it gets no password: {why}")),
         _ if is_users && lacks_certificate(s, client) => Some(format!(
-            "the operator cannot sign its certificate, because it has no key of your CA. Add a valid tls.crt and tls.key to Secret {}-client-{}, or use selfSigned or certManager",
-            s.cluster.name, client.name
+            "the operator cannot sign its certificate, because it has no key of your CA. Add a valid tls.crt and tls.key to Secret {}, or use selfSigned or certManager",
+            client.secret_name
         )),
         _ => refusal(s, client).map(str::to_owned),
     }

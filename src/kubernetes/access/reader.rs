@@ -7,11 +7,7 @@ use std::{fmt::Debug, future::Future, sync::Arc, time::SystemTime};
 use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::ids::Uid;
-use k8s_openapi::{
-    NamespaceResourceScope,
-    api::core::v1::{Pod, Secret},
-    jiff::fmt::rfc2822,
-};
+use k8s_openapi::{NamespaceResourceScope, api::core::v1::Pod, jiff::fmt::rfc2822};
 use kube::{
     Api, Client, Resource, ResourceExt,
     api::{GetParams, ListParams},
@@ -129,18 +125,6 @@ impl Reader {
     /// The Pod with the fields that [`Reader::get`] prunes.
     pub(crate) async fn whole_pod(&self, namespace: &str, name: &str) -> Result<Option<Pod>, ApiFailure> {
         self.call(by_name::find(&Api::namespaced(self.client.clone(), namespace), name)).await
-    }
-
-    /// Whether the Secret exists and has this key.
-    pub(crate) async fn secret_has(
-        &self,
-        namespace: &str,
-        name: &str,
-        key: &str,
-    ) -> Result<bool, ApiFailure> {
-        let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
-        let data = self.call(by_name::find(&api, name)).await?.and_then(|secret| secret.data);
-        Ok(data.is_some_and(|data| data.contains_key(key)))
     }
 
     async fn pages<K: Stored>(

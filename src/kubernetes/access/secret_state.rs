@@ -2,8 +2,8 @@
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
-use etcd_operator_api::EtcdCluster;
 use etcd_operator_api::labels::{CA_ADDED_AT, CLUSTER, INSTANCE, MANAGED_BY, NAME, PASSWORD_FOR};
+use etcd_operator_api::{EtcdCluster, Jwt};
 use etcd_operator_pki::{CA_CRT, PackedFile, TLS_CRT, TLS_KEY};
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::ResourceExt as _;
@@ -20,8 +20,18 @@ use crate::{
 };
 
 /// The keys whose values are used.
-const USED_KEYS: [&str; 9] =
-    [ENDPOINTS, USERNAME, CA_CRT, TLS_CRT, TLS_KEY, PASSWORD, NEXT_PASSWORD, NEXT_CA[0], NEXT_CA[1]];
+const USED_KEYS: [&str; 10] = [
+    ENDPOINTS,
+    USERNAME,
+    CA_CRT,
+    TLS_CRT,
+    TLS_KEY,
+    PASSWORD,
+    NEXT_PASSWORD,
+    NEXT_CA[0],
+    NEXT_CA[1],
+    Jwt::KEY,
+];
 
 /// Maximum total size of these values. A bundle of all public CAs fits.
 const MAX_USED_BYTES: usize = 256 << 10;

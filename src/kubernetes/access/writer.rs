@@ -145,15 +145,16 @@ impl Writer {
         }
     }
 
-    /// POST of a Pod as a dry run. The API server looks at the name only after admission, so a name that is taken is a success.
-    pub(crate) async fn dry_run_pod(&self, pod: &Pod) -> Result<(), ApiFailure> {
-        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let api: Api<Pod> = Api::namespaced(self.client.0.clone(), namespace);
-        let labelled = self.stores.as_ref().and_then(|stores| stores.with_shard_label(pod)).map(Box::new);
+    /// The object as the API server would create it. None if only its name is taken, which is checked after admission.
+    pub(crate) async fn dry_run<K: Stored + Serialize>(&self, object: &K) -> Result<Option<K>, ApiFailure> {
+        let namespace = object.meta().namespace.as_deref().unwrap_or_default();
+        let api: Api<K> = Api::namespaced(self.client.0.clone(), namespace);
+        let labelled = self.stores.as_ref().and_then(|stores| stores.with_shard_label(object)).map(Box::new);
         let params = PostParams { dry_run: true, ..PostParams::default() };
-        let request = api.create(&params, labelled.as_deref().unwrap_or(pod));
+        let request = api.create(&params, labelled.as_deref().unwrap_or(object));
         match Box::pin(self.calls.acquire().await?.run(Call::Write, request)).await {
-            Ok(_) | Err(ApiFailure::AlreadyExists) => Ok(()),
+            Ok(admitted) => Ok(Some(admitted)),
+            Err(ApiFailure::AlreadyExists) => Ok(None),
             Err(failure) => Err(failure),
         }
     }

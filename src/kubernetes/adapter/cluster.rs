@@ -88,6 +88,7 @@ impl KubeWrites for Kubernetes {
                 ClusterAction::PutClientCertificate(client) => {
                     this.put_client_certificate(&key, &client).await
                 }
+                ClusterAction::PutJwtKey(id) => this.put_jwt_key(&key, id).await,
                 ClusterAction::DeleteClient(client) => this.delete_client(&key, &client).await,
                 // These need the etcd session, so the supervisor carries them out itself.
                 ClusterAction::KeepPasswords(_)

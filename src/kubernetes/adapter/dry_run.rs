@@ -8,7 +8,7 @@ use std::{
 
 use etcd_operator_core::ids::{MemberName, Uid};
 use futures::future::try_join_all;
-use k8s_openapi::api::core::v1::{LimitRange, Pod, PodSpec, ResourceQuota, SecretVolumeSource};
+use k8s_openapi::api::core::v1::{LimitRange, Pod, PodSpec, ResourceQuota};
 use tokio::time::Instant;
 
 use super::{Kubernetes, has_uid};
@@ -16,7 +16,7 @@ use crate::{
     client::error::ApiFailure,
     convert::resource_quota::{self, Restart},
     ports::{ActionResult, MemberKey, Outcome},
-    resources::pre_stop,
+    resources::extras,
     util::lock,
 };
 
@@ -59,11 +59,10 @@ impl Kubernetes {
         next: &Pod,
         leaving: &[MemberName],
     ) -> ActionResult {
-        self.check_secret_keys(&key.cluster.namespace, next).await?;
         let own = Reservation { member: key.clone(), running, next: next.spec.clone(), at: Instant::now() };
         let others = self.0.reservations.add(own);
-        let dry_run = |pod: Pod| async move { self.0.writer.dry_run_pod(&pod).await };
-        let verdict = match pre_stop::or_without(next, dry_run).await {
+        let dry_run = |pod: Pod| async move { self.0.writer.dry_run(&pod).await.map(drop) };
+        let verdict = match extras::or_without(next.clone(), dry_run).await {
             Ok(()) if others.is_empty() => Ok(None),
             Ok(()) => match self.exceeded_quota(key, next, leaving, &others, "").await {
                 Err(ApiFailure::Forbidden(_)) => Ok(None),
@@ -83,25 +82,6 @@ impl Kubernetes {
             lock(&self.0.reservations.0).remove(&key.uid);
         }
         verdict?.map_or(Ok(Outcome::Done), |why| Err(ApiFailure::Forbidden(why)))
-    }
-
-    /// The API server admits a Pod that mounts a missing key, and the kubelet then cannot start it.
-    async fn check_secret_keys(&self, namespace: &str, next: &Pod) -> Result<(), ApiFailure> {
-        for volume in spec(Some(next)).and_then(|spec| spec.volumes.as_deref()).unwrap_or_default() {
-            let Some(SecretVolumeSource { secret_name: Some(name), items: Some(items), .. }) = &volume.secret
-            else {
-                continue;
-            };
-            for item in items {
-                if !self.0.reader.secret_has(namespace, name, &item.key).await? {
-                    return Err(ApiFailure::Forbidden(format!(
-                        "Secret {name} is missing, or has no key {}",
-                        item.key
-                    )));
-                }
-            }
-        }
-        Ok(())
     }
 
     async fn exceeded_quota(

@@ -20,9 +20,9 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
-    convert::{adoption, helper_pod::last_termination, observed, tls::with_versions, volume_record},
+    convert::{adoption, helper_pod::last_termination, jwt, observed, tls::with_versions, volume_record},
     ports::{ActionResult, KubeWrites as _, MemberKey, Outcome},
-    resources::{self, metadata::changed, owners, pre_stop},
+    resources::{self, extras, metadata::changed, owners},
 };
 
 /// The labels and annotations to patch on a member's Pod or PVC: those of the spec, and null for those removed from the
@@ -91,15 +91,18 @@ impl Kubernetes {
                 }
                 Ok(outcome)
             }
-            MemberAction::CreatePod { instruction, successor, .. } => {
+            MemberAction::CreatePod { instruction, successor, voter_label, .. } => {
                 if self.risks_split_brain(key, &member).await? {
                     return Ok(Outcome::Outdated);
                 }
                 let mut pod = self.next_pod(key, &member, &instruction)?;
+                if voter_label {
+                    pod.labels_mut().insert(labels::ROLE.to_owned(), labels::ROLE_VOTER.to_owned());
+                }
                 if let Some(successor) = &successor {
                     resources::place_successor(&mut pod, &member.spec.cluster_name, successor);
                 }
-                self.create_pod(key, &pod).await
+                self.create_pod(key, pod).await
             }
             MemberAction::DryRunPod { pod_uid, instruction, leaving, .. } => {
                 self.dry_run_pod(key, pod_uid, &self.next_pod(key, &member, &instruction)?, &leaving).await
@@ -115,7 +118,7 @@ impl Kubernetes {
                     settings.operator_image = None;
                 }
                 let pod = resources::recovery_pod(&member, &settings, &instruction).map_err(build_failure)?;
-                self.create_pod(key, &pod).await
+                self.create_pod(key, self.with_jwt_key(key, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {
                 let Some(pod) = self.pod(key, &pod_uid) else { return Ok(Outcome::Outdated) };
@@ -198,7 +201,14 @@ impl Kubernetes {
         let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
         pod.metadata = with_versions(pod.metadata, member, get);
         pod.annotations_mut().insert(labels::MEMBER_SPEC.to_owned(), adoption::member_spec(member));
-        Ok(pod)
+        Ok(self.with_jwt_key(key, pod))
+    }
+
+    fn with_jwt_key(&self, key: &MemberKey, mut pod: Pod) -> Pod {
+        if let Some(cluster) = self.stored_cluster(&key.cluster) {
+            jwt::mount_copy(&mut pod, &cluster, |secret| self.0.secrets.get(&key.cluster.namespace, secret));
+        }
+        pod
     }
 
     /// An EtcdMember without an owner leaves its PVC behind. Its cluster was deleted with `--cascade=orphan` to keep the
@@ -251,9 +261,9 @@ impl Kubernetes {
         }
     }
 
-    async fn create_pod(&self, key: &MemberKey, wanted: &Pod) -> ActionResult {
+    async fn create_pod(&self, key: &MemberKey, wanted: Pod) -> ActionResult {
         let create = |pod: Pod| async move { self.0.writer.create(Failpoint::CreatePod, &pod).await };
-        match pre_stop::or_without(wanted, create).await? {
+        match extras::or_without(wanted, create).await? {
             Created::New(_) => {
                 let message = format!("created Pod {}", key.name);
                 self.publish_event(&key.cluster, Reason::PodCreated, Some(&key.name), message);

@@ -108,17 +108,16 @@ pub(super) fn written_secrets(cluster: &EtcdCluster, get: impl GetSecret) -> Vec
     secret_names::written(cluster).filter_map(|name| get(&name).owned_by(cluster)).collect()
 }
 
-/// The labels and annotations that each of those Secrets should have.
-fn secret_labels(cluster: &EtcdCluster) -> Option<ObjectMeta> {
-    resources::secret::metadata(cluster, String::new()).ok()
+/// The labels and annotations that one of those Secrets should have.
+fn secret_labels(cluster: &EtcdCluster, live: &ObjectMeta) -> Option<ObjectMeta> {
+    resources::secret::metadata(cluster, live.name.clone()?).ok()
 }
 
 /// The drift of those Secrets.
 pub(super) fn secret_drift(cluster: &EtcdCluster, secrets: &[Arc<SecretData>]) -> Vec<MetadataDrift> {
-    let labelled = secrets.first().and_then(|_| secret_labels(cluster));
     let drift = |secret: &Arc<SecretData>| {
         let live = secret.metadata();
-        let mut repair = Repair::of_secret(&live, labelled.as_ref(), cluster);
+        let mut repair = Repair::of_secret(&live, secret_labels(cluster, &live).as_ref(), cluster);
         for entry in &mut repair.entries {
             *entry = format!("{entry} on Secret {}", live.name.as_deref().unwrap_or_default());
         }
@@ -177,9 +176,11 @@ impl Kubernetes {
             return Ok(Outcome::Outdated);
         }
         // All owners first: a label that the API server refuses must not keep a Secret from being retained.
-        for labelled in [None, secret_labels(&cluster).as_ref()] {
+        for with_labels in [false, true] {
             for secret in written_secrets(&cluster, |name| self.0.secrets.get(&key.namespace, name)) {
-                if let Some(change) = Repair::of_secret(&secret.metadata(), labelled, &cluster).change {
+                let live = secret.metadata();
+                let labelled = secret_labels(&cluster, &live).filter(|_| with_labels);
+                if let Some(change) = Repair::of_secret(&live, labelled.as_ref(), &cluster).change {
                     let now =
                         self.0.writer.patch_secret(&secret.target()?, json!({ "metadata": change })).await?;
                     self.0.secrets.record_write(now);

@@ -274,9 +274,23 @@ impl Kubernetes {
     pub(super) async fn configure_service(&self, key: &ClusterKey) -> ActionResult {
         let live = self.find::<Service>(&key.namespace, &names::client_service(&key.name));
         let Some((live, cluster)) = live.zip(self.stored_cluster(key)) else { return Ok(Outcome::Outdated) };
-        match client_service::patch(&live, &cluster) {
-            Some(change) => self.patch(Service::PATCH, &*live, change).await,
-            None => Ok(Outcome::Outdated),
+        let Some(mut change) = client_service::patch(&live, &cluster) else { return Ok(Outcome::Outdated) };
+        if client_service::lacks_class(&live, &change) {
+            change["spec"][client_service::CLASS] = self.default_class(&cluster).await?.into();
+        }
+        self.patch(Service::PATCH, &*live, change).await
+    }
+
+    /// The class that admission gives a new LoadBalancer. The AWS Load Balancer Controller claims only those, and a Service that
+    /// becomes one by a patch would go to the cloud provider, which makes it public.
+    async fn default_class(&self, cluster: &EtcdCluster) -> Result<Option<String>, ApiFailure> {
+        let plain = client_service(cluster, extra(cluster)).map_err(build_failure)?;
+        let Some(mut new) = client_service::configured(&plain, cluster) else { return Ok(None) };
+        (new.metadata.name, new.metadata.generate_name) = (None, Some("etcd-client-".to_owned()));
+        match self.0.writer.dry_run(&new).await {
+            // A quota may have no room for a second Service. Any other refusal meets the patch too.
+            Err(ApiFailure::Invalid(_) | ApiFailure::Forbidden(_)) => Ok(None),
+            admitted => Ok(admitted?.and_then(|service| service.spec?.load_balancer_class)),
         }
     }
 

@@ -37,7 +37,7 @@ use crate::{
     cache::{CacheEntry, Stored},
     client::error::ApiFailure,
     convert::{
-        adoption, clients, observed, restore_in_place, root_password, secret_names, self_signed, tls,
+        adoption, clients, jwt, observed, restore_in_place, root_password, secret_names, self_signed, tls,
         upgrade, users,
     },
     ports::{ClusterKey, KubeReads},
@@ -268,6 +268,10 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
                 cached.client_certificates.iter().filter_map(CacheEntry::open).collect();
             view.clients = clients::view(cluster, &certificates, get);
             view.refused.extend(restore_in_place::refused_source(cluster, cached.from_member));
+            view.jwt = jwt::view(cluster, get);
+            view.refused.extend(
+                cluster.spec.image_repository.as_ref().and_then(|own| settings.refused_repository(own)),
+            );
             view.warnings.extend(maintenance_window::warning(cluster));
             let reason = Reason::DeletionNotProtected;
             view.warnings

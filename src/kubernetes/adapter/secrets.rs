@@ -1,10 +1,10 @@
-//! Writes the operator's own Secrets: certificate copies, self-signed CAs and certificates, and root's password.
+//! Writes the operator's own Secrets: certificate copies, self-signed CAs and certificates, root's password and the JWT key.
 
 use std::time::SystemTime;
 
 use etcd_operator_core::{
     certificates::{Copy, IssuanceStep, Port},
-    login::{Password, StoredPasswords},
+    login::{Password, PasswordId, StoredPasswords},
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -17,7 +17,7 @@ use crate::{
     },
     client::error::ApiFailure,
     convert::{
-        root_password,
+        jwt, root_password,
         self_signed::{self, BACKDATED},
         tls::copy,
     },
@@ -54,6 +54,12 @@ impl Kubernetes {
         let get = |name: &str| self.0.secrets.get(&key.namespace, name);
         let secret = self_signed::sign(&cluster, port, signature, &self.0.settings, at, get);
         self.put_secret(key, secret.map_err(build_failure)?).await
+    }
+
+    pub(super) async fn put_jwt_key(&self, key: &ClusterKey, id: PasswordId) -> ActionResult {
+        let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
+        let get = |name: &str| self.0.secrets.get(&key.namespace, name);
+        self.put_secret(key, jwt::secret(&cluster, id, get).map_err(build_failure)?).await
     }
 
     /// Writes the passwords of root to the operator's own Secret.

@@ -11,11 +11,13 @@ use etcd_operator_core::{
     kinds::snapshot::{Cause, ClusterState, Phase, SnapshotDecision, SnapshotView, explain, next},
     reason::Reason,
 };
+use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
+use serde_json::json;
 
 use crate::{
-    access::writer::Created,
+    access::writer::{Created, Target},
     cache::Stored,
     client::{error::ApiFailure, patch::diff_of},
     controllers::runtime::{ControllerContext, Reconciler, Requeue},
@@ -96,6 +98,9 @@ impl ControllerContext {
         match next(&view, now) {
             SnapshotDecision::Done => Ok(Requeue::Never),
             SnapshotDecision::SetStatus(cause) => {
+                if let Some((pod, agent)) = pod.as_deref().zip(view.pod.as_ref()) {
+                    self.set_cluster_label(snapshot, pod, agent.tries_cluster_label()).await?;
+                }
                 let (reason, message) = (K::EXPLAIN)(&cause);
                 let requeue =
                     self.set_phase(snapshot, pod.as_deref(), cause.phase(), reason, message).await?;
@@ -134,6 +139,27 @@ impl ControllerContext {
             into_member: snapshot.location().pvc.as_ref().is_some_and(|pvc| {
                 self.stores.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).is_some()
             }),
+        }
+    }
+
+    async fn set_cluster_label(
+        &self,
+        task: &impl AgentTask,
+        pod: &Pod,
+        wanted: bool,
+    ) -> Result<(), ApiFailure> {
+        if wanted == pod.labels().contains_key(labels::CLUSTER) {
+            return Ok(());
+        }
+        let cluster = self.stores.get::<EtcdCluster>(&task.namespace().unwrap_or_default(), task.cluster());
+        if wanted && cluster.is_none_or(|cluster| resources::would_repel_members(pod, &cluster)) {
+            return Ok(());
+        }
+        let change = json!({ "metadata": { "labels": { labels::CLUSTER: wanted.then(|| task.cluster()) } } });
+        match self.writer.patch::<Pod>(Failpoint::PatchPod, &Target::of(pod)?, change).await {
+            // The status matters more.
+            Ok(_) | Err(ApiFailure::Forbidden(_) | ApiFailure::Invalid(_)) => Ok(()),
+            Err(failure) => Err(failure),
         }
     }
 

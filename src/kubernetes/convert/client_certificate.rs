@@ -1,29 +1,17 @@
-//! Chooses the CAs that the operator trusts, and the client certificate that it presents to a member for mTLS.
+//! Gives [`choose_client`] the Secrets of a member's client port.
 
-use std::{cell::Cell, sync::Arc};
+use std::sync::Arc;
 
-use etcd_operator_pki::{CA_CRT, Purpose, TLS_CRT, TLS_KEY, Validity};
+pub use etcd_operator_pki::ClientCertificates;
+use etcd_operator_pki::{CA_CRT, TLS_CRT, TLS_KEY, TlsFiles, choose_client};
 
-use crate::{
-    access::secret_state::{SecretData, SecretState},
-    convert::x509,
-};
+use crate::access::secret_state::{SecretData, SecretState};
 
-/// The operator's TLS settings for a member's client port, PEM. `Debug` shows none of it.
-pub struct ClientCertificates {
-    /// The CA bundle that verifies the member's certificate.
-    pub ca: String,
-    /// The operator's client certificate and key, for mTLS.
-    pub identity: Option<(String, String)>,
-    /// The period in which the same Secrets lead to this choice.
-    pub(crate) holds: Validity,
+fn files(content: &Arc<SecretData>) -> TlsFiles<'_> {
+    TlsFiles { ca: content.get(CA_CRT), certificate: content.get(TLS_CRT), key: content.get(TLS_KEY) }
 }
 
-opaque_debug!(ClientCertificates);
-
-/// The TLS settings for a member that mounts the Secret `name`. The member's process may have started with another copy, or
-/// an earlier version of this one. So the operator trusts the CAs of all copies, and presents a certificate that all copies
-/// accept. A member without mTLS ignores the certificate. `now` is in seconds since 1970.
+/// The TLS settings for a member that mounts the Secret `name`.
 pub(crate) fn choose(
     name: &str,
     server: SecretState,
@@ -39,43 +27,9 @@ pub(crate) fn choose(
         SecretState::Refused(why) => return Err(format!("Secret {name} cannot be read: {why}")),
         SecretState::Absent => return Err(format!("Secret {name} does not exist")),
     };
-    // Text between PEM blocks need not be UTF-8.
-    let text = |content: &SecretData, key| Some(String::from_utf8_lossy(&content.get(key)?).into_owned());
-    let bundles = server.iter().chain(copies).filter_map(|content| text(content, CA_CRT));
-    let mut bundles: Vec<String> = bundles.map(|bundle| bundle.trim().to_owned()).collect();
-    bundles.sort_unstable();
-    bundles.dedup();
-    if bundles.is_empty() {
-        return Err(format!("Secret {name} has no usable {CA_CRT}"));
-    }
-    let (from, until) = (Cell::new(0), Cell::new(u64::MAX));
-    let is_valid = |valid: &Validity| {
-        for edge in [valid.start, valid.end] {
-            if edge <= now { from.set(from.get().max(edge)) } else { until.set(until.get().min(edge)) }
-        }
-        valid.contains(&now)
-    };
-    let own = own.and_then(SecretState::present);
-    let candidates = || own.iter().chain(copies).chain(&server);
-    let by_all = |client: &&Arc<SecretData>| {
-        let asked = if copies.is_empty() { server.as_slice() } else { copies };
-        asked.iter().all(|server| is_accepted(client, server, is_valid))
-    };
-    // If no certificate suits all copies, take one that suits the Secret that the member mounts.
-    let by_one =
-        |client: &&Arc<SecretData>| server.iter().any(|server| is_accepted(client, server, is_valid));
-    let presented = candidates().find(by_all).or_else(|| candidates().find(by_one));
-    let identity = presented.and_then(|client| Some((text(client, TLS_CRT)?, text(client, TLS_KEY)?)));
-    Ok(ClientCertificates { ca: bundles.join("\n"), identity, holds: from.get()..until.get() })
-}
-
-/// Whether a member that has started with `server` accepts this client certificate.
-fn is_accepted(client: &SecretData, server: &SecretData, is_valid: impl Fn(&Validity) -> bool) -> bool {
-    let mut trusted = x509::trusted(server).unwrap_or_default();
-    // Go checks the dates of a root too.
-    trusted.retain(|ca| is_valid(&ca.valid));
-    let leaf = x509::leaf(client, Purpose { server: false, client: true }, &[]);
-    leaf.is_ok_and(|leaf| leaf.verify(&trusted).is_ok_and(|valid| is_valid(&valid)))
+    let (own, copies) = (own.and_then(SecretState::present), Vec::from_iter(copies.iter().map(files)));
+    choose_client(server.as_ref().map(files).as_ref(), own.as_ref().map(files).as_ref(), &copies, now)
+        .ok_or_else(|| format!("Secret {name} has no usable {CA_CRT}"))
 }
 
 #[cfg(test)]

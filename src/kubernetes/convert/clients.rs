@@ -121,6 +121,7 @@ pub(crate) fn view(
         };
         ClientView {
             name: client.clone(),
+            secret_name: name,
             is_listed: listed.is_some(),
             has_password: certificate::has_password(cluster, client),
             chooses_login: listed.is_some_and(|listed| listed.http_gateway || listed.common_name.is_some()),

@@ -6,6 +6,7 @@ pub(crate) mod clients;
 pub(crate) mod continuous;
 pub(crate) mod defrag;
 pub(crate) mod helper_pod;
+pub(crate) mod jwt;
 pub mod observed;
 pub(crate) mod peer_sans;
 pub mod pod_status;

@@ -99,6 +99,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         client_service_differs: false,
         client_service_excludes: None,
         client_service_keeps_selector: false,
+        jwt: None,
         warnings: warnings(object),
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
@@ -122,7 +123,6 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
         (Reason::CompactionNeedsRoot, object.spec.compaction_needs_root()),
         (Reason::ClientServiceFieldIgnored, object.invalid_address()),
         (Reason::UserNameReserved, resources::certificate::reserved_user(object)),
-        (Reason::PeersUnverified, object.peers_unchecked()),
     ];
     found
         .into_iter()
@@ -287,6 +287,8 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         zone: object.labels().get(labels::ZONE).cloned(),
         started: container.and_then(|c| c.started).unwrap_or(false),
         ready: is_ready(object) && restore.is_none(),
+        gated: pods::is_gated(object),
+        jwt_key: object.annotations().get(labels::JWT_KEY).cloned(),
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),
         instruction: resources::read_instruction(object.metadata.annotations.as_ref()),

@@ -32,10 +32,14 @@ fn own(cluster: &EtcdCluster, get: impl GetSecret) -> Option<Arc<SecretData>> {
     get(&names::root_password(&cluster.name_any())).owned_by(cluster)
 }
 
-fn password(content: &SecretData, key: &str) -> Option<Password> {
+pub(super) fn id_of(secret: &[u8]) -> PasswordId {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    PasswordId(KEY.hash_one(secret))
+}
+
+fn password(content: &SecretData, key: &str) -> Option<Password> {
     let text = content.text(key)?;
-    Some(Password { id: PasswordId(KEY.hash_one(&text)), text })
+    Some(Password { id: id_of(text.as_bytes()), text })
 }
 
 /// The password in the Secret of this name, or why etcd would not take it.

@@ -6,7 +6,7 @@ use etcd_operator_api::{EtcdCluster, EtcdMember, names};
 use kube::ResourceExt as _;
 
 use crate::{
-    convert::{clients, root_password, self_signed, tls, users},
+    convert::{clients, jwt, root_password, self_signed, tls, users},
     resources::secret::root_secret_name,
 };
 
@@ -18,6 +18,7 @@ pub(crate) fn referenced(cluster: &EtcdCluster) -> BTreeSet<String> {
     tls::secret_names(cluster)
         .chain(self_signed::secret_names(cluster))
         .chain(passwords)
+        .chain(jwt::secret_names(cluster))
         .chain(of_clients)
         .collect()
 }
@@ -36,5 +37,6 @@ pub(crate) fn written(cluster: &EtcdCluster) -> impl Iterator<Item = String> {
         .into_iter()
         .chain(self_signed::secret_names(cluster))
         .chain(root)
+        .chain(jwt::copy_name(cluster))
         .chain(clients::secret_names(cluster))
 }

@@ -101,7 +101,7 @@ pub(crate) fn view(
 }
 
 /// One of the operator's own Secrets, parsed by `read`. A damaged Secret counts as absent, so it is written again.
-fn read_own<T>(
+pub(super) fn read_own<T>(
     cluster: &EtcdCluster,
     name: String,
     get: impl GetSecret,

@@ -1,6 +1,6 @@
 //! Builds the helper Pods, in which the agent stores, deletes and restores snapshots.
 
-mod inherited;
+pub(super) mod inherited;
 mod location;
 pub(super) mod recorder;
 pub(super) mod recovery;
@@ -17,8 +17,8 @@ use etcd_operator_api::{
     RestoreSpec, bytes, labels, names,
 };
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, EnvVar, EnvVarSource, KeyToPath, Pod, PodSpec, SecretKeySelector,
-    SecurityContext, Volume, VolumeMount,
+    Capabilities, ConfigMapKeySelector, Container, EnvVar, EnvVarSource, KeyToPath, Pod, PodSpec,
+    SecretKeySelector, SecurityContext, Volume, VolumeMount,
 };
 use kube::ResourceExt;
 
@@ -34,6 +34,7 @@ const SNAPSHOTS: &str = "/snapshot/data";
 const SOURCE: &str = "/restore/src";
 /// Where the agent is copied, so that it can run in etcd's image.
 const TOOLS: &str = "/tools";
+const PKI: &str = "/etc/etcd/pki";
 const CA: &str = "/etc/etcd/pki/ca";
 const CLIENT: &str = "/etc/etcd/pki/client";
 
@@ -67,10 +68,12 @@ impl ContainerInputs {
         self.volumes.push((volume, mount));
     }
 
-    /// Mounts only these keys of a Secret.
+    /// Mounts only these keys of a Secret, as far as they exist.
     fn files(&mut self, name: &str, secret: String, keys: &[&str], path: &str) {
         let items = keys.iter().map(|key| KeyToPath { key: (*key).into(), path: (*key).into(), mode: None });
-        self.mount(volumes::secret(name, secret, Some(items.collect())), path, true);
+        let mut volume = volumes::secret(name, secret, Some(items.collect()));
+        volume.secret.iter_mut().for_each(|source| source.optional = Some(true));
+        self.mount(volume, path, true);
     }
 
     /// Which snapshot, and where it is stored.
@@ -127,15 +130,21 @@ impl ContainerInputs {
                 .filter_map(|member| member.spec.tls.as_ref()?.client_server_secret_ref.as_ref());
             let mounted = mounted.map(|secret| secret.name.clone()).next();
             let server = mounted.or_else(|| tls.server_secret(&name)).unwrap_or_default();
-            self.files("ca", server.clone(), &["ca.crt"], CA);
-            self.set("ETCD_TLS_CA_PATH", format!("{CA}/ca.crt"));
-            // Members may still require mTLS when the spec no longer names a client certificate. They accept their own
-            // certificate.
+            let own = tls.operator_secret(&name).filter(|own| !own.is_empty());
+            // Members may not accept the spec's client certificate yet, or still require one that the spec no longer names. They
+            // accept their own.
             let mutual =
                 members.iter().any(|member| member.spec.tls.as_ref().is_some_and(|tls| tls.client_mtls));
-            if let Some(own) =
-                tls.operator_secret(&name).filter(|own| !own.is_empty()).or(mutual.then_some(server))
-            {
+            let keys: &[&str] = if mutual { &["ca.crt", "tls.crt", "tls.key"] } else { &["ca.crt"] };
+            self.files("ca", server, keys, CA);
+            self.set("ETCD_TLS_CA_PATH", format!("{CA}/ca.crt"));
+            // A rotation may move the members to the other copy while this Pod runs.
+            let copies = names::certificate_copies(&names::server_certificate(&name));
+            for (volume, copy) in ["copy-a", "copy-b"].into_iter().zip(copies) {
+                self.files(volume, copy, keys, &format!("{PKI}/{volume}"));
+            }
+            self.set("ETCD_TLS_COPIES", format!("{PKI}/copy-a {PKI}/copy-b"));
+            if let Some(own) = own {
                 self.files("client", own, &["tls.crt", "tls.key"], CLIENT);
                 self.set("ETCD_TLS_CERT_PATH", format!("{CLIENT}/tls.crt"));
                 self.set("ETCD_TLS_KEY_PATH", format!("{CLIENT}/tls.key"));
@@ -192,6 +201,11 @@ pub fn snapshot_pod(
     let mut inputs = ContainerInputs::default();
     inputs.etcd(cluster, members);
     inputs.snapshot(snapshot, owner.uid, false);
+    // Tells a drill in another Kubernetes cluster from a successor in this one.
+    let root_ca =
+        ConfigMapKeySelector { name: "kube-root-ca.crt".into(), key: "ca.crt".into(), optional: Some(true) };
+    let value_from = Some(EnvVarSource { config_map_key_ref: Some(root_ca), ..Default::default() });
+    inputs.env.push(EnvVar { name: "KUBE_ROOT_CA".to_owned(), value: None, value_from });
     let name = names::snapshot_pod(owner.name, owner.uid);
     if let Some(prefix) = &snapshot.spec.prefix {
         inputs.set("KEY_PREFIX", prefix);

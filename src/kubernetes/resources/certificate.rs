@@ -130,7 +130,7 @@ pub(crate) fn name_without_cn(cluster: &EtcdCluster, client: &str) -> Option<Str
     let by_default =
         !cluster.status.iter().flat_map(|status| &status.password_only_clients).any(|name| name == client);
     let has_cn = listed.common_name.unwrap_or(by_default) || !has_password(cluster, client);
-    (listed.http_gateway || !has_cn).then(|| format!("{client}.invalid"))
+    (listed.http_gateway || !has_cn).then(|| format!("{}.invalid", names::client_in_names(client)))
 }
 
 /// Whether the spec gives the client's user a password.

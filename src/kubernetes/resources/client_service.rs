@@ -19,7 +19,7 @@ const TRAFFIC_DISTRIBUTION: &str = "trafficDistribution";
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const RANGES: &str = "loadBalancerSourceRanges";
 /// Immutable for as long as the Service is a LoadBalancer.
-const CLASS: &str = "loadBalancerClass";
+pub(crate) const CLASS: &str = "loadBalancerClass";
 /// A dual-stack policy adds the second family.
 const FAMILIES: &str = "ipFamilies";
 const FIELDS: [&str; 6] = ["type", TRAFFIC_DISTRIBUTION, "ipFamilyPolicy", FAMILIES, CLASS, RANGES];
@@ -117,6 +117,11 @@ pub(crate) fn patch(live: &Service, cluster: &EtcdCluster) -> Option<Value> {
         lists.is_none_or(|(has, wanted)| !has.starts_with(wanted))
     });
     Some(json!({"metadata": {"annotations": annotations}, "spec": spec}))
+}
+
+/// Whether this patch makes the Service a LoadBalancer, and names no class.
+pub(crate) fn lacks_class(live: &Service, patch: &Value) -> bool {
+    !is_load_balancer(live) && patch["spec"]["type"] == "LoadBalancer" && patch["spec"][CLASS].is_null()
 }
 
 /// A new Service with its settings. None if there are none.

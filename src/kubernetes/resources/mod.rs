@@ -10,6 +10,7 @@ mod agent;
 pub mod certificate;
 pub(crate) mod client_service;
 mod digest;
+pub(crate) mod extras;
 pub mod flags;
 mod member;
 pub mod metadata;
@@ -18,7 +19,6 @@ pub(crate) mod owners;
 pub mod pdb;
 mod pod;
 mod pod_defaults;
-pub(crate) mod pre_stop;
 mod publish_ip;
 mod pvc;
 mod scheduling;
@@ -43,6 +43,7 @@ pub(crate) use address::{
 };
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
 pub(crate) use agent::{
+    inherited::would_repel_members,
     is_restore,
     recorder::{is_as_good, recorder_pod},
     retention::location_key,
@@ -58,7 +59,7 @@ pub use agent::{
 pub(crate) use digest::digest;
 pub(crate) use member::named_member;
 pub use member::{NewMember, member, with_part};
-pub(crate) use pod::safe_to_evict;
+pub(crate) use pod::{JWT_VOLUME, safe_to_evict};
 pub use pod::{instruction_annotations, pod, read_instruction, recovery_pod};
 pub use pod_defaults::PodSettings;
 pub(crate) use pod_defaults::{resources, security_context};

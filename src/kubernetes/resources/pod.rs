@@ -16,10 +16,9 @@ use k8s_openapi::{
 };
 
 use super::{
-    BuildError, Owner, address, agent,
+    BuildError, Owner, address, agent, extras,
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     pod_defaults::{PodSettings, resources},
-    pre_stop,
     publish_ip::publish_ip_first,
     scheduling::{scheduling, some},
     security_context, volumes, waiting,
@@ -30,7 +29,7 @@ const CLIENT_TLS_VOLUME: &str = "tls-client";
 const PEER_TLS_VOLUME: &str = "tls-peer";
 const AUTO_TLS_VOLUME: &str = "auto-tls";
 
-const JWT_VOLUME: &str = "jwt";
+pub(crate) const JWT_VOLUME: &str = "jwt";
 
 /// The member's Pod, which starts etcd as `instruction` says, or first fills its volume with a snapshot.
 ///
@@ -49,7 +48,7 @@ pub fn pod(
         }
         _ => {
             let pod = waiting::hold(publish_ip_first(pod, member, instruction), instruction);
-            Ok(evictable(pre_stop::with(pod), member))
+            Ok(evictable(extras::with(pod, member), member))
         }
     }
 }
@@ -157,7 +156,11 @@ pub fn read_instruction(annotations: Option<&BTreeMap<String, String>>) -> Optio
 fn container(member: &EtcdMember, settings: &PodSettings, args: Vec<String>) -> Container {
     Container {
         name: names::CONTAINER.to_owned(),
-        image: Some(format!("{}:v{}", settings.image_repository, member.spec.version)),
+        image: Some(settings.etcd_image(
+            member.spec.image_repository.as_deref(),
+            &member.spec.version,
+            member.spec.image_tag_suffix.as_deref(),
+        )),
         command: Some(vec!["etcd".to_owned()]),
         args: Some(args),
         env: Some(vec![
@@ -178,6 +181,7 @@ fn container(member: &EtcdMember, settings: &PodSettings, args: Vec<String>) -> 
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         security_context: Some(SecurityContext {
             allow_privilege_escalation: Some(false),
+            read_only_root_filesystem: Some(true),
             capabilities: Some(Capabilities { drop: Some(vec!["ALL".to_owned()]), add: None }),
             ..Default::default()
         }),

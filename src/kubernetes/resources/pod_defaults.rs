@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use etcd_operator_core::spec::RefusedField;
 use k8s_openapi::{
     api::core::v1::{PodSecurityContext, ResourceRequirements, SeccompProfile},
     apimachinery::pkg::api::resource::Quantity,
@@ -35,6 +36,8 @@ pub(crate) fn security_context(wanted: Option<&PodSecurityContext>) -> PodSecuri
 pub struct PodSettings {
     /// The image without its tag; the tag is `v<version>`.
     pub image_repository: String,
+    /// The other repositories that a spec may name. One that ends with a slash stands for all below it.
+    pub allowed_repositories: Vec<String>,
     /// The operator's own image, which restores snapshots.
     pub operator_image: Option<String>,
     /// The DNS domain of the Kubernetes cluster, for SANs: in lower case, without a final dot.
@@ -45,10 +48,34 @@ pub struct PodSettings {
     pub certificate_lifetime: Duration,
 }
 
+impl PodSettings {
+    /// The image for a spec's `imageRepository`, version and `imageTagSuffix`.
+    pub(crate) fn etcd_image(&self, repository: Option<&str>, version: &str, suffix: Option<&str>) -> String {
+        let repository = repository.filter(|own| !own.is_empty()).unwrap_or(&self.image_repository);
+        format!("{repository}:v{version}{}", suffix.unwrap_or_default())
+    }
+
+    /// The refusal of a repository that the administrator has not allowed. An image can run any code.
+    pub(crate) fn refused_repository(&self, repository: &str) -> Option<RefusedField> {
+        let allows = |allowed: &String| {
+            allowed == repository || (allowed.ends_with('/') && repository.starts_with(allowed))
+        };
+        let all = || std::iter::once(&self.image_repository).chain(&self.allowed_repositories);
+        (!repository.is_empty() && !all().any(allows)).then(|| RefusedField {
+            field: "spec.imageRepository".to_owned(),
+            why: format!(
+                "{repository} is not allowed. Choose among {}, or ask the operator's administrator to add it to --allowed-etcd-image-repositories",
+                Vec::from_iter(all().map(String::as_str)).join(" ").trim()
+            ),
+        })
+    }
+}
+
 impl Default for PodSettings {
     fn default() -> Self {
         Self {
             image_repository: "quay.io/coreos/etcd".to_owned(),
+            allowed_repositories: Vec::new(),
             operator_image: None,
             cluster_domain: "cluster.local".to_owned(),
             resolver_domain: None,

@@ -1,6 +1,6 @@
 //! The keys of the operator's Secrets, and the Secret that the spec names for root.
 
-use etcd_operator_api::{EtcdCluster, labels};
+use etcd_operator_api::{EtcdCluster, labels, names};
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 
 use super::{BuildError, Owner};
@@ -30,8 +30,15 @@ type Entry = (&'static str, Vec<u8>);
 
 /// The metadata of a Secret that the operator writes for `cluster`.
 pub(crate) fn metadata(cluster: &EtcdCluster, name: String) -> Result<ObjectMeta, BuildError> {
-    let (owner, extra) = (Owner::of(cluster)?, cluster.spec.additional_metadata.as_ref());
-    Ok(owner.meta(name, labels::for_cluster(owner.name), Default::default(), extra))
+    let (owner, mut extra) = (Owner::of(cluster)?, cluster.spec.additional_metadata.clone());
+    let mut clients = cluster.spec.clients.iter().filter(|client| client.additional_metadata.is_some());
+    let client = clients.find(|client| names::client_secret(owner.name, &client.name) == name);
+    if let Some(own) = client.and_then(|client| client.additional_metadata.clone()) {
+        let all = extra.get_or_insert_default();
+        all.labels.extend(own.labels);
+        all.annotations.extend(own.annotations);
+    }
+    Ok(owner.meta(name, labels::for_cluster(owner.name), Default::default(), extra.as_ref()))
 }
 
 /// A Secret that the operator writes for `cluster`.

@@ -482,3 +482,20 @@ fn an_object_that_several_need_holds_up_the_deletion_of_none() {
         }
     }
 }
+
+#[test]
+fn the_tls_policy_and_the_freelist_type_are_carried_over() {
+    let mut all = objects();
+    let suites = ["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"];
+    let flags = [
+        format!("--cipher-suites={}", suites.join(",")),
+        "--tls-min-version=TLS1.2".into(),
+        "--backend-bbolt-freelist-type=array".into(),
+    ];
+    let etcd = &mut of(&mut all, "StatefulSet", "db")["spec"]["template"]["spec"]["containers"][0];
+    etcd["args"].as_array_mut().unwrap().extend(flags.map(Into::into));
+    let options = &planned(&all).manifest["spec"]["options"];
+    let carried =
+        json!([options["cipherSuites"], options["tlsMinVersion"], options["backendBboltFreelistType"]]);
+    assert_eq!(carried, json!([suites, "TLS1.2", "array"]));
+}

@@ -90,6 +90,9 @@ impl Maintenance {
                     say(&format!("{name}: defragmented, and saved with all {} writes", asked.writes.len()))
                 }
                 Some(why) if asked.calm => return Err(format!("{name} failed without a fault: {why}")),
+                Some(why) if why.contains("unknown CA") || why.contains("UnknownCA") => {
+                    return Err(format!("{name} failed for a CA rotation: {why}"));
+                }
                 Some(why) => {
                     say(&format!("{name} failed, and is asked for again: {why}"));
                     self.ask(scene, clients, Some(asked.cluster), true).await;

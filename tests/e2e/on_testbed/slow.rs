@@ -18,6 +18,7 @@ mod recipes;
 mod recorder;
 mod releases;
 mod restore_in_place;
+mod rotation;
 mod snapshot_verification;
 mod tls_api_requests;
 pub(crate) mod tls_transition;

@@ -84,6 +84,15 @@ impl ObjectStore {
         listens(self.address).await
     }
 
+    /// Restarts it with another secret for its account.
+    ///
+    /// # Errors
+    /// When it does not listen within a minute.
+    pub async fn change_secret(&mut self, secret: &str) -> Result<()> {
+        self.command.env("ROOT_SECRET_KEY", secret);
+        self.restart().await
+    }
+
     /// Until its next start, its writes fail after the first 4 KiB of a file, as on a full disk.
     ///
     /// # Errors

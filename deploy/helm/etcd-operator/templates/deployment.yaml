@@ -11,6 +11,9 @@
 {{- $env := concat $operator.env (list
   (dict "name" "OPERATOR_IMAGE" "value" (include "etcd-operator.image" .))
   (dict "name" "ETCD_IMAGE_REPOSITORY" "value" .Values.etcdImage.repository)) }}
+{{- with .Values.etcdImage.allowedRepositories }}
+{{- $env = append $env (dict "name" "ALLOWED_ETCD_IMAGE_REPOSITORIES" "value" (join "," .)) }}
+{{- end }}
 {{- with .Values.manager.watchNamespaces }}
 {{- $env = append $env (dict "name" "WATCH_NAMESPACE" "value" (join "," .)) }}
 {{- end }}

@@ -454,6 +454,35 @@
   was: {version: 3.6.16, options: {heartbeatIntervalMs: 300, electionTimeoutMs: 3000}}
   spec: {version: 3.6.16, options: {heartbeatIntervalMs: 300}}
   refused: electionTimeoutMs must be at least 5 times heartbeatIntervalMs
+- case: cipher suites as Karmada lists them
+  spec: {version: 3.6.16, options: {tlsMinVersion: TLS1.2, cipherSuites: [TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305]}}
+- case: cipher suites with TLS 1.3
+  spec: {version: 3.6.16, options: {tlsMinVersion: TLS1.3, cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]}}
+  refused: cipherSuites cannot be combined with tlsMinVersion TLS1.3
+- case: cipher suites that HTTP/2 cannot use
+  spec: {version: 3.6.16, options: {cipherSuites: [TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384]}}
+  refused: HTTP/2 requires one
+- case: a cipher suite by OpenSSL's name
+  spec: {version: 3.6.16, options: {cipherSuites: [ECDHE-RSA-AES256-GCM-SHA384, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]}}
+  refused: cipherSuites
+- case: an image in a registry with a port
+  spec: {version: 3.6.16, imageRepository: "registry.example.com:5000/mirror/etcd", imageTagSuffix: -fips}
+- case: a repository with a tag
+  spec: {version: 3.6.16, imageRepository: "registry.example.com/etcd:v3.6.16"}
+  refused: write a repository without a tag
+- case: a repository that leaves its parent
+  spec: {version: 3.6.16, imageRepository: registry.example.com/allowed/../etcd}
+  refused: write a repository without a tag
+- case: a suffix that changes the version
+  spec: {version: 3.6.1, imageTagSuffix: "6"}
+  refused: It cannot begin with a digit
+- case: a client may have a user's name
+  spec: {version: 3.6.16, clients: [{name: prometheus_exporter}, {name: App.One@example.com}]}
+- case: a large annotation
+  spec: {version: 3.6.16, clientService: {annotations: {a: FORTY_KB}}}
+- case: annotations that no spec has room for
+  spec: {version: 3.6.16, clientService: {annotations: {a: FORTY_KB, b: FORTY_KB}}}
+  refused: more than 64 KiB
 - case: a heartbeat of nothing
   spec: {version: 3.6.16, options: {heartbeatIntervalMs: 0}}
   refused: heartbeatIntervalMs

@@ -26,6 +26,21 @@
 - case: a member is one Pod, not two
   spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, replicas: 2}
   refused: replicas
+- case: annotations that no spec has room for
+  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, additionalMetadata: {annotations: {a: FORTY_KB, b: FORTY_KB}}}
+  refused: more than 64 KiB
+- case: cipher suites with TLS 1.3
+  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, options: {tlsMinVersion: TLS1.3, cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]}}
+  refused: cipherSuites cannot be combined
+- case: cipher suites that HTTP/2 cannot use
+  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, options: {cipherSuites: [TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384]}}
+  refused: HTTP/2 requires one
+- case: a repository with a tag
+  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, imageRepository: "etcd:v3.6.16"}
+  refused: write a repository without a tag
+- case: a suffix that changes the version
+  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, imageTagSuffix: "6"}
+  refused: It cannot begin with a digit
 - case: every field
   name: db-x7k2p
   spec:

@@ -24,7 +24,7 @@ spec:
     roles: [{name: app, permissions: [{key: a, rangeEnd: b, access: readwrite}]}]
     prune: true
     allowPlaintext: true
-  clients: [{name: app, httpGateway: true, commonName: false}]
+  clients: [{name: app, httpGateway: true, commonName: false, additionalMetadata: {labels: {team: a}, annotations: {example.com/copy-to: shop}}}]
   clientService:
     type: LoadBalancer
     annotations: {example.com/internal: "true"}
@@ -89,9 +89,14 @@ spec:
     maxWals: 5
     watchProgressNotifyInterval: 5s
     verifyPeersByName: true
+    tlsMinVersion: TLS1.2
+    cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]
+    backendBboltFreelistType: array
     jwt: {secretRef: {name: tokens}, signMethod: RS256, ttlSeconds: 600}
     logLevel: info
     metrics: extensive
+  imageRepository: registry.example.com/etcd
+  imageTagSuffix: -fips
   imagePullSecrets: [{name: registry}]
   priorityClassName: tenant-critical
   tolerations:
@@ -149,7 +154,9 @@ status:
     additionalMetadata:
       labels: {team: a}
       annotations: {example.com/note: b}
-    options: {quotaBackendBytes: 8589934592, autoCompactionMode: revision, autoCompactionRetention: "1000", snapshotCount: 1, heartbeatIntervalMs: 100, electionTimeoutMs: 1000, maxRequestBytes: 1572864, maxTxnOps: 128, maxSnapshots: 5, maxWals: 5, logLevel: info, metrics: basic, watchProgressNotifyInterval: 5s, verifyPeersByName: true, jwt: {secretRef: {name: tokens}, signMethod: RS256, ttlSeconds: 600}}
+    options: {quotaBackendBytes: 8589934592, autoCompactionMode: revision, autoCompactionRetention: "1000", snapshotCount: 1, heartbeatIntervalMs: 100, electionTimeoutMs: 1000, maxRequestBytes: 1572864, maxTxnOps: 128, maxSnapshots: 5, maxWals: 5, logLevel: info, metrics: basic, watchProgressNotifyInterval: 5s, verifyPeersByName: true, tlsMinVersion: TLS1.2, cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256], backendBboltFreelistType: array, jwt: {secretRef: {name: tokens}, signMethod: RS256, ttlSeconds: 600}}
+    imageRepository: registry.example.com/etcd
+    imageTagSuffix: -fips
     imagePullSecrets: [{name: registry}]
     priorityClassName: tenant-critical
     tolerations:

@@ -42,7 +42,7 @@ fn a_ca_that_was_swapped_is_listed_and_trusted_until_its_last_certificate_has_ex
 #[test]
 fn an_annotation_ends_the_trust_now_but_not_in_a_ca_that_the_secret_has() {
     let mut world = swapped();
-    assert!(report(&world.s).spec_warnings.unwrap().message.ends_with("distrust-ca=o"));
+    assert!(report(&world.s).spec_warnings.unwrap().message.contains("distrust-ca=o. "));
     world.s.cluster.tls.distrusted = vec!["o".into(), "n".into()];
     world.settle();
     assert_eq!((world.restarts, world.trusted()), (6, vec!["n".to_owned()]));
@@ -51,7 +51,7 @@ fn an_annotation_ends_the_trust_now_but_not_in_a_ca_that_the_secret_has() {
             .spec_warnings
             .unwrap()
             .message
-            .ends_with("CN=n, which distrust-ca names, until the Secrets no longer have it")
+            .contains("CN=n, which distrust-ca names, until the Secrets no longer have it")
     );
     world.s.cluster.tls.distrusted.clear();
     world.settle();

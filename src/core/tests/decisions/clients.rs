@@ -25,6 +25,7 @@ fn with_client() -> World {
     let mut world = World::running(Port::Client, by("o", "o"));
     world.view().issuer = Issuer::CertManager { certificate: "c-server".into(), trouble: None };
     let client = ClientView {
+        secret_name: "db-client-app".into(),
         name: "app".into(),
         is_listed: true,
         secret: Signed::Absent,

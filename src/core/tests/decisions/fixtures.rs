@@ -146,6 +146,8 @@ pub(crate) fn pod(n: u64) -> PodView {
         outdated: false,
         matches_spec: false,
         probe_reads_database: false,
+        gated: false,
+        jwt_key: None,
         data_dir: Some(".".to_owned()),
         quota: None,
         restarts: 0,
@@ -319,6 +321,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             client_service_differs: false,
             client_service_excludes: None,
             client_service_keeps_selector: false,
+            jwt: None,
             from_snapshot: false,
             tls: Default::default(),
             root: None,
@@ -420,6 +423,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         restore_quota: None,
         spec_unproved: false,
         pdb_covers_label: true,
+        starts_labelled: false,
     }
 }
 

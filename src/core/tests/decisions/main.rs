@@ -32,6 +32,7 @@ mod idle;
 mod judge;
 mod leadership;
 mod links;
+mod load_balancer;
 mod log_padding;
 mod lost_node;
 mod member;

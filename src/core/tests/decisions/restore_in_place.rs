@@ -203,6 +203,7 @@ fn the_new_member_starts_only_alone_and_never_as_a_new_cluster() {
     assert_eq!(
         does(&s),
         MemberDecision::Act(MemberAction::CreatePod {
+            voter_label: false,
             instruction,
             pvc_uid: Some(pvc(8).uid),
             successor: None

@@ -351,7 +351,10 @@ fn members_of_an_earlier_operator_are_not_restarted_until_an_authority_changes()
 #[test]
 fn a_certificate_that_nothing_renews_is_warned_of_twice() {
     let mut world = World::running(Port::Client, by("o", "o"));
-    let warning = |world: &World| report(&world.s).spec_warnings.map(|said| (said.reason, said.message));
+    let warning = |world: &World| {
+        let said = report(&world.s).spec_warnings.filter(|said| said.reason != Reason::PeersUnverified);
+        said.map(|said| (said.reason, said.message))
+    };
     for (day, message) in [
         (60, None),
         (73, Some("less than 30 days")),
@@ -545,4 +548,38 @@ fn no_copy_gets_another_ca_while_a_member_that_is_no_known_voter_has_its_old_pod
     assert!(writes(s), "{:?}", decide(s));
     crate::update_checks::permit(s, 0);
     assert!(!writes(s));
+}
+
+#[test]
+fn a_plain_peer_port_beside_mtls_is_reported_until_the_members_have_peer_tls() {
+    let mut world = World::running(Port::Client, by("o", "o"));
+    let warns =
+        |world: &World, text| report(&world.s).spec_warnings.is_some_and(|said| said.message.contains(text));
+    assert!(warns(&world, "Set tls.peer"));
+    world.s.cluster.tls.peer = world.s.cluster.tls.client.clone();
+    assert!(warns(&world, "That ends when all members have tls.peer"));
+    world.s.members.iter_mut().for_each(|m| m.member.blueprint.tls.peer = Some("a".into()));
+    assert!(!warns(&world, "peer port has no TLS"));
+}
+
+#[test]
+fn the_successor_of_a_self_signed_ca_is_announced_with_its_date() {
+    use etcd_operator_core::certificates::{CaValidity, Issuer, Signed, Signer, Signing};
+    let mut world = World::running(Port::Client, by("o", "on"));
+    let ca =
+        |id: &str, day: u64| CaValidity { id: id.into(), from: Time(day * DAY), until: Time(1_800 * DAY) };
+    let signer = Signer {
+        now: ca("o", 0),
+        next: Some(ca("n", 10)),
+        trusts: by("o", "on").trusts,
+        distrusts_previous: false,
+    };
+    let lifetime = std::time::Duration::from_millis(90 * DAY);
+    world.view().issuer =
+        Issuer::Operator(Signing { lifetime, ca: Signed::Present(signer), ..Signing::default() });
+    let said = report(&world.s).spec_warnings.unwrap();
+    assert!(
+        said.reason == Reason::ServerCAChanges && said.message.contains("CN=n on 1970-04-11 at the earliest"),
+        "{said:?}"
+    );
 }

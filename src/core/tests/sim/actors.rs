@@ -389,6 +389,7 @@ impl Operator {
             | ClusterAction::Sign(..)
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
+            | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService
             | ClusterAction::Downgrade(_)

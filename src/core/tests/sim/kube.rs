@@ -264,6 +264,7 @@ impl Server {
             client_service_differs: false,
             client_service_excludes: None,
             client_service_keeps_selector: false,
+            jwt: None,
             from_snapshot: false,
             tls: Default::default(),
             root: None,

@@ -223,8 +223,13 @@ pub(crate) fn decide_member(mutant: Option<Mutant>, s: &MemberSituation) -> Memb
                 pod.is_some_and(|p| p.instruction.as_ref() == Some(&new))
             };
             match member::decide(s) {
-                MemberDecision::Act(MemberAction::CreatePod { pvc_uid, successor, .. }) => {
-                    MemberDecision::Act(MemberAction::CreatePod { instruction: new, pvc_uid, successor })
+                MemberDecision::Act(MemberAction::CreatePod { pvc_uid, successor, voter_label, .. }) => {
+                    MemberDecision::Act(MemberAction::CreatePod {
+                        instruction: new,
+                        pvc_uid,
+                        successor,
+                        voter_label,
+                    })
                 }
                 MemberDecision::Act(MemberAction::PatchPod { pod_uid, voter_label, .. })
                     if !label(s.facts.pod.present())

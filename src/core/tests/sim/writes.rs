@@ -261,6 +261,8 @@ impl Server {
                     outdated: false,
                     matches_spec: false,
                     probe_reads_database: false,
+                    gated: false,
+                    jwt_key: None,
                     data_dir: Some(".".to_owned()),
                     quota: Some(blueprint.quota),
                     restarts: 0,

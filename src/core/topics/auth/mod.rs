@@ -3,5 +3,7 @@
 pub(crate) mod client_service;
 mod enabling;
 pub mod grants;
+pub(crate) mod jwt_key;
 pub(crate) mod root_password;
 pub mod users;
+pub(crate) mod warnings;

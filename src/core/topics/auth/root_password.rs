@@ -120,18 +120,6 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
     }
 }
 
-/// The warning after `allowPlaintext` has left the spec, for as long as members still take logins without TLS.
-pub(crate) fn plaintext_warning(s: &ClusterSituation) -> Option<ReasonMessage> {
-    s.cluster.root.as_ref().filter(|root| root.was_enabled && s.cluster.tls.client.is_some())?;
-    // A Pod may still be in the stage before that of its member.
-    let before = s.cluster.recorded.tls_pass.iter().map(|pass| &pass.from);
-    let mut in_force = s.staying().map(|m| &m.member.blueprint.tls).chain(before);
-    let is_warned = s.cluster.warnings.iter().any(|warning| warning.reason == Reason::PasswordsUnencrypted);
-    let message = "passwords and tokens may cross the network unencrypted, also root's, until all members take only TLS. Change the passwords afterwards";
-    (!is_warned && in_force.any(|tls| tls.client.is_none() || tls.also_plain))
-        .then(|| (Reason::PasswordsUnencrypted, message.to_owned()))
-}
-
 /// The problem, if it keeps the operator from probing etcd.
 pub(crate) fn locked_out(s: &ClusterSituation) -> Option<ReasonMessage> {
     problem(s).filter(|_| s.login == Login::Refused)

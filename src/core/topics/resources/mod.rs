@@ -4,7 +4,7 @@ pub mod dry_run;
 pub mod metadata_drift;
 pub mod owned_objects;
 pub mod pdb;
-pub(crate) mod pod;
+pub mod pod;
 pub mod restart;
 pub mod shutdown;
 pub(crate) mod storage;

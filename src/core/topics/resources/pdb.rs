@@ -81,6 +81,9 @@ fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
     if s.voters().any(|m| lost_copy::blocks_start(s, m)) {
         return Some("no member can start while the Secret with its certificates is missing");
     }
+    if lost_copy::lacks_jwt_key(s) {
+        return Some("no member can start without a JWT key");
+    }
     health::broken_links(s)
         .iter()
         .any(|link| health::has_both_ends(s, link))

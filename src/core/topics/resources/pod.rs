@@ -6,7 +6,7 @@ use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait, wait_soon},
     etcd::Probe,
     reason::Reason,
-    situation::{MemberSituation, ObservedList},
+    situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList},
     time::timeouts,
     topics::membership::join::instruction,
     view::{JoinInstruction, PodFailure, PodView, Presence},
@@ -56,9 +56,19 @@ pub(crate) fn create(s: &MemberSituation) -> Option<MemberDecision> {
                 instruction,
                 pvc_uid,
                 successor: s.successor.clone(),
+                voter_label: s.starts_labelled && s.pdb_covers_label,
             })
         }
     })
+}
+
+/// Whether a voter's next Pod matches the client Service from its creation, because only such a Pod gets the readiness gate of a load
+/// balancer. The gate also delays clients inside Kubernetes, so they must have another member.
+pub fn starts_labelled(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let serves = |other: &MemberFacts| {
+        other.member.name != m.member.name && other.pod.present().is_some_and(PodView::is_ready_voter)
+    };
+    s.cluster.client_service_keeps_selector && m.member.stays() && s.is_voter(m) && s.voters().any(serves)
 }
 
 /// A leaving member that has lost its Pod is started again only if it is needed: etcd lists it, or no member list could be

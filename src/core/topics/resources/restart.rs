@@ -41,7 +41,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
         return RestartMethod::Unguarded;
     }
     let voters = s.list.list().map_or_else(|| s.voters().count(), |list| list.voters().count());
-    let could_not_start = voters > 1 && lost_copy::blocks_start(s, m);
+    let could_not_start = (voters > 1 && lost_copy::blocks_start(s, m)) || lost_copy::lacks_jwt_key(s);
     // A drain may evict that member until it has its label back: see [`pdb::released`].
     let is_released = |other: &MemberFacts| {
         let is_unlabelled = other.pod.present().is_some_and(|pod| pod.ready && !pod.voter_label);

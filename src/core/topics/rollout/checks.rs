@@ -31,6 +31,7 @@ const CHECKS: &[(Check, &[Urgency])] = &[
     (snapshot_in_transfer, &[Down]),
     (data_only_in_memory, &[Down]),
     (certificates_missing, &[NoSpace, Routine]),
+    (jwt_key_missing, &[Down, NoSpace, Routine]),
     (node_unschedulable, &[NoSpace, Routine]),
     (rollback_is_due, &[Down, NoSpace, Routine]),
     (another_restart, &[Routine]),
@@ -99,6 +100,10 @@ fn data_only_in_memory(s: &ClusterSituation, step: &Step<'_>) -> Option<String> 
 fn certificates_missing(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
     (lost_copy::blocks_start(s, step.member) && others(s, step).next().is_some())
         .then(|| "the Secret with its certificates is missing".into())
+}
+
+fn jwt_key_missing(s: &ClusterSituation, _: &Step<'_>) -> Option<String> {
+    lost_copy::lacks_jwt_key(s).then(|| "the Secret with the JWT key is missing or unusable".into())
 }
 
 /// A local volume would keep the next Pod from getting any node, and the operator cannot tell whether a volume is local. It takes

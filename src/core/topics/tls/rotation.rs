@@ -189,8 +189,18 @@ fn operator_refused(s: &ClusterSituation) -> Option<ReasonMessage> {
         }
         Source::Unknown | Source::Usable(_) => return None,
     };
-    let effect = "The operator presents the members' own certificate instead, if that allows client auth. Snapshots and kubectl etcd need the operator's certificate. Correct the Secret";
+    let effect = "The operator and its helper Pods present the members' own certificate instead, if that allows client auth. kubectl etcd needs the operator's certificate. Correct the Secret";
     Some((Reason::CertificatesUnusable, format!("{message}. {effect}")))
+}
+
+fn next_server_ca(s: &ClusterSituation) -> Option<ReasonMessage> {
+    let view = s.cluster.tls.client.as_ref()?;
+    client_trust::announcement(
+        s,
+        view,
+        view.copy(current(s, Port::Client, view)?)?,
+        usable(view, s.now).ok()?,
+    )
 }
 
 /// All TLS warnings of a formed cluster.
@@ -205,6 +215,7 @@ pub(crate) fn warnings(s: &ClusterSituation) -> Vec<ReasonMessage> {
         .chain(expiring(s))
         .chain(operator_refused(s).filter(|_| s.is_formed()))
         .chain(client_ca_grace::warnings(s))
+        .chain(next_server_ca(s))
         .chain(transition::warning(s))
         .chain(transition::half_turned_off(s))
         .collect()
@@ -264,6 +275,9 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
             return Some(write(name, &view.secret, source, trusts));
         }
     }
+    let is_kept = |copy: &Certificates| {
+        port == Port::Client && client_trust::kept_until(s, view, copy, source).is_some()
+    };
     let name = current(s, port, view)?;
     let Some(copy) = view.copies.get(name)?.as_ref() else {
         // The copy is missing. Its members trust the CAs that it had when they started. Newer CAs reach them through the
@@ -272,6 +286,9 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
             |ca: &&Ca| port == Port::Client || repair::writes(s, port) || !postdates_a_pod(s, view, ca);
         let trusts = unexpired(&source.trusts, s.now).filter(known).cloned().collect();
         let first = Certificates { trusts, ..source.clone() };
+        if let Some((other, Some(kept))) = view.other(name).filter(|(_, copy)| copy.is_some_and(is_kept)) {
+            return Some(write(name, other, kept, first.trusts));
+        }
         if !first.accepts(source, s.now) {
             return Some(RotationStep::Wait(orphaned(name)));
         }
@@ -282,7 +299,8 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
     if is_broken || s.cluster.recorded.tls_repair.is_some() {
         return Some(RotationStep::Read(name.clone()));
     }
-    let awaits_clients = || client_trust::await_ca(s, copy, source).filter(|_| port == Port::Client);
+    let awaits_clients =
+        || client_trust::await_ca(s, copy, source).filter(|_| port == Port::Client && !is_kept(copy));
     if let Some(notice) = held_back(s, view, copy, source).or_else(awaits_clients) {
         return Some(RotationStep::Wait(notice));
     }
@@ -300,7 +318,7 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
             Port::Client => step.accepts(copy, s.now) || !before(s, port).is_some_and(|had| had.mutual),
             Port::Peer => keeps_peers(s, view, copy, &step),
         };
-        safe.then_some((from, step))
+        (safe && (!is_kept(copy) || step.id == copy.id)).then_some((from, step))
     });
     let (other, there) = view.other(name)?;
     Some(match step.filter(|(_, step)| !is_like(copy, step, s.now) && drift::is_over(s)) {

@@ -83,3 +83,44 @@ async fn velero_s_label_marks_a_prefix_restore_as_coming_from_a_backup() {
         assert_eq!((view.writes_keys, view.from_backup), (true, from_backup));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_cannot_reach_etcd_tries_the_label_of_the_go_operators_pod() {
+    const POD: &str = "/api/v1/namespaces/ns/pods/s-u";
+    let label = async |restarts: u32, failed: &str, affinity: Value| {
+        let (api, version) = (FakeApi::default(), etcd_operator_api::API_VERSION);
+        api.put(
+            &format!("/apis/{version}/namespaces/ns/etcdclusters/db"),
+            json!({"apiVersion": version, "kind": "EtcdCluster", "metadata": {"namespace": "ns", "name": "db", "uid": "c"},
+                "spec": {"version": "3.6.16", "affinity": affinity}, "status": {"clusterID": "1"}}),
+        );
+        let snapshot = json!({"apiVersion": version, "kind": "EtcdSnapshot", "metadata": {"namespace": "ns", "name": "s", "uid": "u"},
+            "spec": {"clusterRef": {"name": "db"}, "destination": {"pvc": {"claimName": "backup"}}}});
+        api.put(SNAPSHOT, snapshot);
+        let last = json!({"terminated": {"exitCode": 1, "message": json!({"failed": failed}).to_string()}});
+        let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": {"containers": []},
+            "metadata": {"namespace": "ns", "name": "s-u", "uid": "p", "labels": {labels::MANAGED_BY: "etcd-operator"},
+                "ownerReferences": [{"apiVersion": version, "kind": "EtcdSnapshot", "name": "s", "uid": "u", "controller": true}]},
+            "status": {"phase": "Running", "containerStatuses": [{"name": "snapshot-agent", "image": "", "imageID": "",
+                "ready": true, "restartCount": restarts, "state": {"running": {}}, "lastState": last}]}});
+        if restarts == 2 {
+            pod["metadata"]["labels"][labels::CLUSTER] = json!("db");
+        }
+        api.put(POD, pod);
+        let snapshot = serde_json::from_value(api.get(SNAPSHOT).unwrap()).unwrap();
+        SnapshotReconciler(context(&api).await).reconcile(&snapshot).await.unwrap();
+        api.get(POD).unwrap()["metadata"]["labels"][labels::CLUSTER] == "db"
+    };
+    let cut_off = etcd_operator_core::kinds::snapshot::CANNOT_READ;
+    assert!(label(1, cut_off, Value::Null).await && !label(2, cut_off, Value::Null).await);
+    assert!(!label(1, "the bucket does not exist", Value::Null).await);
+    let term = json!({"topologyKey": "a", "labelSelector": {"matchLabels": {labels::CLUSTER: "db"}}});
+    assert!(
+        !label(
+            1,
+            cut_off,
+            json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
+        )
+        .await
+    );
+}

@@ -582,7 +582,7 @@ fn a_snapshot_is_being_restored_only_while_something_runs() {
 }
 
 #[test]
-fn a_plain_peer_port_beside_mtls_and_a_user_with_the_servers_cn_are_reported() {
+fn a_user_with_the_servers_cn_is_reported() {
     let reasons = |tls: serde_json::Value, user: &str| {
         let spec =
             json!({"version": "3.6.16", "tls": tls, "auth": {"enabled": false, "users": [{"name": user}]}});
@@ -591,8 +591,5 @@ fn a_plain_peer_port_beside_mtls_and_a_user_with_the_servers_cn_are_reported() {
     };
     let own = json!({"selfSigned": {}});
     assert_eq!(reasons(json!({"client": own, "peer": own}), "app"), []);
-    assert_eq!(
-        reasons(json!({"client": own}), "db-server"),
-        [Reason::UserNameReserved, Reason::PeersUnverified]
-    );
+    assert_eq!(reasons(json!({"client": own}), "db-server"), [Reason::UserNameReserved]);
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_operator_api::{ObservedClusterSpec, labels};
+use etcd_operator_api::{EtcdCluster, ObservedClusterSpec, labels};
 use k8s_openapi::{
     api::core::v1::{Affinity, Pod, PodAffinityTerm, PodReadinessGate, WeightedPodAffinityTerm},
     apimachinery::pkg::apis::meta::v1::LabelSelector,
@@ -72,6 +72,15 @@ fn helper_labels(cluster: &str, members: &ObservedClusterSpec) -> Labels {
         }
     }
     all
+}
+
+/// Whether the cluster's label on this helper Pod would keep members off its node.
+pub(crate) fn would_repel_members(pod: &Pod, cluster: &EtcdCluster) -> bool {
+    let mut labelled = pod.labels().clone();
+    labelled.extend(labels::cluster_selector(&cluster.name_any()));
+    let anti = cluster.spec.affinity.iter().filter_map(|affinity| affinity.pod_anti_affinity.as_ref());
+    anti.flat_map(|anti| anti.required_during_scheduling_ignored_during_execution.iter().flatten())
+        .any(|term| selects(term.label_selector.as_ref(), &labelled))
 }
 
 /// Adapts the affinity of a member, which has `member_labels`, to the Pod that restores its volume. That Pod decides where the

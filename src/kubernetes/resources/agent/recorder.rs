@@ -15,7 +15,8 @@ use crate::resources::{BuildError, Owner, digest, volumes};
 
 /// Where segments wait for their upload.
 const SPOOL: &str = "/spool";
-/// The agent stops at 512 MiB. The rest is for one more segment and the logs.
+/// The agent stops at 512 MiB. The rest is for one more segment and the logs. GKE Autopilot lowers the limit to the request.
+const SPOOL_REQUEST: &str = "640Mi";
 const SPOOL_LIMIT: &str = "1Gi";
 /// Enough for 400 writes a second.
 const CPU: &str = "10m";
@@ -69,9 +70,10 @@ pub(crate) fn recorder_pod(
 
     let name = names::recorder_pod(owner.name, rand::random());
     let mut pod = agent_pod(&owner, name, inputs, "record", cluster, image);
-    // Else a LimitRange may add a lower limit. The spool is usually empty.
+    // Else a LimitRange may add a lower limit.
     let mut resources = sizing::current(&pod);
-    for (amounts, amount) in [(&mut resources.requests, "64Mi"), (&mut resources.limits, SPOOL_LIMIT)] {
+    for (amounts, amount) in [(&mut resources.requests, SPOOL_REQUEST), (&mut resources.limits, SPOOL_LIMIT)]
+    {
         amounts.get_or_insert_default().insert(sizing::SCRATCH.to_owned(), Quantity(amount.to_owned()));
     }
     if let Some(cpu) = resources.requests.as_mut().and_then(|requests| requests.get_mut("cpu")) {

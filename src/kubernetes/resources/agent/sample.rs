@@ -37,7 +37,13 @@ pub fn verification_pod(
     // The spec may name a version that was refused or cannot be pulled.
     let version =
         artifact.and_then(|artifact| artifact.etcd_version.as_ref()).filter(|version| !version.is_empty());
-    let image = format!("{}:v{}", settings.image_repository, version.unwrap_or(&cluster.spec.version));
+    // Only a target that the operator has accepted may choose the image.
+    let target = cluster.status.as_ref().and_then(|status| status.observed.as_ref());
+    let image = settings.etcd_image(
+        target.and_then(|target| target.image_repository.as_deref()),
+        version.unwrap_or(&cluster.spec.version),
+        target.and_then(|target| target.image_tag_suffix.as_deref()),
+    );
     let size = [snapshot].into_iter().chain(previous).filter_map(unpacked_size).max();
     let size = size.unwrap_or_else(|| EtcdOptions::quota(cluster.spec.options.as_ref()));
     // Room for the snapshot's copy and for the data that etcdutl restores from it.

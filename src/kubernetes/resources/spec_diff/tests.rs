@@ -228,6 +228,7 @@ fn every_list_that_members_are_made_from_is_a_set_and_every_map_is_known() {
     names(&schema["properties"]["observed"], &mut lists, &mut maps);
     // A new one here: if its order means something, `normalize` must keep it.
     let sets = [
+        "cipherSuites",
         "claims",
         "imagePullSecrets",
         "matchExpressions",

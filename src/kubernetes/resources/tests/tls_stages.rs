@@ -107,7 +107,7 @@ fn members_are_dialled_in_the_way_that_both_stages_of_a_pass_take() {
             assert!(members.iter().all(|one| connects_with_tls(&cluster, Some(one)) == secure));
             let agent = snapshot_pod(&snapshot, &cluster, &members.map(Arc::new), "image").unwrap();
             let agent = json!(agent).to_string();
-            let has = ["http://", "https://", "ETCD_TLS_KEY_PATH"].map(|text| agent.contains(text));
+            let has = ["http://", "https://", "tls.key"].map(|text| agent.contains(text));
             assert_eq!(has, [!secure, secure, secure], "{agent}");
         }
     }

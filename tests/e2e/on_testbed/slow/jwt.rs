@@ -30,7 +30,7 @@ async fn a_restart_waits_for_the_key_and_a_lost_quorum_is_recovered_after_the_to
     wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
     let before = pods(&scene).await;
 
-    kubectl("delete secret key").await;
+    kubectl("delete secret key db-jwt-key-copy").await;
     scene.edit("db", json!({"spec": {"options": {"jwt": {"ttlSeconds": 10}}}})).await;
     eventually("the missing Secret in the status", LIMIT, async || {
         let said = message(&scene.get("db").await);

@@ -28,7 +28,8 @@ fn command_line(version: &str, dir: &str, ports: [u16; 3]) -> Vec<String> {
             "autoCompactionMode": "periodic", "autoCompactionRetention": "1h30m", "heartbeatIntervalMs": 50,
             "electionTimeoutMs": 250, "maxRequestBytes": 10485760, "maxTxnOps": 65536, "maxSnapshots": 100,
             "maxWals": 100, "logLevel": "info", "metrics": "extensive",
-            "watchProgressNotifyInterval": "5s", "verifyPeersByName": true}},
+            "watchProgressNotifyInterval": "5s", "verifyPeersByName": true, "tlsMinVersion": "TLS1.2",
+            "cipherSuites": etcd_operator_api::CIPHER_SUITES.as_slice(), "backendBboltFreelistType": "array"}},
     }))
     .unwrap();
     cluster.spec.version = version.to_owned();

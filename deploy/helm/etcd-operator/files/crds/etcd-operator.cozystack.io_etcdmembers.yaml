@@ -56,12 +56,20 @@ spec:
                     additionalProperties:
                       type: string
                     description: Extra annotations.
+                    maxProperties: 2048
                     type: object
+                    x-kubernetes-validations:
+                    - message: these values have more than 64 KiB, which is the limit of the whole spec
+                      rule: self.map(key, size(self[key])).sum() <= 65536
                   labels:
                     additionalProperties:
                       type: string
                     description: Extra labels.
+                    maxProperties: 2048
                     type: object
+                    x-kubernetes-validations:
+                    - message: these values have more than 64 KiB, which is the limit of the whole spec
+                      rule: self.map(key, size(self[key])).sum() <= 65536
                 type: object
               affinity:
                 description: Affinity of the Pod.
@@ -473,6 +481,20 @@ spec:
                   type: object
                   x-kubernetes-map-type: atomic
                 type: array
+              imageRepository:
+                description: Repository of the etcd image. Absent means the operator's default.
+                maxLength: 255
+                type: string
+                x-kubernetes-validations:
+                - message: write a repository without a tag, such as registry.example.com/etcd. The tag comes from version and imageTagSuffix
+                  rule: self == '' || self.matches('^([a-zA-Z0-9][-a-zA-Z0-9.]*(:[0-9]+)?/)?[a-z0-9][-a-z0-9._]*(/[a-z0-9][-a-z0-9._]*)*$')
+              imageTagSuffix:
+                description: Text that follows the version in the image's tag.
+                maxLength: 100
+                type: string
+                x-kubernetes-validations:
+                - message: write the end of a tag, such as -fips. It cannot begin with a digit
+                  rule: self.matches('^([-_.a-zA-Z][-_.a-zA-Z0-9]*)?$')
               initialCluster:
                 description: |-
                   `--initial-cluster`, as etcd returned it when the member was added. Empty until then. etcd does not start while it is
@@ -498,6 +520,48 @@ spec:
                       mode periodic, revisions in mode revision).
                     pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
+                  backendBboltFreelistType:
+                    description: |-
+                      `--backend-bbolt-freelist-type`. With array the file may grow less, and writes are slower if it has many free pages. Absent means
+                      etcd's map.
+                    enum:
+                    - array
+                    - map
+                    type: string
+                  cipherSuites:
+                    description: '`--cipher-suites`: the suites of TLS 1.2 that clients and peers may use, by Go''s names. Absent means Go''s defaults.'
+                    items:
+                      enum:
+                      - TLS_AES_128_GCM_SHA256
+                      - TLS_AES_256_GCM_SHA384
+                      - TLS_CHACHA20_POLY1305_SHA256
+                      - TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA
+                      - TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256
+                      - TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
+                      - TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA
+                      - TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384
+                      - TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305
+                      - TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256
+                      - TLS_ECDHE_ECDSA_WITH_RC4_128_SHA
+                      - TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA
+                      - TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA
+                      - TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256
+                      - TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256
+                      - TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA
+                      - TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384
+                      - TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305
+                      - TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256
+                      - TLS_ECDHE_RSA_WITH_RC4_128_SHA
+                      - TLS_RSA_WITH_3DES_EDE_CBC_SHA
+                      - TLS_RSA_WITH_AES_128_CBC_SHA
+                      - TLS_RSA_WITH_AES_128_CBC_SHA256
+                      - TLS_RSA_WITH_AES_128_GCM_SHA256
+                      - TLS_RSA_WITH_AES_256_CBC_SHA
+                      - TLS_RSA_WITH_AES_256_GCM_SHA384
+                      - TLS_RSA_WITH_RC4_128_SHA
+                      type: string
+                    maxItems: 64
+                    type: array
                   electionTimeoutMs:
                     description: |-
                       `--election-timeout`, in milliseconds: at least 5 times heartbeatIntervalMs, better 10 times. Absent
@@ -520,7 +584,7 @@ spec:
                       ttlSeconds can be changed after the cluster is created.
                     properties:
                       secretRef:
-                        description: Secret with the private key in `jwt-token.pem`. Members read it when they start.
+                        description: Secret with the private key in `jwt-token.pem`. A new key in it takes effect with `kubectl etcd restart`.
                         properties:
                           name:
                             maxLength: 253
@@ -601,6 +665,12 @@ spec:
                     format: int64
                     minimum: 1.0
                     type: integer
+                  tlsMinVersion:
+                    description: '`--tls-min-version`, for clients and peers. Absent means etcd''s TLS1.2.'
+                    enum:
+                    - TLS1.2
+                    - TLS1.3
+                    type: string
                   verifyPeersByName:
                     description: |-
                       With tls.peer: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
@@ -617,6 +687,10 @@ spec:
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
                   rule: '(has(self.electionTimeoutMs) ? self.electionTimeoutMs : 1000) >= 5 * (has(self.heartbeatIntervalMs) ? self.heartbeatIntervalMs : 100)'
+                - message: cipherSuites cannot be combined with tlsMinVersion TLS1.3, whose suites are fixed. etcd would not start
+                  rule: '!has(self.cipherSuites) || size(self.cipherSuites) == 0 || !has(self.tlsMinVersion) || self.tlsMinVersion != ''TLS1.3'''
+                - message: cipherSuites needs TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256. HTTP/2 requires one, and etcd serves no client without it
+                  rule: '!has(self.cipherSuites) || size(self.cipherSuites) == 0 || ''TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256'' in self.cipherSuites || ''TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'' in self.cipherSuites'
               podSecurityContext:
                 description: Security context of the Pod. Absent means user, group and fsGroup 65532.
                 properties:

@@ -105,3 +105,18 @@ async fn a_local_traffic_policy_is_observed() {
         assert!(observe(&kubernetes, &key).cluster.present().unwrap().client_service_keeps_selector);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_becomes_a_load_balancer_gets_the_class_of_a_new_one() {
+    const CLUSTER: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns/etcdclusters/c";
+    for (own, class) in [(None, "service.k8s.aws/nlb"), (Some("example.com/own"), "example.com/own")] {
+        let (api, kubernetes, key) = world().await;
+        after(&kubernetes, &key, ClusterAction::Create(Owned::Service(ServiceKind::Client))).await;
+        let mut cluster = api.get(CLUSTER).unwrap();
+        cluster["spec"]["clientService"] = json!({"type": "LoadBalancer", "loadBalancerClass": own});
+        api.put(CLUSTER, cluster);
+        let (kubernetes, key) = over(&api).await;
+        after(&kubernetes, &key, ClusterAction::ConfigureService).await;
+        assert_eq!(api.get(SERVICE).unwrap()["spec"]["loadBalancerClass"], class);
+    }
+}

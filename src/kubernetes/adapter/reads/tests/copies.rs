@@ -52,7 +52,10 @@ async fn a_pod_is_annotated_once_when_its_copy_changes_and_not_after_its_creatio
     let due = || observe(&kubernetes, &key).members[0].metadata_drift.len();
     let instruction = JoinInstruction::Existing { initial_cluster: "m=x".into() };
     kubernetes
-        .act_member(&member, MemberAction::CreatePod { instruction, pvc_uid: None, successor: None })
+        .act_member(
+            &member,
+            MemberAction::CreatePod { instruction, pvc_uid: None, successor: None, voter_label: false },
+        )
         .await
         .unwrap();
     assert_eq!(due(), 0);
