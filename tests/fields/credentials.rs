@@ -266,5 +266,6 @@ fn a_new_jwt_key_or_ca_is_announced_and_comes_into_force_on_request() {
     world
         .after(async |api| edit(api, json!({"metadata": {"annotations": {labels::DISTRUST_CA: old}}})).await);
     assert!(presented().iter().all(|server| !verifies(&client, server) && !verifies(server, &client)));
+    assert!(["a", "b"].iter().all(|copy| !verifies(&tls(api, &format!("db-server-copy-{copy}")), &client)));
     assert!(!warnings().contains("new CA"), "{}", warnings());
 }

@@ -191,7 +191,20 @@ impl Catalog {
     async fn point_at(&self, run: &Run, time: Time) -> Result<Result<Point, Span>, Failure> {
         let folder = &*self.folder;
         let number = run.find(folder, time, |end| end.time >= time).await?;
-        let marks = search::segment(folder, &run.chain, number).await?.header.marks;
+        let marks = match search::segment(folder, &run.chain, number).await {
+            // Its neighbours show the state if it had no writes.
+            Err(lost @ Failure::Permanent(_))
+                if number > *run.numbers.start() && number < *run.numbers.end() =>
+            {
+                let (before, _) =
+                    search::nearest(folder, &run.chain, number - 1, *run.numbers.start()).await?;
+                let (after, _) = search::nearest(folder, &run.chain, number + 1, *run.numbers.end()).await?;
+                let (before, after) =
+                    before.zip(after).filter(|(before, after)| before.last == after.after).ok_or(lost)?;
+                [before.marks, after.marks].concat()
+            }
+            segment => segment?.header.marks,
+        };
         // The search has passed over a segment by the store's clock.
         if number > *run.numbers.start() && marks.first().is_some_and(|(first, _)| *first > time.0) {
             search::header(folder, &run.chain, number - 1).await?;

@@ -46,7 +46,7 @@ pub fn running(pod: &PodView, probe: &Probe) -> Running {
     match probe {
         _ if has_ended(pod) => Running::No,
         Probe::Answered { .. } => Running::Yes,
-        Probe::Silent { .. } if !pod.ready => Running::No,
+        Probe::Silent { .. } if !pod.ready && !pod.gated => Running::No,
         Probe::Silent { .. } | Probe::Unknown { .. } => Running::Unknown,
     }
 }

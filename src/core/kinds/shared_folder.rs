@@ -69,12 +69,13 @@ pub fn candidates(bases: &[Base], recorded: &[Span], target: Target) -> Vec<Life
         target == Target::Latest && is_younger(other) && (has_stopped || was_passed)
     };
     // One Kubernetes cluster has one EtcdCluster of a name. In another, a cluster without a recorder may run until it misses a snapshot.
-    let origin = |one: &Lifetime| snapshots(one.cluster).find_map(|base| base.origin);
+    let origin = snapshots(last.cluster).min_by_key(|base| base.point.time).and_then(|base| base.origin);
     let may_still_run = |other: &Lifetime| {
-        let mut times: Vec<Time> = snapshots(other.cluster).map(|base| base.point.time).collect();
-        times.sort_unstable();
-        let period = times.windows(2).map(|pair| pair[1].since(pair[0])).max().unwrap_or(DAILY);
-        let is_elsewhere = origin(other).zip(origin(&last)).is_some_and(|(one, other)| one != other);
+        let earlier =
+            snapshots(other.cluster).map(|base| base.point.time).filter(|time| *time < other.to).max();
+        let period = earlier.map_or(DAILY, |earlier| other.to.since(earlier));
+        let own = snapshots(other.cluster).max_by_key(|base| base.point.time).and_then(|base| base.origin);
+        let is_elsewhere = own.zip(origin).is_some_and(|(own, origin)| own != origin);
         target == Target::Latest
             && is_elsewhere
             && spans(other.cluster).next().is_none()

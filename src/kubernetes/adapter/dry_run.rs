@@ -16,7 +16,7 @@ use crate::{
     client::error::ApiFailure,
     convert::resource_quota::{self, Restart},
     ports::{ActionResult, MemberKey, Outcome},
-    resources::extras,
+    resources::pre_stop,
     util::lock,
 };
 
@@ -62,7 +62,7 @@ impl Kubernetes {
         let own = Reservation { member: key.clone(), running, next: next.spec.clone(), at: Instant::now() };
         let others = self.0.reservations.add(own);
         let dry_run = |pod: Pod| async move { self.0.writer.dry_run(&pod).await.map(drop) };
-        let verdict = match extras::or_without(next.clone(), dry_run).await {
+        let verdict = match pre_stop::or_without(next, dry_run).await {
             Ok(()) if others.is_empty() => Ok(None),
             Ok(()) => match self.exceeded_quota(key, next, leaving, &others, "").await {
                 Err(ApiFailure::Forbidden(_)) => Ok(None),

@@ -22,7 +22,7 @@ use crate::{
     client::{error::ApiFailure, owner_refs},
     convert::{adoption, helper_pod::last_termination, jwt, observed, tls::with_versions, volume_record},
     ports::{ActionResult, KubeWrites as _, MemberKey, Outcome},
-    resources::{self, extras, metadata::changed, owners},
+    resources::{self, metadata::changed, owners, pre_stop},
 };
 
 /// The labels and annotations to patch on a member's Pod or PVC: those of the spec, and null for those removed from the
@@ -102,7 +102,7 @@ impl Kubernetes {
                 if let Some(successor) = &successor {
                     resources::place_successor(&mut pod, &member.spec.cluster_name, successor);
                 }
-                self.create_pod(key, pod).await
+                self.create_pod(key, &pod).await
             }
             MemberAction::DryRunPod { pod_uid, instruction, leaving, .. } => {
                 self.dry_run_pod(key, pod_uid, &self.next_pod(key, &member, &instruction)?, &leaving).await
@@ -118,7 +118,7 @@ impl Kubernetes {
                     settings.operator_image = None;
                 }
                 let pod = resources::recovery_pod(&member, &settings, &instruction).map_err(build_failure)?;
-                self.create_pod(key, self.with_jwt_key(key, pod)).await
+                self.create_pod(key, &self.with_jwt_key(key, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {
                 let Some(pod) = self.pod(key, &pod_uid) else { return Ok(Outcome::Outdated) };
@@ -261,9 +261,9 @@ impl Kubernetes {
         }
     }
 
-    async fn create_pod(&self, key: &MemberKey, wanted: Pod) -> ActionResult {
+    async fn create_pod(&self, key: &MemberKey, wanted: &Pod) -> ActionResult {
         let create = |pod: Pod| async move { self.0.writer.create(Failpoint::CreatePod, &pod).await };
-        match extras::or_without(wanted, create).await? {
+        match pre_stop::or_without(wanted, create).await? {
             Created::New(_) => {
                 let message = format!("created Pod {}", key.name);
                 self.publish_event(&key.cluster, Reason::PodCreated, Some(&key.name), message);

@@ -288,8 +288,11 @@ impl Kubernetes {
         let Some(mut new) = client_service::configured(&plain, cluster) else { return Ok(None) };
         (new.metadata.name, new.metadata.generate_name) = (None, Some("etcd-client-".to_owned()));
         match self.0.writer.dry_run(&new).await {
-            // A quota may have no room for a second Service. Any other refusal meets the patch too.
-            Err(ApiFailure::Invalid(_) | ApiFailure::Forbidden(_)) => Ok(None),
+            Err(ApiFailure::Forbidden(why)) => Err(ApiFailure::Forbidden(format!(
+                "{why}. That was a dry run, to learn the class of a new LoadBalancer. If only a second Service is refused, set loadBalancerClass or delete the client Service"
+            ))),
+            // The patch names the Service in its refusal.
+            Err(ApiFailure::Invalid(_)) => Ok(None),
             admitted => Ok(admitted?.and_then(|service| service.spec?.load_balancer_class)),
         }
     }

@@ -148,11 +148,13 @@ impl ControllerContext {
         pod: &Pod,
         wanted: bool,
     ) -> Result<(), ApiFailure> {
+        let is_harmless = || {
+            let cluster =
+                self.stores.get::<EtcdCluster>(&task.namespace().unwrap_or_default(), task.cluster());
+            cluster.is_some_and(|cluster| !resources::would_repel_members(pod, &cluster))
+        };
+        let wanted = wanted && is_harmless();
         if wanted == pod.labels().contains_key(labels::CLUSTER) {
-            return Ok(());
-        }
-        let cluster = self.stores.get::<EtcdCluster>(&task.namespace().unwrap_or_default(), task.cluster());
-        if wanted && cluster.is_none_or(|cluster| resources::would_repel_members(pod, &cluster)) {
             return Ok(());
         }
         let change = json!({ "metadata": { "labels": { labels::CLUSTER: wanted.then(|| task.cluster()) } } });

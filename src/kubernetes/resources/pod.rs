@@ -16,9 +16,10 @@ use k8s_openapi::{
 };
 
 use super::{
-    BuildError, Owner, address, agent, extras,
+    BuildError, Owner, address, agent,
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     pod_defaults::{PodSettings, resources},
+    pre_stop,
     publish_ip::publish_ip_first,
     scheduling::{scheduling, some},
     security_context, volumes, waiting,
@@ -48,7 +49,7 @@ pub fn pod(
         }
         _ => {
             let pod = waiting::hold(publish_ip_first(pod, member, instruction), instruction);
-            Ok(evictable(extras::with(pod, member), member))
+            Ok(evictable(pre_stop::with(pod), member))
         }
     }
 }

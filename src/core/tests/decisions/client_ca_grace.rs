@@ -55,7 +55,10 @@ fn an_annotation_ends_the_trust_now_but_not_in_a_ca_that_the_secret_has() {
     );
     world.s.cluster.tls.distrusted.clear();
     world.settle();
-    assert_eq!((world.restarts, report(&world.s).spec_warnings), (6, None));
+    assert_eq!(
+        (world.restarts, report(&world.s).spec_warnings.unwrap().reason),
+        (6, Reason::PeersUnverified)
+    );
 }
 
 #[test]

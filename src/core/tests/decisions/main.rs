@@ -30,6 +30,7 @@ mod fixtures;
 mod from_snapshot;
 mod idle;
 mod judge;
+mod jwt_key;
 mod leadership;
 mod links;
 mod load_balancer;

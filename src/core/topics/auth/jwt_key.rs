@@ -38,20 +38,53 @@ pub(crate) fn replace(s: &ClusterSituation) -> Option<ClusterDecision> {
         Presence::Present(pod) => pod.deleting || !pod.running,
         known => *known == Presence::Absent,
     };
-    // A learner takes no login, so one with a key that no voter has could never be promoted.
-    let restarts = |m: &MemberFacts| drift::is_restart_requested(s, m) && s.is_voter(m) && !m.member.memory;
-    let all_restart = s.wanted() == Some(s.staying().count()) && s.staying().all(restarts);
-    unless_held(s, ClusterAction::PutJwtKey(key)).filter(|_| all_restart || s.members.iter().all(is_stopped))
+    // A learner takes no login, so one with a key that no voter has cannot be promoted. So the key waits until a voter that has
+    // just worked is between two Pods.
+    let is_first = |m: &MemberFacts| {
+        let follows = |other: &MemberFacts| {
+            other.member.name == m.member.name
+                || (drift::is_restart_requested(s, other) && other.probe.serves())
+        };
+        s.is_voter(m)
+            && m.member.permit.is_some()
+            && is_stopped(m)
+            && !m.is_stalled()
+            && s.staying().all(follows)
+    };
+    let is_due = s.staying().any(is_first) || s.members.iter().all(is_stopped);
+    unless_held(s, ClusterAction::PutJwtKey(key)).filter(|_| is_due)
+}
+
+/// A member that has started with another key than the copy has.
+fn lagging(s: &ClusterSituation, tag: &str) -> Option<String> {
+    let keys = access::in_force(s).jwt_keys;
+    let has_it = |is_voter: bool| keys.iter().find(|(m, own)| *own == tag && s.is_voter(m) == is_voter);
+    let behind = || keys.iter().filter(|(_, own)| *own != tag).map(|(m, _)| m);
+    if let (Some((joiner, _)), None, Some(voter)) =
+        (has_it(false), has_it(true), behind().find(|m| s.is_voter(m)))
+    {
+        return Some(format!(
+            "member {} cannot join, because no voter has its JWT key. Delete Pod {}, which pauses writes if the quorum needs it",
+            joiner.member.name, voter.member.name
+        ));
+    }
+    let m = behind().find(|m| !drift::is_restart_requested(s, m) && m.member.permit.is_none())?;
+    Some(format!(
+        "member {} has started with a former JWT key, so members may refuse each other's tokens. {}",
+        m.member.name,
+        remedy(s)
+    ))
+}
+
+fn remedy(s: &ClusterSituation) -> String {
+    if s.members.iter().any(|m| m.member.memory) {
+        return "Members in memory cannot change their key. Put the former key back, or copy the data to a new cluster".to_owned();
+    }
+    format!("Run kubectl etcd restart {} while all members serve", s.cluster.name)
 }
 
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
     let view = s.cluster.jwt.as_ref()?;
-    let remedy = || {
-        match s.members.iter().any(|m| m.member.memory) {
-        true => "Members in memory cannot change their key. Put the former key back, or copy the data to a new cluster".to_owned(),
-        false => format!("Run kubectl etcd restart {}", s.cluster.name),
-    }
-    };
     Some(match (&view.wanted, &view.copy) {
         (SpecPassword::Unusable(why), _) => {
             let effect = match lost_copy::lacks_jwt_key(s) {
@@ -71,20 +104,10 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
             format!(
                 "Secret {} has a new JWT key, and members still use the former one. {}",
                 view.secret,
-                remedy()
+                remedy(s)
             ),
         ),
-        (_, Signed::Present(copy)) => {
-            let stays = |m: &MemberFacts| !drift::is_restart_requested(s, m) && m.member.permit.is_none();
-            let (m, _) =
-                access::in_force(s).jwt_keys.into_iter().find(|(m, tag)| *tag != copy.tag && stays(m))?;
-            let message = format!(
-                "member {} has started with a former JWT key, so members may refuse each other's tokens. {}",
-                m.member.name,
-                remedy()
-            );
-            (Reason::JwtKeyNotInForce, message)
-        }
+        (_, Signed::Present(copy)) => (Reason::JwtKeyNotInForce, lagging(s, &copy.tag)?),
         _ => return None,
     })
 }

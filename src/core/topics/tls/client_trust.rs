@@ -78,7 +78,7 @@ pub(super) fn announcement(
     let (signing, signer) = self_signed(view)?;
     let (next, when, sooner) = match kept_until(s, view, copy, source) {
         Some(until) => {
-            let force = ". To change now, set the annotation etcd-operator.cozystack.io/force-certificate=";
+            let force = ". New names in clientService wait too. To change now, set the annotation etcd-operator.cozystack.io/force-certificate=";
             (&signer.now, format!("on {}", until.date()), format!("{force}{}", source.id))
         }
         None => {

@@ -321,14 +321,19 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
         (safe && (!is_kept(copy) || step.id == copy.id)).then_some((from, step))
     });
     let (other, there) = view.other(name)?;
+    // No Pod may be suspected of mounting an expired copy. And the operator trusts the CAs of both copies.
+    let is_harmful = |unused: &Certificates| {
+        let is_distrusted = |ca: &Ca| s.cluster.tls.distrusted.contains(&ca.id);
+        unused.has_expired(s.now)
+            || (port == Port::Client && unused.trusts.difference(&copy.trusts).any(is_distrusted))
+    };
     Some(match step.filter(|(_, step)| !is_like(copy, step, s.now) && drift::is_over(s)) {
         // Do not compare the dates: those of a chain depend on which of its CAs a Secret trusts.
         Some((_, step)) if there.is_some_and(|has| has.id == step.id && has.trusts == step.trusts) => {
             RotationStep::Read(other.clone())
         }
         Some((from, step)) => write(other, from, &step, step.trusts.clone()),
-        // Overwrite an expired unused copy, so that no Pod is ever suspected of mounting it.
-        None if there.is_some_and(|unused| unused.has_expired(s.now)) && drift::is_over(s) => {
+        None if there.is_some_and(is_harmful) && drift::is_over(s) => {
             write(other, name, copy, copy.trusts.clone())
         }
         None => RotationStep::Read(name.clone()),

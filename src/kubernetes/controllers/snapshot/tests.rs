@@ -92,7 +92,7 @@ async fn a_pod_that_cannot_reach_etcd_tries_the_label_of_the_go_operators_pod() 
         api.put(
             &format!("/apis/{version}/namespaces/ns/etcdclusters/db"),
             json!({"apiVersion": version, "kind": "EtcdCluster", "metadata": {"namespace": "ns", "name": "db", "uid": "c"},
-                "spec": {"version": "3.6.16", "affinity": affinity}, "status": {"clusterID": "1"}}),
+                "spec": {"version": "3.6.16", "affinity": affinity}, "status": {"clusterID": "1", "readyMembers": 3}}),
         );
         let snapshot = json!({"apiVersion": version, "kind": "EtcdSnapshot", "metadata": {"namespace": "ns", "name": "s", "uid": "u"},
             "spec": {"clusterRef": {"name": "db"}, "destination": {"pvc": {"claimName": "backup"}}}});

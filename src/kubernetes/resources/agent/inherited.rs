@@ -74,8 +74,12 @@ fn helper_labels(cluster: &str, members: &ObservedClusterSpec) -> Labels {
     all
 }
 
-/// Whether the cluster's label on this helper Pod would keep members off its node.
+/// Whether the cluster's label on this helper Pod might keep a member off its node. A spread constraint can only while a member
+/// lacks its Pod.
 pub(crate) fn would_repel_members(pod: &Pod, cluster: &EtcdCluster) -> bool {
+    if cluster.status.as_ref().is_none_or(|status| status.ready_members < cluster.spec.replicas) {
+        return true;
+    }
     let mut labelled = pod.labels().clone();
     labelled.extend(labels::cluster_selector(&cluster.name_any()));
     let anti = cluster.spec.affinity.iter().filter_map(|affinity| affinity.pod_anti_affinity.as_ref());

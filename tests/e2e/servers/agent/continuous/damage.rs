@@ -157,6 +157,7 @@ async fn a_lost_segment_without_writes_holds_up_no_later_revision() {
     let mut idle = Recorder::start(&[&server], &place);
     idle.reaches(2).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
+    let then = shell(&folder.0, "date -u -d '1 second ago' +%FT%T.%3NZ");
     shell(&folder.0, &format!("kill {}", idle.process.id().unwrap()));
     idle.process.wait().await.unwrap();
     let empty = "000000000002";
@@ -167,5 +168,6 @@ async fn a_lost_segment_without_writes_holds_up_no_later_revision() {
         shell(&chain(&folder), &format!("{script} {empty}"));
         assert_eq!(keys_at(&place, "latest").await.unwrap(), "a b", "{script}");
         assert_eq!(keys_at(&place, "2").await.unwrap(), "a", "{script}");
+        assert_eq!(keys_at(&place, then.trim()).await.unwrap(), "a", "{script}");
     }
 }
