@@ -914,7 +914,6 @@ spec:
                     name:
                       description: Name of the client, and without a password the common name (CN) of its certificate. With auth, it must be a name in auth.users.
                       maxLength: 63
-                      pattern: ^[a-zA-Z0-9][-a-zA-Z0-9_.@]*$
                       type: string
                   required:
                   - name
@@ -922,6 +921,8 @@ spec:
                   x-kubernetes-validations:
                   - message: a client cannot be named root, because etcd takes its name as the user
                     rule: self.name != 'root'
+                  - message: a client's name has only letters, digits and -_.@, and begins with a letter or a digit
+                    rule: self.name.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.@]*$')
                   - message: 'httpGateway excludes commonName: true, because etcd''s gateway refuses a certificate with a CN'
                     rule: '!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)'
                 maxItems: 32
@@ -1030,7 +1031,7 @@ spec:
                 maxLength: 100
                 type: string
                 x-kubernetes-validations:
-                - message: write the end of a tag, such as -fips. It cannot begin with a digit
+                - message: write the end of a tag, such as -fips. It cannot begin with a digit, or be a digest
                   rule: self.matches('^([-_.a-zA-Z][-_.a-zA-Z0-9]*)?$')
               nodeSelector:
                 additionalProperties:
@@ -2179,6 +2180,10 @@ spec:
               rule: (has(self.options) && has(self.options.jwt)) == (has(oldSelf.options) && has(oldSelf.options.jwt)) && (!has(self.options) || !has(self.options.jwt) || (self.options.jwt.secretRef == oldSelf.options.jwt.secretRef && self.options.jwt.signMethod == oldSelf.options.jwt.signMethod))
             - message: a client with httpGateway logs in by password. Give it an entry with a passwordSecretRef in auth.users
               rule: '!has(self.clients) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || self.clients.all(c, !has(c.httpGateway) || !c.httpGateway || (has(self.auth.users) && self.auth.users.exists(u, u.name == c.name && has(u.passwordSecretRef))))'
+            - message: with selfSigned, options.cipherSuites needs TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, because the server's key is ECDSA
+              rule: '!has(self.options) || !has(self.options.cipherSuites) || size(self.options.cipherSuites) == 0 || !has(self.tls) || !has(self.tls.client) || !has(self.tls.client.selfSigned) || ''TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'' in self.options.cipherSuites'
+            - message: the signMethod EdDSA needs etcd 3.6 or newer
+              rule: '!has(self.options) || !has(self.options.jwt) || self.options.jwt.signMethod != ''EdDSA'' || !(self.version.startsWith(''3.5.'') || self.version.startsWith(''v3.5.''))'
             - message: 'bootstrap cannot be added to or removed from an existing cluster: it is read once, when the cluster begins'
               rule: has(self.bootstrap) == has(oldSelf.bootstrap)
             - message: 'bootstrap cannot be changed on an existing cluster: it is read once, when the cluster begins'

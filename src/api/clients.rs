@@ -8,10 +8,12 @@ use crate::AdditionalMetadata;
 /// An application that connects to the cluster.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[x_kube(validation = Rule::new("self.name != 'root'").message("a client cannot be named root, because etcd takes its name as the user"))]
+// No colon, so that no Issuer signs a name of Kubernetes, such as system:kube-scheduler.
+#[x_kube(validation = Rule::new("self.name.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.@]*$')").message("a client's name has only letters, digits and -_.@, and begins with a letter or a digit"))]
 #[x_kube(validation = Rule::new("!(has(self.httpGateway) && self.httpGateway && has(self.commonName) && self.commonName)").message("httpGateway excludes commonName: true, because etcd's gateway refuses a certificate with a CN"))]
 pub struct ClientSpec {
     /// Name of the client, and without a password the common name (CN) of its certificate. With auth, it must be a name in auth.users.
-    #[schemars(length(max = 63), regex(pattern = r"^[a-zA-Z0-9][-a-zA-Z0-9_.@]*$"))]
+    #[schemars(length(max = 63))]
     pub name: String,
 
     /// Whether the client uses etcd's HTTP gateway, as Patroni does. Its certificate then has no CN, which the gateway would

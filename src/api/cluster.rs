@@ -115,6 +115,10 @@ use crate::{
         .message("options.jwt cannot be added, removed or given another key, because members would refuse each other's tokens. Restore a snapshot into a new cluster"),
     validation = Rule::new("!has(self.clients) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || self.clients.all(c, !has(c.httpGateway) || !c.httpGateway || (has(self.auth.users) && self.auth.users.exists(u, u.name == c.name && has(u.passwordSecretRef))))")
         .message("a client with httpGateway logs in by password. Give it an entry with a passwordSecretRef in auth.users"),
+    validation = Rule::new("!has(self.options) || !has(self.options.cipherSuites) || size(self.options.cipherSuites) == 0 || !has(self.tls) || !has(self.tls.client) || !has(self.tls.client.selfSigned) || 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256' in self.options.cipherSuites")
+        .message("with selfSigned, options.cipherSuites needs TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, because the server's key is ECDSA"),
+    validation = Rule::new("!has(self.options) || !has(self.options.jwt) || self.options.jwt.signMethod != 'EdDSA' || !(self.version.startsWith('3.5.') || self.version.startsWith('v3.5.'))")
+        .message("the signMethod EdDSA needs etcd 3.6 or newer"),
     validation = Rule::new("has(self.bootstrap) == has(oldSelf.bootstrap)")
         .message("bootstrap cannot be added to or removed from an existing cluster: it is read once, when the cluster begins"),
     validation = Rule::new("!has(self.bootstrap) || !has(oldSelf.bootstrap) || self.bootstrap == oldSelf.bootstrap")

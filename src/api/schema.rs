@@ -74,7 +74,7 @@ pub(crate) fn image_tag_suffix(_: &mut SchemaGenerator) -> Schema {
         "type": "string", "maxLength": 100,
         "x-kubernetes-validations": [{
             "rule": "self.matches('^([-_.a-zA-Z][-_.a-zA-Z0-9]*)?$')",
-            "message": "write the end of a tag, such as -fips. It cannot begin with a digit",
+            "message": "write the end of a tag, such as -fips. It cannot begin with a digit, or be a digest",
         }]
     })
 }

@@ -1,25 +1,40 @@
 //! Whether etcd can sign JSON Web Tokens with a key.
 
-use crate::{pem_blocks::blocks, private_key::PrivateKey, public_key::Curve};
+use crate::{
+    pem_blocks::{blocks, hint},
+    private_key::PrivateKey,
+    public_key::Curve,
+};
 
 /// Checks a key for a `sign-method` of etcd.
 ///
 /// # Errors
-/// What that method needs instead.
-pub fn check_jwt_key(file: &[u8], method: &str) -> Result<(), &'static str> {
-    // etcd reads only the first block.
-    let key = blocks(file)
-        .first()
-        .filter(|block| !block.encrypted)
-        .and_then(|block| PrivateKey::parse(&block.der).ok());
-    let (fits, needs) = match method {
-        "ES256" => (matches!(key, Some(PrivateKey::Ecdsa(Curve::P256, _))), "an ECDSA key on P-256"),
-        "ES384" => (matches!(key, Some(PrivateKey::Ecdsa(Curve::P384, _))), "an ECDSA key on P-384"),
-        "ES512" => (matches!(key, Some(PrivateKey::Ecdsa(Curve::P521, _))), "an ECDSA key on P-521"),
-        "EdDSA" => (matches!(key, Some(PrivateKey::Ed25519(_))), "an Ed25519 key"),
-        _ => (method.starts_with("HS") || matches!(key, Some(PrivateKey::Rsa(_))), "an RSA key"),
+/// What is wrong with the file.
+pub fn check_jwt_key(file: &[u8], method: &str) -> Result<(), String> {
+    if method.starts_with("HS") {
+        return Ok(());
+    }
+    let key = match blocks(file).first() {
+        None => return Err(format!("it has no key in PEM format{}", hint(file, "PRIVATE KEY"))),
+        Some(block) if block.encrypted || block.label.starts_with("ENCRYPTED") => {
+            return Err("it is encrypted, and etcd takes no password".to_owned());
+        }
+        Some(block) => PrivateKey::parse(&block.der).map_err(|why| match block.label.as_str() {
+            "EC PARAMETERS" => {
+                "etcd reads only its first block, EC PARAMETERS. Give openssl ecparam the flag -noout"
+                    .to_owned()
+            }
+            _ => format!("etcd reads only its first block, where {why}"),
+        })?,
     };
-    if fits { Ok(()) } else { Err(needs) }
+    let (fits, needs) = match method {
+        "ES256" => (matches!(key, PrivateKey::Ecdsa(Curve::P256, _)), "an ECDSA key on P-256"),
+        "ES384" => (matches!(key, PrivateKey::Ecdsa(Curve::P384, _)), "an ECDSA key on P-384"),
+        "ES512" => (matches!(key, PrivateKey::Ecdsa(Curve::P521, _)), "an ECDSA key on P-521"),
+        "EdDSA" => (matches!(key, PrivateKey::Ed25519(_)), "an Ed25519 key"),
+        _ => (matches!(key, PrivateKey::Rsa(_)), "an RSA key"),
+    };
+    if fits { Ok(()) } else { Err(format!("{method} needs {needs}")) }
 }
 
 #[cfg(test)]
@@ -32,6 +47,11 @@ mod tests {
         let fits = |file: &str, method| check_jwt_key(file.as_bytes(), method).is_ok();
         assert!(fits(&issued.key, "ES256") && fits("any text", "HS512"));
         assert!(["ES384", "EdDSA", "RS256", "PS512"].iter().all(|method| !fits(&issued.key, method)));
+        let parameters =
+            "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n".to_owned();
+        assert!(
+            check_jwt_key((parameters + &issued.key).as_bytes(), "ES256").unwrap_err().contains("-noout")
+        );
         assert!(!fits(&(issued.certificate + &issued.key), "ES256"));
     }
 }

@@ -117,7 +117,7 @@ fn world(seed: u64) -> World {
 
 #[test]
 fn no_lost_or_replaced_secret_or_service_stops_a_member_a_snapshot_or_a_client() {
-    let (seed, episodes) = (seed(), std::env::var("EPISODES").map_or(8, |n| n.parse().unwrap()));
+    let (seed, episodes) = (seed(), std::env::var("EPISODES").map_or(20, |n| n.parse().unwrap()));
     let (world, mut chance) = (world(seed), StdRng::seed_from_u64(seed));
     let api = &world.api;
     // An application that has read its files once.

@@ -46,7 +46,8 @@ pub fn running(pod: &PodView, probe: &Probe) -> Running {
     match probe {
         _ if has_ended(pod) => Running::No,
         Probe::Answered { .. } => Running::Yes,
-        Probe::Silent { .. } if !pod.ready && !pod.gated => Running::No,
+        // A lost node leaves the gate as it was, until its Pods are evicted.
+        Probe::Silent { .. } if !pod.ready && (!pod.gated || pod.deleting) => Running::No,
         Probe::Silent { .. } | Probe::Unknown { .. } => Running::Unknown,
     }
 }

@@ -176,18 +176,24 @@ impl Kubernetes {
             return Ok(Outcome::Outdated);
         }
         // All owners first: a label that the API server refuses must not keep a Secret from being retained.
+        let mut refused = None;
         for with_labels in [false, true] {
             for secret in written_secrets(&cluster, |name| self.0.secrets.get(&key.namespace, name)) {
                 let live = secret.metadata();
                 let labelled = secret_labels(&cluster, &live).filter(|_| with_labels);
                 if let Some(change) = Repair::of_secret(&live, labelled.as_ref(), &cluster).change {
-                    let now =
-                        self.0.writer.patch_secret(&secret.target()?, json!({ "metadata": change })).await?;
-                    self.0.secrets.record_write(now);
+                    match self.0.writer.patch_secret(&secret.target()?, json!({ "metadata": change })).await {
+                        Ok(now) => self.0.secrets.record_write(now),
+                        // One client's label must not hold up the other Secrets.
+                        Err(refusal @ (ApiFailure::Invalid(_) | ApiFailure::Forbidden(_))) => {
+                            refused = refused.or(Some(refusal))
+                        }
+                        Err(failure) => return Err(failure),
+                    }
                 }
             }
         }
-        Ok(Outcome::Done)
+        refused.map_or(Ok(Outcome::Done), Err)
     }
 
     /// Whether the EtcdCluster may become an owner. The cache may not show yet that it was deleted with `--cascade=orphan`,

@@ -289,7 +289,7 @@ impl Kubernetes {
         (new.metadata.name, new.metadata.generate_name) = (None, Some("etcd-client-".to_owned()));
         match self.0.writer.dry_run(&new).await {
             Err(ApiFailure::Forbidden(why)) => Err(ApiFailure::Forbidden(format!(
-                "{why}. That was a dry run, to learn the class of a new LoadBalancer. If only a second Service is refused, set loadBalancerClass or delete the client Service"
+                "{why}. That was a dry run, to learn the class of a new LoadBalancer. If a quota refuses it, allow one more Service until the type has changed"
             ))),
             // The patch names the Service in its refusal.
             Err(ApiFailure::Invalid(_)) => Ok(None),

@@ -31,13 +31,10 @@ pub(crate) fn secret_names(cluster: &EtcdCluster) -> impl Iterator<Item = String
 
 fn key(content: &SecretData, jwt: &Jwt) -> Result<JwtKey, String> {
     let (secret, method) = (&jwt.secret_ref.name, &jwt.sign_method);
-    let file = content.get(Jwt::KEY).ok_or_else(|| format!("Secret {secret} has no key {}", Jwt::KEY))?;
-    check_jwt_key(&file, method).map_err(|needs| {
-        format!(
-            "{} in Secret {secret} must begin with {needs} for {method}, as PEM and without a password",
-            Jwt::KEY
-        )
-    })?;
+    let file =
+        content.get(Jwt::KEY).ok_or_else(|| format!("Secret {secret} has nothing under {}", Jwt::KEY))?;
+    check_jwt_key(&file, method)
+        .map_err(|why| format!("{} in Secret {secret} is unusable: {why}", Jwt::KEY))?;
     Ok(JwtKey { id: id_of(&file), tag: digest(&String::from_utf8_lossy(&file)).chars().take(4).collect() })
 }
 

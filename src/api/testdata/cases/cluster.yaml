@@ -483,6 +483,15 @@
 - case: annotations that no spec has room for
   spec: {version: 3.6.16, clientService: {annotations: {a: FORTY_KB, b: FORTY_KB}}}
   refused: more than 64 KiB
+- case: only suites for RSA with a self-signed key
+  spec: {version: 3.6.16, tls: {client: {selfSigned: {}}}, options: {cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]}}
+  refused: the server's key is ECDSA
+- case: EdDSA in etcd 3.5
+  spec: {version: v3.5.35, options: {jwt: {secretRef: {name: a}, signMethod: EdDSA}}}
+  refused: EdDSA needs etcd 3.6
+- case: a client with a name of Kubernetes
+  spec: {version: 3.6.16, clients: [{name: "system:kube-scheduler"}]}
+  refused: has only letters, digits
 - case: a heartbeat of nothing
   spec: {version: 3.6.16, options: {heartbeatIntervalMs: 0}}
   refused: heartbeatIntervalMs

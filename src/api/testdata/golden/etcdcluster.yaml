@@ -90,7 +90,7 @@ spec:
     watchProgressNotifyInterval: 5s
     verifyPeersByName: true
     tlsMinVersion: TLS1.2
-    cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]
+    cipherSuites: [TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]
     backendBboltFreelistType: array
     jwt: {secretRef: {name: tokens}, signMethod: RS256, ttlSeconds: 600}
     logLevel: info
@@ -154,7 +154,7 @@ status:
     additionalMetadata:
       labels: {team: a}
       annotations: {example.com/note: b}
-    options: {quotaBackendBytes: 8589934592, autoCompactionMode: revision, autoCompactionRetention: "1000", snapshotCount: 1, heartbeatIntervalMs: 100, electionTimeoutMs: 1000, maxRequestBytes: 1572864, maxTxnOps: 128, maxSnapshots: 5, maxWals: 5, logLevel: info, metrics: basic, watchProgressNotifyInterval: 5s, verifyPeersByName: true, tlsMinVersion: TLS1.2, cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256], backendBboltFreelistType: array, jwt: {secretRef: {name: tokens}, signMethod: RS256, ttlSeconds: 600}}
+    options: {quotaBackendBytes: 8589934592, autoCompactionMode: revision, autoCompactionRetention: "1000", snapshotCount: 1, heartbeatIntervalMs: 100, electionTimeoutMs: 1000, maxRequestBytes: 1572864, maxTxnOps: 128, maxSnapshots: 5, maxWals: 5, logLevel: info, metrics: basic, watchProgressNotifyInterval: 5s, verifyPeersByName: true, tlsMinVersion: TLS1.2, cipherSuites: [TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256], backendBboltFreelistType: array, jwt: {secretRef: {name: tokens}, signMethod: RS256, ttlSeconds: 600}}
     imageRepository: registry.example.com/etcd
     imageTagSuffix: -fips
     imagePullSecrets: [{name: registry}]

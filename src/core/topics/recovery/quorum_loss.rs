@@ -405,9 +405,7 @@ fn is_lost(m: &MemberFacts) -> bool {
 /// linearizable read. A recovery Pod does not count, because it is a quorum by itself. A member that the operator cannot
 /// reach is preferred.
 fn sees_quorum(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let ready = |m: &&MemberFacts| {
-        m.pod.present().is_some_and(|pod| pod.ours && (pod.ready || pod.gated) && !pod.rewrites)
-    };
+    let ready = |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.rewrites);
     s.members.iter().filter(ready).max_by_key(|m| matches!(m.probe, Probe::Silent { .. }))
 }
 

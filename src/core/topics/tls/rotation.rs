@@ -333,7 +333,8 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
             RotationStep::Read(other.clone())
         }
         Some((from, step)) => write(other, from, &step, step.trusts.clone()),
-        None if there.is_some_and(is_harmful) && drift::is_over(s) => {
+        // A kept certificate is in no other Secret.
+        None if there.map_or(is_kept(copy), is_harmful) && drift::is_over(s) => {
             write(other, name, copy, copy.trusts.clone())
         }
         None => RotationStep::Read(name.clone()),

@@ -493,7 +493,7 @@ spec:
                 maxLength: 100
                 type: string
                 x-kubernetes-validations:
-                - message: write the end of a tag, such as -fips. It cannot begin with a digit
+                - message: write the end of a tag, such as -fips. It cannot begin with a digit, or be a digest
                   rule: self.matches('^([-_.a-zA-Z][-_.a-zA-Z0-9]*)?$')
               initialCluster:
                 description: |-

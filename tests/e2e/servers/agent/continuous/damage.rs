@@ -154,13 +154,16 @@ async fn a_lost_segment_without_writes_holds_up_no_later_revision() {
     recorder.reaches(put(&server, "a", "1").await).await;
     recorder.kill().await;
     // A recorder that is stopped seals its marks.
-    let mut idle = Recorder::start(&[&server], &place);
-    idle.reaches(2).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let then = shell(&folder.0, "date -u -d '1 second ago' +%FT%T.%3NZ");
-    shell(&folder.0, &format!("kill {}", idle.process.id().unwrap()));
-    idle.process.wait().await.unwrap();
-    let empty = "000000000002";
+    let mut then = String::new();
+    for _ in 0..2 {
+        let mut idle = Recorder::start(&[&server], &place);
+        idle.reaches(2).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        then = shell(&folder.0, "date -u -d '1 second ago' +%FT%T.%3NZ");
+        shell(&folder.0, &format!("kill {}", idle.process.id().unwrap()));
+        idle.process.wait().await.unwrap();
+    }
+    let empty = "000000000003";
     assert!(shell(&chain(&folder), &format!("head -2 {empty}")).contains(r#""after":2,"last":2"#));
     Recorder::start(&[&server], &place).reaches(put(&server, "b", "1").await).await;
 
