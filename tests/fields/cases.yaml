@@ -139,8 +139,8 @@ intended:
     lines: ["+*.annotations.argocd.argoproj.io/*"]
     page: docs/disasters.md
     says: annotations stop Argo CD from pruning them, even after a change back
-  - edits: [EtcdCluster.options.*]
-    lines: ["*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]
+  - edits: [EtcdCluster.options.*, EtcdCluster.image*]
+    lines: ["*=TLS1.2", "*=map", "*.imageTagSuffix=", "*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]
     page: docs/maintenance.md
     says: naming a default restarts nothing
   - edits: [EtcdCluster.auth.users*, EtcdCluster.auth.roles*]
