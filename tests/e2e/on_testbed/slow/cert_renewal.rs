@@ -75,6 +75,15 @@ impl Source {
                         .await
                         .unwrap();
                 }
+                // Members would keep their server certificate for two more months.
+                let fingerprint = eventually("the announcement", LIMIT, async || {
+                    let conditions = scene.get("db").await.status_or_default().conditions;
+                    let said =
+                        conditions::find(&conditions, conditions::SPEC_WARNINGS).map(|c| c.message.clone());
+                    let said = said.unwrap_or_default();
+                    said.split_once("force-certificate=").map(|(_, rest)| rest[..32].to_owned()).ok_or(said)
+                });
+                scene.annotate("db", labels::FORCE_CERTIFICATE, Some(&fingerprint.await.unwrap())).await;
             }
         }
     }
