@@ -59,8 +59,8 @@ spec:
                     maxProperties: 2048
                     type: object
                     x-kubernetes-validations:
-                    - message: these values have more than 64 KiB, which is the limit of the whole spec
-                      rule: self.map(key, size(self[key])).sum() <= 65536
+                    - message: a value has more than 64 KiB, which is the limit of the whole spec
+                      rule: self.all(key, size(self[key]) <= 65536)
                   labels:
                     additionalProperties:
                       type: string
@@ -68,8 +68,8 @@ spec:
                     maxProperties: 2048
                     type: object
                     x-kubernetes-validations:
-                    - message: these values have more than 64 KiB, which is the limit of the whole spec
-                      rule: self.map(key, size(self[key])).sum() <= 65536
+                    - message: a value has more than 64 KiB, which is the limit of the whole spec
+                      rule: self.all(key, size(self[key]) <= 65536)
                 type: object
               affinity:
                 description: Affinity of the Pod.

@@ -47,12 +47,13 @@ pub(crate) fn named_reference(generator: &mut SchemaGenerator) -> Schema {
 }
 
 /// Labels or annotations. More would not fit into a spec that the operator accepts, and far more would keep it from reading the object.
+/// Kubernetes 1.29 refuses a rule on the sum as too costly.
 pub(crate) fn metadata_entries(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object", "additionalProperties": { "type": "string" }, "maxProperties": 2048,
         "x-kubernetes-validations": [{
-            "rule": "self.map(key, size(self[key])).sum() <= 65536",
-            "message": "these values have more than 64 KiB, which is the limit of the whole spec",
+            "rule": "self.all(key, size(self[key]) <= 65536)",
+            "message": "a value has more than 64 KiB, which is the limit of the whole spec",
         }]
     })
 }

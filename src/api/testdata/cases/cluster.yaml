@@ -481,7 +481,7 @@
 - case: a large annotation
   spec: {version: 3.6.16, clientService: {annotations: {a: FORTY_KB}}}
 - case: annotations that no spec has room for
-  spec: {version: 3.6.16, clientService: {annotations: {a: FORTY_KB, b: FORTY_KB}}}
+  spec: {version: 3.6.16, clientService: {annotations: {a: FORTY_KB-FORTY_KB}}}
   refused: more than 64 KiB
 - case: only suites for RSA with a self-signed key
   spec: {version: 3.6.16, tls: {client: {selfSigned: {}}}, options: {cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]}}

@@ -27,7 +27,7 @@
   spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, replicas: 2}
   refused: replicas
 - case: annotations that no spec has room for
-  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, additionalMetadata: {annotations: {a: FORTY_KB, b: FORTY_KB}}}
+  spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, additionalMetadata: {annotations: {a: FORTY_KB-FORTY_KB}}}
   refused: more than 64 KiB
 - case: cipher suites with TLS 1.3
   spec: {clusterName: db, version: 3.6.16, storage: {}, initialCluster: "", clusterToken: t, options: {tlsMinVersion: TLS1.3, cipherSuites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]}}

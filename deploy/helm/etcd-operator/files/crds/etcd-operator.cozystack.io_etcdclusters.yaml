@@ -76,8 +76,8 @@ spec:
                     maxProperties: 2048
                     type: object
                     x-kubernetes-validations:
-                    - message: these values have more than 64 KiB, which is the limit of the whole spec
-                      rule: self.map(key, size(self[key])).sum() <= 65536
+                    - message: a value has more than 64 KiB, which is the limit of the whole spec
+                      rule: self.all(key, size(self[key]) <= 65536)
                   labels:
                     additionalProperties:
                       type: string
@@ -85,8 +85,8 @@ spec:
                     maxProperties: 2048
                     type: object
                     x-kubernetes-validations:
-                    - message: these values have more than 64 KiB, which is the limit of the whole spec
-                      rule: self.map(key, size(self[key])).sum() <= 65536
+                    - message: a value has more than 64 KiB, which is the limit of the whole spec
+                      rule: self.all(key, size(self[key]) <= 65536)
                 type: object
               affinity:
                 description: |-
@@ -810,8 +810,8 @@ spec:
                     maxProperties: 2048
                     type: object
                     x-kubernetes-validations:
-                    - message: these values have more than 64 KiB, which is the limit of the whole spec
-                      rule: self.map(key, size(self[key])).sum() <= 65536
+                    - message: a value has more than 64 KiB, which is the limit of the whole spec
+                      rule: self.all(key, size(self[key]) <= 65536)
                   dnsNames:
                     description: More DNS names for the server's certificate. Needs selfSigned or certManager in tls.client.
                     items:
@@ -889,8 +889,8 @@ spec:
                           maxProperties: 2048
                           type: object
                           x-kubernetes-validations:
-                          - message: these values have more than 64 KiB, which is the limit of the whole spec
-                            rule: self.map(key, size(self[key])).sum() <= 65536
+                          - message: a value has more than 64 KiB, which is the limit of the whole spec
+                            rule: self.all(key, size(self[key]) <= 65536)
                         labels:
                           additionalProperties:
                             type: string
@@ -898,8 +898,8 @@ spec:
                           maxProperties: 2048
                           type: object
                           x-kubernetes-validations:
-                          - message: these values have more than 64 KiB, which is the limit of the whole spec
-                            rule: self.map(key, size(self[key])).sum() <= 65536
+                          - message: a value has more than 64 KiB, which is the limit of the whole spec
+                            rule: self.all(key, size(self[key]) <= 65536)
                       type: object
                     commonName:
                       description: |-
