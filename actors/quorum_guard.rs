@@ -48,6 +48,9 @@ const SOON: Duration = Duration::from_millis(500);
 /// etcd refuses a change until every voter has been connected for this long (its `HealthInterval`).
 const CONNECTED: Duration = Duration::from_secs(5);
 
+/// How many refusals of an add one voter may give before the next is asked. They outlast [`CONNECTED`].
+const REFUSALS_PER_VOTER: usize = 16;
+
 pub(crate) struct QuorumGuard;
 
 pub(crate) struct GuardArgs {
@@ -74,6 +77,8 @@ pub(crate) struct GuardState {
     reconcile_pending: bool,
     /// When the most recently promoted voter was first seen running. etcd counts [`CONNECTED`] from then.
     last_promoted_up_at: Option<Time>,
+    /// Adds that failed in a row.
+    refused_adds: usize,
 }
 
 impl Actor for QuorumGuard {
@@ -98,6 +103,7 @@ impl Actor for QuorumGuard {
             refresh_list: false,
             reconcile_pending: false,
             last_promoted_up_at: None,
+            refused_adds: 0,
         }))
     }
 
@@ -351,6 +357,11 @@ impl GuardState {
             let status = |voter: &Endpoint| probes.get(&voter.expected.member_id?)?.status();
             voters.sort_by_key(|voter| status(voter).is_none_or(|s| s.leader != Some(s.member_id)));
         }
+        if matches!(call, Call::Add(_)) {
+            // A voter can go on counting a restarted peer as inactive, although it answers our probes.
+            let turn = (self.refused_adds / REFUSALS_PER_VOTER).checked_rem(voters.len());
+            voters.rotate_left(turn.unwrap_or(0));
+        }
         // A call that outlives our Lease could overlap a call of the next owner.
         if !(self.args.context.owns_for)(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500)) {
             return Answer::Wait { reason: Reason::NotOwner, again: Duration::from_secs(1) };
@@ -376,6 +387,9 @@ impl GuardState {
                 None => Err(EtcdFailure::Unreachable("the leader has no address".into())),
             },
         };
+        if matches!(call, Call::Add(_)) {
+            self.refused_adds = if result.is_ok() { 0 } else { self.refused_adds + 1 };
+        }
         if let Call::MoveLeader { to, .. } = &call
             && let Some(transferee) = by_id.get(to)
         {

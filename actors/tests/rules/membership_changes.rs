@@ -157,6 +157,16 @@ async fn a_refusal_is_not_ambiguous() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn another_voter_is_asked_if_the_leader_keeps_refusing_an_add() {
+    let world = World::with_formed(3).await;
+    let leader = world.leader("c");
+    world.at(|s| s.faults.misses_a_peer = Some(leader));
+    world.scale("c", 4);
+    world.until_settled("c", 4, secs(60)).await;
+    assert!(of(&world.calls(), "MemberAdd").iter().any(|call| call.outcome == Outcome::Refused));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_died_is_not_promoted_and_is_promoted_once_it_is_back() {
     let world = World::with_formed(1).await;
     world.scale("c", 2);

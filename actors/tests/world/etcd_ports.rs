@@ -436,7 +436,9 @@ impl Writes {
         state.journal.calls.push(call);
         let name = state.truth.clusters.get(&cluster).map(|c| c.key.name.clone()).unwrap_or_default();
         let fault = state.faults.by_rule(verb, &name, Some(&member));
-        let fault = fault.or_else(|| state.faults.etcd(&mut state.rng));
+        let misses_a_peer = state.faults.misses_a_peer == Some(process.member.to_string());
+        let refusal = (misses_a_peer && matches!(change, Call::Add(_))).then_some(Refusal::UnhealthyCluster);
+        let fault = fault.or(refusal.map(Fault::Refuse)).or_else(|| state.faults.etcd(&mut state.rng));
         (InFlight { shared: self.shared.clone(), at, outcome: Outcome::Dropped }, fault)
     }
 }

@@ -59,6 +59,8 @@ pub(crate) struct Faults {
     pub(crate) refuses_streams: bool,
     /// Members whose node is down. Their Pods keep their last status.
     pub(crate) dead_nodes: Vec<String>,
+    /// A member that counts a healthy peer as inactive, and so refuses every add.
+    pub(crate) misses_a_peer: Option<String>,
 }
 
 impl Faults {
