@@ -226,6 +226,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             allowed_downgrade: None,
             warnings: vec![],
             unretained: None,
+            failing_backups: None,
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,

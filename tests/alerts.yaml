@@ -102,6 +102,8 @@ tests:
   - name: a problem that lasts raises an alert with its present reason, also if the reason changes
     interval: 1m
     input_series:
+      - series: etcd_operator_cluster_problem{namespace="a", etcd_cluster="ill", reason="ObjectRefused"}
+        values: 1x20
       - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="ill", condition="Degraded", reason="MembersUnhealthy"}
         values: 1x9 stale
       - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="ill", condition="Degraded", reason="ObjectRefused"}
@@ -120,7 +122,50 @@ tests:
             exp_annotations:
               summary: etcd a/ill has been Degraded for 15 minutes
               reason: ObjectRefused
+              cause: ObjectRefused
               runbook: docs/alerts.md#etcdclusterneedsattention
+
+  - name: an edit that is refused or paused raises an alert. One that rolls out or waits for its window does not
+    interval: 1m
+    input_series:
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="refused", condition="Progressing", reason="StorageChangeRefused"}
+        values: 0x20
+      - series: etcd_operator_cluster_edit_pending{namespace="a", etcd_cluster="refused"}
+        values: 1x20
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="paused", condition="Progressing", reason="ReconcilePaused"}
+        values: 0x20
+      - series: etcd_operator_cluster_edit_pending{namespace="a", etcd_cluster="paused"}
+        values: 1x20
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="idle", condition="Progressing", reason="ReconcilePaused"}
+        values: 0x20
+      - series: etcd_operator_cluster_edit_pending{namespace="a", etcd_cluster="idle"}
+        values: 0x20
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="rolls", condition="Progressing", reason="RollingUpdate"}
+        values: 1x20
+      - series: etcd_operator_cluster_edit_pending{namespace="a", etcd_cluster="rolls"}
+        values: 1x20
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="night", condition="Progressing", reason="OutsideMaintenanceWindow"}
+        values: 0x20
+      - series: etcd_operator_cluster_edit_pending{namespace="a", etcd_cluster="night"}
+        values: 1x20
+    promql_expr_test:
+      - expr: count by (etcd_cluster) (ALERTS{alertname="EtcdEditNotApplied", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{etcd_cluster="refused"}', value: 1}, {labels: '{etcd_cluster="paused"}', value: 1}]
+
+  - name: failing backups raise an alert before they are stale, and not beside that alert
+    interval: 1m
+    input_series:
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="fails", condition="BackupsFailing", reason="BackupFailing"}
+        values: 1x40
+      - series: etcd_operator_cluster_condition{namespace="a", etcd_cluster="stale", condition="BackupsFailing", reason="BackupFailing"}
+        values: 1x40
+      - series: etcd_operator_schedule_stale{namespace="a", etcd_cluster="stale", schedule="s"}
+        values: 1x40
+    promql_expr_test:
+      - expr: count by (etcd_cluster) (ALERTS{alertname="EtcdBackupFailing", alertstate="firing"})
+        eval_time: 31m
+        exp_samples: [{labels: '{etcd_cluster="fails"}', value: 1}]
 
   - name: a change past its deadline raises an alert, one under way does not
     interval: 1m

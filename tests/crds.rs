@@ -144,6 +144,8 @@ fn columns_are_those_that_scripts_and_people_know_with_ours_after_them() {
             "Client Certificate Until = .status.certificates.clientExpires (wide)",
             "Peer Certificate Until = .status.certificates.peerExpires (wide)",
             "Cluster ID = .status.clusterID (wide)",
+            "Running = .status.runningVersion",
+            "Problem = .status.problem",
         ]
     );
     assert_eq!(

@@ -18,7 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("kubernetes", &["access", "core", "api", "pki", "failpoints"]),
     ("backup", &["core", "etcd", "pki"]),
     ("actors", &["core", "etcd", "kubernetes"]),
-    ("kubectl", &["access", "backup", "core", "api", "etcd"]),
+    ("kubectl", &["access", "backup", "core", "api", "etcd", "kubernetes"]),
     ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),
     ("testbed", &[]),
     ("test-support", &[]),

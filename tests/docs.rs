@@ -131,10 +131,11 @@ fn field_rows(
             .filter(|fields| fields.len() > 2 && !OPAQUE.contains(&name.as_str()));
         let place = format!("{kind}'s `{prefix}{name}`");
         let first = fields.map(|_| listed.entry(schema["properties"].to_string()).or_insert(place.clone()));
-        let same = first
-            .filter(|first| **first != place)
-            .map(|first| format!(" It has the fields of {first}."))
-            .unwrap_or_default();
+        let first = first.filter(|first| **first != place).cloned();
+        // The reader is sent straight to the stores, not from one reference to the next.
+        let stores = listed.get(&schema["properties"]["s3"]["properties"].to_string());
+        let stores = stores.map(|s3| format!(", with the stores listed beside {s3}")).unwrap_or_default();
+        let same = first.map(|first| format!(" It has the fields of {first}{stores}.")).unwrap_or_default();
         let _ =
             writeln!(text, "| `{prefix}{name}` | {} | {default} | {description}{same} |", type_name(schema));
         if !OPAQUE.contains(&name.as_str()) && same.is_empty() {

@@ -11,7 +11,15 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &[&str]); 2] = [
     (
         "src/core",
-        &["facts", "evidence", "guard", "action", "topics", "cluster member kinds status", "memory"],
+        &[
+            "facts",
+            "evidence",
+            "guard",
+            "action",
+            "topics",
+            "cluster member kinds status diagnosis",
+            "memory",
+        ],
     ),
     (
         "src/kubernetes",

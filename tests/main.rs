@@ -9,6 +9,7 @@
 #![allow(clippy::print_stdout, reason = "seeds, counts and times are part of a test's output")]
 
 mod binaries;
+mod catalogue;
 mod chaos;
 mod commands;
 mod crds;

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use etcd_operator_core::{
     certificates::Port,
     condition::ConditionStatus,
+    diagnosis,
     reason::Reason,
     status::{ClusterGauges, Health, Move, Report, Role},
     time::Time,
@@ -17,8 +18,15 @@ use super::{
     table::{ClusterGauge, FleetMetrics},
 };
 
-const CONDITIONS: [&str; 6] =
-    ["Available", "Progressing", "Degraded", "SpecWarnings", "DisruptionsAllowed", "UsersReady"];
+const CONDITIONS: [&str; 7] = [
+    "Available",
+    "Progressing",
+    "Degraded",
+    "SpecWarnings",
+    "DisruptionsAllowed",
+    "UsersReady",
+    "BackupsFailing",
+];
 
 /// Boxed, because the map's nodes are half empty.
 pub(super) type Clusters = BTreeMap<ClusterKey, Box<ClusterState>>;
@@ -27,7 +35,9 @@ pub(super) type Clusters = BTreeMap<ClusterKey, Box<ClusterState>>;
 #[derive(Debug, Default)]
 pub(super) struct ClusterState {
     /// In the order of [`CONDITIONS`].
-    conditions: [Option<(ConditionStatus, Reason)>; 6],
+    conditions: [Option<(ConditionStatus, Reason)>; 7],
+    problem: Option<Reason>,
+    edit_pending: Option<bool>,
     members: Box<[((Role, Health), usize)]>,
     moves: Box<[(Move, usize)]>,
     certificates: Box<[(Port, Time)]>,
@@ -49,10 +59,13 @@ impl ClusterState {
             report.spec_warnings.as_ref(),
             report.disruptions.as_ref(),
             report.users.as_ref(),
+            report.backups.as_ref(),
         ];
         let waited = before.and_then(|before| before.waits);
         Self {
             conditions: conditions.map(|condition| condition.map(|c| (c.status, c.reason))),
+            problem: diagnosis::problem_of(report),
+            edit_pending: Some(values.edit_pending),
             members: values.members.into_iter().collect(),
             moves: values.moves.into_iter().collect(),
             certificates: report.certificates.iter().map(|(port, expires)| (*port, *expires)).collect(),
@@ -76,6 +89,8 @@ impl ClusterState {
         let mut only = |value: Option<i64>| value.into_iter().for_each(|value| series(&[], value));
         match gauge {
             ClusterGauge::ReadyMembers => only(self.ready.map(to_i64)),
+            ClusterGauge::EditPending => only(self.edit_pending.map(i64::from)),
+            ClusterGauge::Problem => self.problem.iter().for_each(|reason| series(&[reason.as_str()], 1)),
             ClusterGauge::QuorumMargin => only(self.quorum_margin),
             ClusterGauge::DbSize => only(self.db_size.map(to_i64)),
             ClusterGauge::DbQuota => only(self.quota.map(to_i64)),
@@ -163,7 +178,9 @@ mod tests {
     fn state() -> Box<ClusterState> {
         let available = Some((ConditionStatus::Unknown, Reason::NotKnownYet));
         Box::new(ClusterState {
-            conditions: [available, None, None, None, None, None],
+            conditions: [available, None, None, None, None, None, None],
+            problem: Some(Reason::RolledBack),
+            edit_pending: Some(true),
             members: [((Role::Voter, Health::Serving), 2)].into(),
             moves: [(Move::Joining, 1)].into(),
             certificates: [(Port::Peer, Time(9_000))].into(),
@@ -194,6 +211,8 @@ mod tests {
         for (deprecated, last) in [(false, ""), (true, r#",cluster="c""#)] {
             let wanted = [
                 ("condition", r#",condition="Available",reason="NotKnownYet""#, -1),
+                ("problem", r#",reason="RolledBack""#, 1),
+                ("edit_pending", "", 1),
                 ("members", r#",role="voter",state="serving""#, 2),
                 ("ready_members", "", 2),
                 ("quorum_margin", "", -1),

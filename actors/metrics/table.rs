@@ -258,7 +258,11 @@ macro_rules! cluster_gauges {
 
 cluster_gauges! {
     /// A cluster's condition: 1 true, 0 false, -1 unknown
-    Condition cluster_condition(condition, reason) 6;
+    Condition cluster_condition(condition, reason) 7;
+    /// 1 for the root cause among the cluster's conditions, as in `status.problem`. Absent if nothing needs a user
+    Problem cluster_problem(reason) 1;
+    /// 1 while a part of the spec has not reached every member
+    EditPending cluster_edit_pending() 1;
     /// Members by role (voter, learner, unlisted) and health
     Members cluster_members(role, state) 12;
     /// Voters that serve linearizable reads

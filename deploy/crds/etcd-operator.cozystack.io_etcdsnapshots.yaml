@@ -101,6 +101,9 @@ spec:
                           maxLength: 4096
                           pattern: ^\s*age1[a-z0-9]+\s*$
                           type: string
+                          x-kubernetes-validations:
+                          - message: write a public key of age, which begins with age1
+                            rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                         maxItems: 16
                         type: array
                       secretRef:
@@ -111,6 +114,9 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
+                            x-kubernetes-validations:
+                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                              rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
                         type: object
@@ -200,6 +206,9 @@ spec:
                 maxLength: 256
                 pattern: ^[ -~]*$
                 type: string
+                x-kubernetes-validations:
+                - message: write only printable ASCII characters
+                  rule: self.matches("^[ -~]*$")
             required:
             - clusterRef
             - destination

@@ -114,6 +114,9 @@ spec:
                           maxLength: 4096
                           pattern: ^\s*age1[a-z0-9]+\s*$
                           type: string
+                          x-kubernetes-validations:
+                          - message: write a public key of age, which begins with age1
+                            rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                         maxItems: 16
                         type: array
                       secretRef:
@@ -124,6 +127,9 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
+                            x-kubernetes-validations:
+                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                              rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
                         type: object
@@ -227,6 +233,9 @@ spec:
                 maxLength: 1024
                 pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
                 type: string
+                x-kubernetes-validations:
+                - message: write a schedule of five fields as in a CronJob, or @daily, or @every 12h
+                  rule: self.matches("^\\s*((CRON_)?TZ=\\S*\\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\\s+\\S+)|[^\\s@]+(\\s+[^\\s@]+){4})\\s*$")
               suspend:
                 description: If true, no snapshot is taken or deleted, and nothing is recorded. Snapshots that are due meanwhile are skipped.
                 type: boolean

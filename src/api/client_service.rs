@@ -44,22 +44,19 @@ pub struct ClientService {
 
     /// IPv4, IPv6 or both. Kubernetes changes the first family only if you delete the Service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 2), inner(regex(pattern = "^IPv[46]$")))]
+    #[schemars(length(max = 2), inner(regex(pattern = crate::patterns::IP_FAMILY)))]
     pub ip_families: Vec<String>,
 
     /// More DNS names for the server's certificate. Needs selfSigned or certManager in tls.client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 32), inner(length(max = 253), regex(pattern = r"^(\*\.)?[-\w]+(\.[-\w]+)*$")))]
+    #[schemars(length(max = 32), inner(length(max = 253), regex(pattern = crate::patterns::DNS_NAME)))]
     pub dns_names: Vec<String>,
 
     /// More IP addresses for the server's certificate. Needs selfSigned or certManager in tls.client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 32), inner(length(max = 45), regex(pattern = IP_ADDRESS)))]
+    #[schemars(length(max = 32), inner(length(max = 45), regex(pattern = crate::patterns::IP_ADDRESS)))]
     pub ip_addresses: Vec<String>,
 }
-
-/// CEL can parse an address only from Kubernetes 1.31 on. This lets some malformed IPv6 addresses through.
-const IP_ADDRESS: &str = r"^(((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)\.){3}(25[0-5]|(2[0-4]|1\d|[1-9]?)\d)|([0-9a-fA-F]{0,4}:){2,8}[0-9a-fA-F.]*)$";
 
 /// The type of a Service.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]

@@ -73,6 +73,8 @@ use crate::{
         json_path = ".status.certificates.peerExpires"
     ),
     printcolumn(name = "Cluster ID", type_ = "string", priority = 1, json_path = ".status.clusterID"),
+    printcolumn(name = "Running", type_ = "string", json_path = ".status.runningVersion"),
+    printcolumn(name = "Problem", type_ = "string", json_path = ".status.problem"),
     validation = (
         "size(self.metadata.name) <= 56",
         "metadata.name may have at most 56 characters, because the Service <name>-client may have 63"
@@ -129,7 +131,7 @@ use crate::{
         .message("bootstrap.restore cannot be combined with storage.medium Memory: each restart of the first Pod would restore again. Use a volume")
 )]
 pub struct EtcdClusterSpec {
-    /// Number of members. Use an odd number. etcd advises 7 at most. 0 pauses the cluster: its Pods are deleted and its data
+    /// Number of members. Use an odd number. etcd advises 7 at most. 0 scales it to zero: its Pods are deleted and its data
     /// is kept.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 0))]

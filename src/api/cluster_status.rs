@@ -23,6 +23,14 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
 
+    /// The etcd versions that the voters run, separated by commas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running_version: Option<String>,
+
+    /// The reason of the root cause among the conditions. Absent if nothing needs a user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+
     /// Size of the leader's database file in bytes. Updated with other status changes, or when it changes by a quarter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub db_size_bytes: Option<i64>,
@@ -143,7 +151,7 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
-    /// Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, DisruptionsAllowed, UsersReady and ClientsReady where they apply.
+    /// Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, BackupsFailing, DisruptionsAllowed, UsersReady and ClientsReady where they apply.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,

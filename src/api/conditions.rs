@@ -16,6 +16,8 @@ pub const PROGRESSING: &str = "Progressing";
 pub const DEGRADED: &str = "Degraded";
 /// EtcdCluster: the spec has a risky setting. Present only while it does, and blocks nothing.
 pub const SPEC_WARNINGS: &str = "SpecWarnings";
+/// EtcdCluster: one of its EtcdSnapshotSchedules reports a problem. Present only while one does.
+pub const BACKUPS_FAILING: &str = "BackupsFailing";
 /// EtcdCluster: Pods of voters can be evicted, as a drain does.
 pub const DISRUPTIONS_ALLOWED: &str = "DisruptionsAllowed";
 /// EtcdCluster: etcd has the users and roles of the spec. Only there once the operator has compared them.

@@ -77,7 +77,7 @@ pub struct DefragRule {
     /// If the database uses more than this share of its quota ("1%" to "100%"), minReclaim applies instead of
     /// freeSpaceAbove.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = "^([1-9][0-9]?|100)%$"))]
+    #[schemars(regex(pattern = crate::patterns::PERCENTAGE))]
     pub quota_usage_above: Option<String>,
 
     /// Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi.

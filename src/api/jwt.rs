@@ -13,7 +13,7 @@ pub struct Jwt {
     pub secret_ref: LocalObjectReference,
 
     /// The algorithm for that key, such as RS256 or ES256.
-    #[schemars(regex(pattern = r"^((RS|PS|ES|HS)(256|384|512)|EdDSA)$"))]
+    #[schemars(regex(pattern = crate::patterns::SIGN_METHOD))]
     pub sign_method: String,
 
     /// How long a token lasts, from 10 seconds. Absent means etcd's 300.

@@ -25,6 +25,7 @@ mod evacuation;
 pub mod examples;
 mod exposure;
 mod helper_pods;
+mod implausible;
 mod jwt;
 pub mod labels;
 #[allow(unreachable_pub, reason = "see above")]
@@ -35,6 +36,7 @@ mod name_rules;
 pub mod names;
 #[allow(unreachable_pub, reason = "see above")]
 mod options;
+mod patterns;
 pub mod pods;
 #[allow(unreachable_pub, clippy::duplicated_attributes, reason = "see above")]
 mod prefix_restore;

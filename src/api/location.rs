@@ -179,7 +179,7 @@ pub enum Compression {
 pub struct Encryption {
     /// Public keys, each beginning with age1. The private key of any one decrypts. Required in a destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16), inner(length(max = 4096), regex(pattern = r"^\s*age1[a-z0-9]+\s*$")))]
+    #[schemars(length(max = 16), inner(length(max = 4096), regex(pattern = crate::patterns::AGE_RECIPIENT)))]
     pub recipients: Vec<String>,
 
     /// Secret with private keys, under any names. Only restores and sample restores mount it.

@@ -20,6 +20,18 @@ pub const INSTALL_CONTAINER: &str = "install-tools";
 pub const REVISION_CONTAINER: &str = "raise-revision";
 /// The init container after which the kubelet publishes the IP of a member's Pod.
 pub const PUBLISH_CONTAINER: &str = "publish-ip";
+/// The init container in which the Pod of a waiting member waits.
+pub const WAIT_CONTAINER: &str = "wait-to-join";
+/// The containers that the operator creates. Any other is injected.
+pub const OWN_CONTAINERS: [&str; 7] = [
+    CONTAINER,
+    INSTALL_CONTAINER,
+    PUBLISH_CONTAINER,
+    RESTORE_CONTAINER,
+    REVISION_CONTAINER,
+    SNAPSHOT_CONTAINER,
+    WAIT_CONTAINER,
+];
 /// The container that takes a snapshot.
 pub const SNAPSHOT_CONTAINER: &str = "snapshot-agent";
 /// The volume with the data, in the Pod.

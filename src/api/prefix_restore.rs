@@ -53,7 +53,7 @@ pub struct EtcdPrefixRestoreSpec {
 
     /// Target prefix, which replaces the prefix that the keys were saved from. It may be the same, and must end with a
     /// slash.
-    #[schemars(length(max = 256), regex(pattern = "^[ -~]*$"))]
+    #[schemars(length(max = 256), regex(pattern = crate::patterns::ASCII_OR_EMPTY))]
     pub prefix: String,
 
     /// What happens if there are keys under the prefix. Refuse changes nothing and fails. Replace deletes all of them first.

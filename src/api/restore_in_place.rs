@@ -22,7 +22,7 @@ pub struct RestoreInPlace {
     /// The value of status.clusterID. Only the cluster with this ID is replaced. The restored cluster has a new ID, so the
     /// request never acts twice.
     #[serde(rename = "clusterID")]
-    #[schemars(regex(pattern = r"^[0-9a-f]{1,16}$"))]
+    #[schemars(regex(pattern = crate::patterns::CLUSTER_ID))]
     pub cluster_id: String,
 
     /// Where the snapshot is. Without a target, the key or path must be that of the snapshot itself.

@@ -7,8 +7,7 @@
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
-/// What the API server itself accepts as a quantity, as controller-gen writes it.
-const QUANTITY_PATTERN: &str = r"^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$";
+use crate::patterns::{self, QUANTITY, SCHEDULE, SUBDOMAIN};
 
 /// Properties that hold Kubernetes' own types. Their descriptions are dropped below the first level: they
 /// are 9/10 of the text, and client-side apply keeps a second copy of all of it in an annotation.
@@ -89,25 +88,26 @@ pub(crate) fn local_object_references(generator: &mut SchemaGenerator) -> Schema
 pub(crate) fn priority_class(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "string", "minLength": 1, "maxLength": 253,
-        "pattern": r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"
+        "pattern": SUBDOMAIN
     })
 }
 
-/// The shape of a cron schedule. Its fields are validated when it is parsed.
-const SCHEDULE_PATTERN: &str = r"^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$";
-
 /// A cron schedule as in a CronJob.
 pub(crate) fn schedule(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "maxLength": 1024, "pattern": SCHEDULE_PATTERN })
+    json_schema!({ "type": "string", "maxLength": 1024, "pattern": SCHEDULE })
 }
 
 /// A cron schedule, or an object with one. Only a schema without a type accepts both. Each constraint applies only to its
 /// own form.
-pub(crate) fn defrag_schedule(generator: &mut SchemaGenerator) -> Schema {
+pub(crate) fn defrag_schedule(_: &mut SchemaGenerator) -> Schema {
+    let pattern = patterns::explained_schedule();
     json_schema!({
-        "x-kubernetes-preserve-unknown-fields": true, "maxLength": 1024, "pattern": SCHEDULE_PATTERN,
+        "x-kubernetes-preserve-unknown-fields": true, "maxLength": 1024, "pattern": pattern,
         "required": ["cron"],
-        "properties": { "cron": schedule(generator), "timezone": { "type": "string", "maxLength": 64 } }
+        "properties": {
+            "cron": { "type": "string", "maxLength": 1024, "pattern": pattern },
+            "timezone": { "type": "string", "maxLength": 64 }
+        }
     })
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn finish(root: &mut Value) {
         }
         if node.get("x-kubernetes-int-or-string") == Some(&json!(true)) {
             node.insert("anyOf".into(), json!([{ "type": "integer" }, { "type": "string" }]));
-            node.insert("pattern".into(), json!(QUANTITY_PATTERN));
+            node.insert("pattern".into(), json!(QUANTITY));
         }
         if let Some(properties) = node.get_mut("properties").and_then(Value::as_object_mut) {
             for name in EMBEDDED {
@@ -192,6 +192,12 @@ pub(crate) fn finish(root: &mut Value) {
             }
         }
     });
+    if let Some(spec) = root.pointer_mut("/properties/spec") {
+        visit(spec, &mut |node| {
+            patterns::explain(node);
+            patterns::explain_quantities(node);
+        });
+    }
     if let Some(status) = root.pointer_mut("/properties/status") {
         // Only the operator writes the status. A rule or a default there could only get in its way: a
         // status that cannot be written hides the very thing that it should report.

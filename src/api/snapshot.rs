@@ -48,7 +48,7 @@ pub struct EtcdSnapshotSpec {
     /// Saves only the keys with this prefix, which must end with a slash. An EtcdPrefixRestore restores them. Absent means
     /// the whole cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 256), regex(pattern = "^[ -~]*$"))]
+    #[schemars(length(max = 256), regex(pattern = crate::patterns::ASCII_OR_EMPTY))]
     pub prefix: Option<String>,
 
     /// Where the snapshot is stored.

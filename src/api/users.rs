@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
     .message("this user name is reserved. Use neither root nor a name that begins with etcd-operator:"))]
 pub struct AuthUser {
     /// User name. With mTLS, a client certificate with this common name (CN) also authenticates as this user.
-    #[schemars(length(max = 64), regex(pattern = r"^[ -~]+$"))]
+    #[schemars(length(max = 64), regex(pattern = crate::patterns::ASCII))]
     pub name: String,
 
     /// Secret with the key `password`. It needs the label `etcd-operator.cozystack.io/password-for` with the name of this
@@ -26,7 +26,7 @@ pub struct AuthUser {
 
     /// Names of roles in auth.roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 8), inner(length(max = 64), regex(pattern = r"^[ -~]+$")))]
+    #[schemars(length(max = 8), inner(length(max = 64), regex(pattern = crate::patterns::ASCII)))]
     pub roles: Vec<String>,
 }
 
@@ -36,7 +36,7 @@ pub struct AuthUser {
     .message("this role name is reserved. Use neither root nor a name that begins with etcd-operator:"))]
 pub struct AuthRole {
     /// Name of the role.
-    #[schemars(length(max = 64), regex(pattern = r"^[ -~]+$"))]
+    #[schemars(length(max = 64), regex(pattern = crate::patterns::ASCII))]
     pub name: String,
 
     /// All permissions of the role. The operator revokes any others.
@@ -57,17 +57,17 @@ pub struct AuthRole {
 pub struct AuthPermission {
     /// All keys with this prefix. An empty prefix means every key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 100), regex(pattern = r"^[ -~]*$"))]
+    #[schemars(length(max = 100), regex(pattern = crate::patterns::ASCII_OR_EMPTY))]
     pub prefix: Option<String>,
 
     /// One key, or with rangeEnd the first key of a range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 100), regex(pattern = r"^[ -~]+$"))]
+    #[schemars(length(max = 100), regex(pattern = crate::patterns::ASCII))]
     pub key: Option<String>,
 
     /// The first key after the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 100), regex(pattern = r"^[ -~]+$"))]
+    #[schemars(length(max = 100), regex(pattern = crate::patterns::ASCII))]
     pub range_end: Option<String>,
 
     /// read, write or readwrite.

@@ -41,7 +41,6 @@ impl EtcdClusterSpec {
             }),
         );
         add("spec.storage.size", bad_size(self));
-        add("spec.resources.limits.memory", bad_memory(self));
         add("spec.auth", bad_auth(self));
         for (field, why) in without_source(self) {
             add(field, Some(why));
@@ -58,7 +57,7 @@ impl EtcdClusterSpec {
 }
 
 impl EtcdCluster {
-    /// All invalid fields of the object: its name, a tmpfs that etcd cannot start on, and [`EtcdClusterSpec::invalid`].
+    /// All invalid fields of the object: its name, its quantities, a tmpfs that etcd cannot start on, and [`EtcdClusterSpec::invalid`].
     #[must_use]
     pub fn invalid(&self) -> Vec<Invalid> {
         let name = self.metadata.name.as_deref().unwrap_or_default();
@@ -71,7 +70,9 @@ impl EtcdCluster {
             .too_small_for_wal()
             .filter(|_| self.spec.storage.medium == StorageMedium::Memory && !formed);
         let tmpfs = tmpfs.map(|why| Invalid { field: "spec.storage.size", why });
-        name.into_iter().chain(self.spec.invalid()).chain(tmpfs).collect()
+        let quantities = self.implausible().filter(|it| !it.is_applied);
+        let quantities = quantities.map(|it| Invalid { field: it.field, why: it.why });
+        name.into_iter().chain(self.spec.invalid()).chain(quantities).chain(tmpfs).collect()
     }
 }
 
@@ -100,14 +101,6 @@ fn bad_size(spec: &EtcdClusterSpec) -> Option<String> {
         Some(value) if value <= 0 => Some(format!("storage.size is {}. It must be greater than 0", size.0)),
         Some(_) => None,
     }
-}
-
-/// Kubernetes accepts `512m`, which is half a byte. Such a Pod stays in ContainerCreating, and its status names no cause.
-fn bad_memory(spec: &EtcdClusterSpec) -> Option<String> {
-    let limit = spec.resources.as_ref()?.limits.as_ref()?.get("memory")?;
-    (1..1 << 20).contains(&bytes(limit)?).then(|| {
-        format!("{} is less than one mebibyte, so no Pod can start. Write a size such as 512Mi", limit.0)
-    })
 }
 
 /// An API server prunes the fields that its CRD does not know. What remains would restart the members without certificates.
@@ -177,16 +170,6 @@ mod tests {
     #[test]
     fn a_plain_spec_is_valid() {
         assert_eq!(EtcdCluster::new("db", spec()).invalid(), []);
-    }
-
-    #[test]
-    fn a_memory_limit_with_which_no_pod_starts_is_invalid() {
-        let is_invalid = |memory: &str| {
-            let resources =
-                serde_json::from_value(serde_json::json!({"limits": {"memory": memory}})).unwrap();
-            !EtcdClusterSpec { resources, ..spec() }.invalid().is_empty()
-        };
-        assert_eq!(["512m", "512", "512M", "0"].map(is_invalid), [true, true, false, false]);
     }
 
     #[test]

@@ -72,13 +72,20 @@ pub fn main() -> ExitCode {
             let verify = until_terminated(verify::verify(), "the snapshot was verified");
             runtime.block_on(verify).map_or_else(failed, succeed)
         }
+        Some("wait-to-join") => runtime.block_on(async {
+            // Success after SIGTERM too: etcd's container has a guard of its own, and a deleted Pod should show no error.
+            tokio::select! {
+                () = filled(std::env::args_os().nth(2).unwrap_or_default().into()) => ExitCode::SUCCESS,
+                () = terminated() => ExitCode::SUCCESS,
+            }
+        }),
         Some("install-tools") => restore::install().map_or_else(failed_as_text, succeed),
         Some("restore-agent") => {
             let restore = until_terminated(restore::restore(), "the data was restored");
             runtime.block_on(restore).map_or_else(failed_as_text, restored)
         }
         other => fail(&format!(
-            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, verify-snapshot, raise-revision, install-tools and restore-agent",
+            "the command {:?} is not one of snapshot-agent, save-prefix, record, restore-prefix, delete-snapshot, find-snapshot, verify-snapshot, raise-revision, wait-to-join, install-tools and restore-agent",
             other.unwrap_or_default()
         )),
     }
@@ -101,6 +108,14 @@ fn report_panics(file: PathBuf, as_json: bool) {
 async fn terminated() {
     if let Ok(mut sigterm) = signal(SignalKind::terminate()) {
         sigterm.recv().await;
+    }
+}
+
+/// Returns once the file has content. It polls, because inotify instances are scarce on a node, and the kubelet swaps a symlink.
+async fn filled(file: PathBuf) {
+    let _ = writeln!(std::io::stdout(), "waiting until the members before this one have joined");
+    while std::fs::metadata(&file).is_ok_and(|file| file.len() == 0) {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 }
 

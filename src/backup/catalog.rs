@@ -195,6 +195,11 @@ impl Catalog {
         self.chains.retain(|run| run.span.cluster == id);
     }
 
+    /// One of its files or subfolders, whatever it is.
+    pub fn any_entry(&self) -> Option<&str> {
+        self.anything.as_deref()
+    }
+
     /// The folder's address.
     pub fn uri(&self) -> String {
         self.folder.uri()

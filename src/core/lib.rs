@@ -10,11 +10,12 @@
 //! | 3 | whether a change of etcd's membership is safe now | [`guard`] |
 //! | 4 | the actions that a decision can name | [`action`] |
 //! | 5 | the decisions, by topic: membership, rollout, TLS, recovery and so on | [`topics`] |
-//! | 6 | the next step for each kind, and its status | [`cluster`], [`member`], [`kinds`], [`status`] |
+//! | 6 | the next step for each kind, and its status | [`cluster`], [`member`], [`kinds`], [`status`], [`diagnosis`] |
 //! | 7 | what one operator process remembers | [`memory`] |
 
 pub mod action;
 pub mod cluster;
+pub mod diagnosis;
 mod evidence;
 mod facts;
 pub mod guard;

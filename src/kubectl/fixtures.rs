@@ -6,7 +6,9 @@ use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::{
     etcd::{EtcdFailure, ListedMember, MemberList, MemberStatus},
     ids::{ClusterId, MemberId},
+    view::ServiceKind,
 };
+use etcd_operator_kubernetes::resources::service::service;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
@@ -26,15 +28,22 @@ fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
     json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": SINCE})
 }
 
+fn owner(member: &str) -> Value {
+    json!([{"apiVersion": "v", "kind": "EtcdMember", "name": member, "uid": format!("member-{member}"), "controller": true}])
+}
+
 pub(crate) fn pod(name: &str, node: &str) -> Pod {
+    let mut labels = labels::for_member("db", name);
+    labels.extend(labels::voter_selector("db"));
     serde_json::from_value(json!({
-        "metadata": {"name": name, "namespace": "demo", "uid": name, "labels": labels::voter_selector("db")},
+        "metadata": {"name": name, "namespace": "demo", "uid": name, "labels": labels, "ownerReferences": owner(name),
+            "creationTimestamp": SINCE},
         "spec": {"nodeName": node, "hostname": name, "subdomain": "db", "containers": [{"name": "etcd"}]},
         "status": {
             "phase": "Running", "podIP": "10.0.0.1",
             "conditions": [{"type": "Ready", "status": "True"}],
             "containerStatuses": [
-                {"name": "etcd", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}}
+                {"name": "etcd", "image": "", "imageID": "", "ready": true, "started": true, "restartCount": 0, "state": {"running": {}}}
             ]
         }
     }))
@@ -44,7 +53,7 @@ pub(crate) fn pod(name: &str, node: &str) -> Pod {
 fn member(name: &str, id: u64) -> EtcdMember {
     serde_json::from_value(json!({
         "apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdMember",
-        "metadata": {"name": name, "namespace": "demo"},
+        "metadata": {"name": name, "namespace": "demo", "uid": format!("member-{name}")},
         "spec": {"clusterName": "db", "version": "3.6.16", "storage": {"size": "1Gi"}, "initialCluster": "x", "clusterToken": "t"},
         "status": {"memberID": MemberId(id).to_string(), "isVoter": true, "pvcUID": format!("pvc-{name}")}
     }))
@@ -74,10 +83,11 @@ fn probe(id: u64) -> MemberProbe {
 pub(crate) fn healthy() -> Observation {
     let cluster: EtcdCluster = serde_json::from_value(json!({
         "apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdCluster",
-        "metadata": {"name": "db", "namespace": "demo"},
+        "metadata": {"name": "db", "namespace": "demo", "uid": "cluster"},
         "spec": {"replicas": 3, "version": "3.6.16", "storage": {"size": "1Gi"}},
         "status": {
             "readyMembers": 3, "brokenMembers": 0, "clusterID": ClusterId(7).to_string(), "leader": MEMBERS[0],
+            "observed": {"replicas": 3, "version": "3.6.16", "storage": {"size": "1Gi"}}, "drift": "Rolled",
             "conditions": [
                 condition("Available", "True", "QuorumHealthy", "all 3 voters serve"),
                 condition("Progressing", "False", "Reconciled", "the cluster matches its spec"),
@@ -107,25 +117,19 @@ pub(crate) fn healthy() -> Observation {
 pub(crate) fn environment() -> Environment {
     let volume = |name: &str| {
         serde_json::from_value(json!({
-            "metadata": {"name": format!("data-{name}"), "uid": format!("pvc-{name}")},
-            "status": {"phase": "Bound"}
+            "metadata": {"name": format!("data-{name}"), "uid": format!("pvc-{name}"), "ownerReferences": owner(name)},
+            "status": {"phase": "Bound", "capacity": {"storage": "1Gi"}}
         }))
         .unwrap()
     };
-    let service = |name: &str, port: u16| {
-        let spec = json!({"selector": labels::cluster_selector("db"), "ports": [{"port": port}]});
-        serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
-    };
+    let service = |kind| service(&healthy().cluster, kind, None).unwrap();
     Environment {
         now: NOW,
-        services: Some(vec![service("db", 2380), service("db-client", 2379)]),
-        volumes: MEMBERS.into_iter().map(volume).collect(),
-        nodes: (1..=3).map(|id| node(&format!("node-{id}"), "True")).collect(),
-        retained: Vec::new(),
-        nodes_readable: true,
-        certificates: Vec::new(),
+        services: Some([ServiceKind::Headless, ServiceKind::Client].map(service).into()),
+        volumes: Some(MEMBERS.into_iter().map(volume).collect()),
+        nodes: Some((1..=3).map(|id| node(&format!("node-{id}"), "True")).collect()),
         operator: OperatorState::Running,
-        unreadable: Vec::new(),
+        ..Environment::default()
     }
 }
 

@@ -1,12 +1,13 @@
 //! `kubectl etcd`: inspects and diagnoses etcd clusters, and does routine maintenance.
 //!
 //! `commands` has a file for each command. [`connect`] reads from the API server and, through a port-forward, from etcd.
-//! `report` and [`doctor`] interpret what was read, and `output` prints it.
+//! `report` summarises what was read, [`doctor`] hands it to core's diagnosis, and `output` prints it.
 //!
 //! Membership changes go through the operator: the plugin writes an annotation or deletes an EtcdMember. It removes a
 //! member from etcd itself only if no operator manages that member.
 
 mod args;
+pub mod backups;
 mod commands;
 pub mod connect;
 pub mod doctor;
@@ -14,6 +15,7 @@ mod failure;
 #[cfg(test)]
 mod fixtures;
 mod output;
+mod overview;
 mod report;
 pub mod retained;
 

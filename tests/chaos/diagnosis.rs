@@ -46,20 +46,20 @@ fn inject(fault: ClusterFault, observed: &mut Observation, environment: &mut Env
         ClusterFault::CaRotated { .. } => set_condition(observed, 1, "True", Reason::CertificatesChanged),
         ClusterFault::MemberDeleted(_) | ClusterFault::TwoMembersDeleted(_) => {
             observed.members[2].metadata.deletion_timestamp = now;
-            "Its EtcdMember was deleted"
+            "EtcdMember db-ccccc was deleted"
         }
         ClusterFault::PodDeleted(_) | ClusterFault::PodEvicted(_) | ClusterFault::AllPodsDeleted => {
             keep_pods(observed, if fault == ClusterFault::AllPodsDeleted { 0 } else { 2 });
-            "The member has no Pod"
+            "has no Pod"
         }
         ClusterFault::ContainerKilled(_) => {
             silent(observed, json!({"terminated": {"exitCode": 137, "reason": "Error"}}));
-            "etcd was killed"
+            "PodCrashLooping"
         }
         ClusterFault::ServiceEdited { client } => {
             environment.services.as_mut().unwrap()[usize::from(client)].spec.as_mut().unwrap().selector =
                 None;
-            if client { "Service db-client does not route" } else { "Service db does not route" }
+            if client { "Service db-client has another selector" } else { "Service db has another selector" }
         }
         ClusterFault::ServiceDeleted { client } => {
             environment.services.as_mut().unwrap().remove(usize::from(client));
@@ -67,21 +67,21 @@ fn inject(fault: ClusterFault, observed: &mut Observation, environment: &mut Env
         }
         ClusterFault::LabelsStripped(_) => {
             observed.pods[2].metadata.labels = None;
-            "has lost the label"
+            "has lost a label"
         }
         ClusterFault::DataWiped(_) => {
             let message = r#"{"level":"fatal","msg":"discovery failed","error":"cannot fetch cluster info from peer urls"}"#;
             crash(observed, HIT, crashing(message));
-            "The data directory is empty"
+            "DataDirectoryEmpty"
         }
         ClusterFault::VolumeDeleted(_) => {
-            environment.volumes[2].metadata.deletion_timestamp = now;
-            "The volume of db-ccccc is being deleted"
+            environment.volumes.as_mut().unwrap()[2].metadata.deletion_timestamp = now;
+            "PVC data-db-ccccc is being deleted"
         }
         ClusterFault::VolumeLost(_) => {
             keep_pods(observed, 2);
-            environment.volumes.truncate(2);
-            "The member's volume is gone"
+            environment.volumes.as_mut().unwrap().truncate(2);
+            "PVC data-db-ccccc is gone"
         }
     }
 }
@@ -106,29 +106,29 @@ fn inject_timed(
         TimedFault::BadlyEdited(..) => set_condition(observed, 1, "False", Reason::RolledBack),
         TimedFault::Frozen(..) => {
             silent(observed, json!({"running": {}}));
-            "etcd is running but does not respond"
+            "is starting or hung"
         }
         // A port-forward goes through the kubelet.
         TimedFault::NodeLost(_) | TimedFault::KubeletLost(_) => {
             silent(observed, json!({"running": {}}));
-            environment.nodes[2] = node("node-3", "Unknown");
+            environment.nodes.as_mut().unwrap()[2] = node("node-3", "Unknown");
             "Node node-3 has not been Ready"
         }
         TimedFault::Drained(_) => {
             observed.probes.remove(HIT);
             observed.pods[2].spec.as_mut().unwrap().node_name = None;
             observed.pods[2].status = from_value(json!({"phase": "Pending", "conditions": [
-                {"type": "PodScheduled", "status": "False", "message": "1 node(s) were unschedulable"}]}))
+                {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "1 node(s) were unschedulable"}]}))
             .unwrap();
-            "The Pod is unschedulable: 1 node(s) were unschedulable"
+            "Pod db-ccccc: 1 node(s) were unschedulable"
         }
         TimedFault::Paused(_) => {
             keep_pods(observed, 0);
             observed.members.truncate(1);
             (observed.cluster.spec.replicas, observed.members[0].spec.dormant) = (0, true);
+            observed.cluster.status.as_mut().unwrap().observed.as_mut().unwrap().replicas = 0;
             observed.list = Err(EtcdFailure::Unreachable("no member to ask".to_owned()));
-            set_condition(observed, 0, "False", Reason::Paused);
-            "spec.replicas is 0"
+            set_condition(observed, 0, "False", Reason::Paused)
         }
         TimedFault::OperatorCutOff => no_operator(environment),
         TimedFault::OperatorCutOffFromMembers => {

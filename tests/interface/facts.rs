@@ -202,7 +202,10 @@ fn schema(path: &str, node: &Value, defaults: &Value, facts: &mut Facts) {
             }
             "type" if value.is_string() => attributes[name] = json!([value]),
             "x-kubernetes-validations" => {
-                attributes["rules"] = items(value).map(|rule| rule["rule"].clone()).collect()
+                // A rule that repeats the pattern only adds a sentence.
+                let repeat = format!("self.matches({})", node["pattern"]);
+                attributes["rules"] =
+                    items(value).map(|rule| rule["rule"].clone()).filter(|rule| *rule != repeat).collect()
             }
             // The types of the CRDs have bounds as floats.
             _ if value.as_f64().is_some_and(|n| n.fract() == 0.0) => {

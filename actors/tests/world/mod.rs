@@ -235,6 +235,7 @@ impl World {
                 allowed_downgrade: None,
                 warnings: vec![],
                 unretained: None,
+                failing_backups: None,
                 has_retention: false,
                 clients: Vec::new(),
                 client_service_differs: false,

@@ -534,6 +534,8 @@ fn merged(old: Option<&Report>, new: &Report) -> Report {
         leader: new.leader.clone().or(old.leader.clone()),
         // No write of its own, as in the real status.
         db_size: old.db_size.or(new.db_size),
+        versions: old.versions.clone(),
+        backups: new.backups.clone(),
         accepted: new.accepted,
         available: keep(&old.available, &new.available),
         progressing: keep(&old.progressing, &new.progressing),

@@ -48,8 +48,30 @@ fn every_rule_has_a_case_that_it_refuses() {
                 "EtcdDefragPolicy" => path.ends_with(".rule"),
                 _ => false,
             };
-            assert!(refused || shared, "{kind} {path}: no case is refused by {message:?}");
+            // The test below covers the rules that only explain a pattern.
+            let explains = ["self.matches(\"", "isQuantity("]
+                .iter()
+                .any(|it| rule["rule"].as_str().unwrap().contains(it));
+            assert!(refused || shared || explains, "{kind} {path}: no case is refused by {message:?}");
         }
+    }
+}
+
+#[test]
+fn no_refusal_is_a_bare_pattern() {
+    fn check(path: &str, node: &Value, parent: &Value) {
+        if let Some(pattern) = node["pattern"].as_str() {
+            let explains = |of: &Value| of["x-kubernetes-validations"].to_string().contains("\"write ");
+            let in_map = parent["additionalProperties"] == *node && explains(parent);
+            assert!(explains(node) || in_map || pattern.starts_with("(?:write "), "{path}");
+        }
+        let properties = node["properties"].as_object().into_iter().flatten().map(|(name, it)| (&**name, it));
+        let inner =
+            ["items", "additionalProperties"].into_iter().filter_map(|key| Some((key, node.get(key)?)));
+        properties.chain(inner).for_each(|(name, inner)| check(&format!("{path}.{name}"), inner, node));
+    }
+    for crd in crds().unwrap() {
+        check(&crd.spec.names.kind, &apiserver::schema_of(&crd)["properties"]["spec"], &Value::Null);
     }
 }
 

@@ -151,6 +151,13 @@ pub(crate) fn is_out(m: &MemberFacts) -> bool {
     m.is_down() || (leaderless && (m.is_stalled() || m.member.permit.is_some()))
 }
 
+/// Whether a majority of the voters serve, or have Ready Pods that the observer cannot reach.
+pub(crate) fn may_have_quorum(s: &ClusterSituation) -> bool {
+    let is_unreached =
+        |m: &MemberFacts| m.running() == Running::Unknown && m.pod.present().is_some_and(|pod| pod.ready);
+    s.is_quorum(|m| m.probe.serves() || is_unreached(m))
+}
+
 /// Whether every voter serves. None while none is known not to, and the state of some is unknown.
 pub(crate) fn all_serve(s: &ClusterSituation) -> Option<bool> {
     if s.voters().any(|m| known(s, m) && !m.probe.serves()) {

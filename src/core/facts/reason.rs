@@ -1,5 +1,6 @@
 //! The one list of reasons. Conditions, Events, logs and metrics all use it, so a reason from one place can be
-//! looked up in the others. Each doc comment is the reason's help text in `docs/reasons.md` and in `kubectl etcd doctor`.
+//! looked up in the others. Each doc comment is the reason's help text in `docs/reasons.md`. Its second paragraph is the remedy
+//! that `kubectl etcd doctor` prints, with the real names in place of `<cluster>`, `<member>` and `<schedule>`.
 //!
 //! A reason's name is part of the API: users alert on it. Add, never rename.
 
@@ -38,7 +39,7 @@ macro_rules! reasons {
             /// What the reason means and what to do next, in Markdown.
             #[must_use]
             pub const fn help(self) -> &'static str {
-                match self { $( Self::$name => concat!($( $doc ),+).trim_ascii_start(), )+ }
+                match self { $( Self::$name => concat!($( $doc, "\n" ),+).trim_ascii(), )+ }
             }
 
             const fn severity(self) -> Severity {
@@ -59,99 +60,137 @@ reasons! {
     Normal QuorumAvailable,
     /// The Go operator found a running cluster and recognised it by its cluster ID.
     Reserved ClusterDiscovered,
-    /// replicas is 0, so no Pod runs. The data is kept. Raise replicas to resume.
+    /// The cluster is scaled to zero, so no Pod runs. The data is kept.
+    ///
+    /// Raise replicas to resume, as with `kubectl scale etcdcluster <cluster> --replicas=3`.
     Normal Paused,
-    /// Fewer voters serve than a quorum needs, so etcd accepts no writes. The operator removes no member and starts no new
-    /// cluster. Bring back the Pods and nodes of the missing members. If they are gone for good,
-    /// [recover from one member](troubleshooting.md#quorum-is-lost) with `kubectl etcd recover <cluster>`. That loses the
-    /// writes that only the other members had.
+    /// etcd has no quorum and accepts no writes. The operator removes no member and starts no new cluster.
+    ///
+    /// Bring back the Pods and nodes of the missing members. Only if they are gone for good, [recover from one
+    /// member](troubleshooting.md#quorum-is-lost) with `kubectl etcd recover <cluster>`. That loses the writes that only the
+    /// other members had.
     Warning QuorumLost,
-    /// etcd is down: no member answers the operator, and no Pod is Ready. Run `kubectl etcd doctor <cluster>`, or
-    /// `kubectl describe pod <member>` for each member.
+    /// etcd is down: no member answers the operator, and no Pod is Ready.
+    ///
+    /// Run `kubectl describe pod <member>` for each member.
     Warning ClusterUnreachable,
     /// The operator cannot reach members whose Pods are Ready, so they probably still serve clients. The operator does not
-    /// change those members. Check NetworkPolicies for port 2379, and the Pod network of the operator's node. With TLS,
-    /// also check for an expired certificate.
+    /// change those members.
+    ///
+    /// Check NetworkPolicies for port 2379, and the Pod network of the operator's node. With TLS, also check for an expired
+    /// certificate.
     Warning OperatorCutOff,
-    /// The cluster did not form within progressDeadlineSeconds. The operator keeps retrying. Fix what the message names,
-    /// and see `kubectl describe pod <member>` for the first member.
+    /// The cluster did not form within progressDeadlineSeconds. The operator keeps retrying.
+    ///
+    /// Fix what the message names, and see `kubectl describe pod <member>` for the first member.
     Warning BootstrapFailed,
-    /// A change did not finish within progressDeadlineSeconds. The operator keeps retrying. The message names what the
-    /// change waits for.
+    /// A change did not finish within progressDeadlineSeconds. The operator keeps retrying.
+    ///
+    /// Fix what the message names, or revert the edit with `kubectl edit etcdcluster <cluster>`.
     Warning DeadlineExceeded,
     /// The spec asks for certificates from cert-manager, which is not installed. A cluster that already has certificates
-    /// keeps running with them. Install cert-manager. Reconciliation then resumes.
+    /// keeps running with them.
+    ///
+    /// Install cert-manager. Reconciliation then resumes.
     Warning CertManagerNotInstalled,
     /// etcd requires a login, but the spec has no auth. The members keep running, and the operator does not change them.
-    /// Set spec.auth, with root's password in its Secret. Or run `etcdctl auth disable`,
-    /// which lets every client in.
+    ///
+    /// Set spec.auth, with root's password in its Secret. Or run `etcdctl auth disable`, which lets every client in.
     Warning AuthRequiredNotConfigured,
-    /// etcd rejects the operator's root password. The members keep running, and the operator does not change them. Put the
-    /// [current root password](auth.md#when-the-operator-cannot-log-in) into the Secret that the message names.
+    /// etcd rejects the operator's root password. The members keep running, and the operator does not change them.
+    ///
+    /// Put the [current root password](auth.md#when-the-operator-cannot-log-in) into the Secret that the message names.
     Warning AuthCredentialsRejected,
-    /// The Secret with the root password is missing, cannot be read, or has no valid password. Fix the Secret, or its name
-    /// in spec.auth.rootCredentialsSecretRef. Reconciliation then resumes.
+    /// The Secret with the root password is missing, cannot be read, or has no valid password.
+    ///
+    /// Fix the Secret, or its name in spec.auth.rootCredentialsSecretRef. Reconciliation then resumes.
     Warning AuthCredentialsUnusable,
-    /// Authentication is not on yet, so the client Service of this new cluster has no endpoints. If that lasts, see the
-    /// condition Degraded and the operator's log.
+    /// Authentication is not on yet, so the client Service of this new cluster has no endpoints.
+    ///
+    /// If that lasts, see the condition Degraded and the operator's log.
     Normal AuthPending,
-    /// The operator's login to etcd times out, although a quorum of Pods is Ready. The members keep running, and the
-    /// operator keeps retrying. Raise the members' CPU limit, or check their disk latency.
+    /// The operator's login to etcd times out, although a quorum of Pods is Ready. The members keep running, and the operator
+    /// keeps retrying.
+    ///
+    /// Raise the members' CPU limit, or check their disk latency.
     Warning AuthLoginSlow,
     /// The operator's client certificate was removed from the spec, so mTLS is off and members ask no client for a
-    /// certificate. Put the certificate back into spec.tls.client, or [acknowledge the change](tls.md#ending-mutual-tls).
+    /// certificate.
+    ///
+    /// Put the certificate back into spec.tls.client, or [acknowledge the change](tls.md#ending-mutual-tls).
     Warning MutualTlsRemoved,
     /// etcd has the users and roles of spec.auth.
     Normal UsersApplied,
     /// A change of users or roles waits until the operator can work on the cluster. The other conditions show why it
     /// cannot.
     Normal UsersPending,
-    /// The operator cannot read or change etcd's users and roles, so a removed user may still have access. The operator
-    /// keeps retrying. The message names the step that fails, and the operator's log has etcd's error.
+    /// The operator cannot read or change etcd's users and roles, so a removed user may still have access. The operator keeps
+    /// retrying.
+    ///
+    /// Read etcd's error in the operator's log, for the step that the message names.
     Warning UsersNotApplied,
-    /// spec.auth has neither users nor roles, but users of an earlier spec still have access. List those users again, or
-    /// set spec.auth.users to an empty list to delete them.
+    /// spec.auth has neither users nor roles, but users of an earlier spec still have access.
+    ///
+    /// List those users again, or set spec.auth.users to an empty list to delete them.
     Warning UsersLeftBehind,
     /// Each entry of spec.clients has a Secret with all that it needs.
     Normal ClientSecretsWritten,
     /// The Secret of a client waits for the cluster's certificates, or for cert-manager. The message says which.
     Normal ClientSecretPending,
-    /// The operator cannot give a client [all that it needs](connect.md#if-a-secret-is-incomplete). The message says what to do.
+    /// The operator cannot give a client [all that it needs](connect.md#if-a-secret-is-incomplete).
+    ///
+    /// Take the step that the message names.
     Warning ClientSecretIncomplete,
-    /// A user's Secret is missing, lacks the label password-for, or has no valid password. A new user is not created, and
-    /// an existing user keeps its password. Fix the Secret that the message names.
+    /// A user's Secret is missing, lacks the label password-for, or has no valid password. A new user is not created, and an
+    /// existing user keeps its password.
+    ///
+    /// Fix the Secret that the message names.
     Warning UserPasswordUnusable,
-    /// A user names a role that is not in spec.auth.roles, and is not granted that role. Add the role, or fix its name.
+    /// A user names a role that is not in spec.auth.roles, and is not granted that role.
+    ///
+    /// Add the role, or fix its name.
     Warning UserRoleUnknown,
-    /// A user has no password, and mTLS is off, so the user cannot log in. Set the user's passwordSecretRef, or turn mTLS
-    /// on.
+    /// A user has no password, and mTLS is off, so the user cannot log in.
+    ///
+    /// Set the user's passwordSecretRef, or turn mTLS on.
     Warning UserCannotLogIn,
     /// The Go operator read the spec for the first time.
     Reserved InitialSnapshot,
     /// The operator is applying a changed spec. The message shows the progress.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal SpecChanged,
     /// The new cluster [waits for the creation of others](fleets.md#rate-limits), and starts by itself.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal CreationQueued,
-    /// The first member has not formed the cluster yet. If that lasts, run `kubectl describe pod <member>`.
+    /// The first member has not formed the cluster yet.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal WaitingForSeed,
     /// The progress deadline passed, and the Go operator was retrying.
     Reserved RetryAfterDeadline,
     /// The cluster matches its spec.
     Normal Reconciled,
-    /// At least one member does not serve. The message names the member. Run `kubectl etcd doctor <cluster>`, or
-    /// `kubectl describe pod <member>`.
+    /// At least one member does not serve.
+    ///
+    /// Run `kubectl describe pod <member>` and `kubectl logs <member>`.
     Warning MembersUnhealthy,
     /// The PDB allows the eviction of voters as long as a quorum remains.
     Normal BudgetLeavesQuorum,
-    /// With one or two voters, no Pod can be evicted without losing quorum, so the PDB
-    /// [blocks node drains](troubleshooting.md#a-drain-is-blocked). Set replicas to 3, or delete the Pod and accept an
-    /// outage. A member in memory loses its data with its Pod.
+    /// With one or two voters, no Pod can be evicted without losing quorum, so the PDB [blocks node
+    /// drains](troubleshooting.md#a-drain-is-blocked).
+    ///
+    /// Set replicas to 3, or delete the Pod and accept an outage. A member in memory loses its data with its Pod.
     Normal BudgetBlocksDrain,
     /// The PDB refuses evictions for now, because a voter does not serve, has yet to join, is being defragmented or has a
     /// broken link. Node drains wait until that is over.
+    ///
+    /// Hold back node drains until `kubectl etcd wait <cluster>` ends.
     Normal BudgetExhausted,
-    /// Two voters serve, but one cannot connect to the other, so losing the leader may cost the quorum. The PDB refuses
-    /// evictions meanwhile. Check the network between the two Pods on port 2380, DNS, and the SANs of the peer certificate.
+    /// Members cannot connect to each other, so losing the leader may cost the quorum. The PDB refuses evictions meanwhile.
+    ///
+    /// Check the network and NetworkPolicies between their Pods on port 2380, DNS, and the SANs of the peer certificate.
     Warning PeerUnreachable,
 
     // Invalid or risky specs.
@@ -178,84 +217,126 @@ reasons! {
     Reserved VolumeDeleted,
     /// Defined by an earlier build, and never reported.
     Reserved VolumePending,
-    /// The spec contradicts itself or asks for something impossible. The operator does not apply the spec, but still
-    /// recreates missing Pods. Fix the field that the message names.
+    /// The spec is refused. It contradicts itself or asks for something impossible. The operator does not apply the spec, but
+    /// still recreates missing Pods.
+    ///
+    /// Correct the field that the message names, with `kubectl edit etcdcluster <cluster>`.
     Warning InvalidSpec,
     /// A TLS Secret is missing, or etcd could not work with its content. A running cluster keeps its current certificates,
-    /// and a new cluster waits. Fix the Secret that the message names. Reconciliation then resumes.
+    /// and a new cluster waits.
+    ///
+    /// Create or correct the Secret that the message names, or correct its name with `kubectl edit etcdcluster <cluster>`.
     Warning CertificatesUnusable,
-    /// A new certificate [failed on the first member](tls.md#one-member-first) and was rolled back, or it would cut off
-    /// members or clients, or the members' Secret is missing. The members keep their current certificate. The message says
-    /// what to do.
+    /// A new certificate is not rolled out. It [failed on the first member](tls.md#one-member-first) and was rolled back, or
+    /// it would cut off members or clients, or the members' Secret is missing. The members keep their current certificate.
+    ///
+    /// Take the step that the message names.
     Warning CertificatesHeldBack,
-    /// Members accept any peer, although clients are checked, or they run with --peer-auto-tls. Set tls.peer to
-    /// [give them certificates](tls.md#turning-tls-on-and-off).
+    /// Members accept any peer, although clients are checked, or they run with --peer-auto-tls.
+    ///
+    /// Set tls.peer to [give them certificates](tls.md#turning-tls-on-and-off).
     Warning PeersUnverified,
     /// The next rollout that [turns TLS on or off](tls.md#turning-tls-on-and-off) cannot begin. The cluster keeps running
-    /// unchanged. The message says what is missing.
+    /// unchanged.
+    ///
+    /// Provide what the message names as missing.
     Warning TlsChangeHeldBack,
-    /// A certificate expires soon and has not been renewed. Renew the Secret that the message names. With cert-manager, run
-    /// `kubectl describe certificate` to see why the renewal fails.
+    /// A certificate expires soon and has not been renewed.
+    ///
+    /// Renew the certificate in its Secret. With cert-manager, run `kubectl describe certificate` to see why the renewal
+    /// fails.
     Warning CertificateExpires,
-    /// The server certificate, its CA or the client CA has expired, so new client connections fail. Renew the Secrets. The
-    /// operator then [replaces the members' certificates](tls.md#after-an-expiry).
+    /// A certificate or CA has expired, so new connections fail.
+    ///
+    /// Renew the Secrets in spec.tls. The operator then [replaces the members' certificates](tls.md#after-an-expiry).
     Warning CertificateExpired,
     /// The members' certificates no longer worked, so the operator has replaced them on all members at once. The operator
-    /// restarts the members, even if that interrupts the quorum. With OnDelete or data in memory, the message says how to
-    /// restart them yourself.
+    /// restarts the members, even if that interrupts the quorum.
+    ///
+    /// With OnDelete or data in memory, restart them yourself as the message says.
     Warning CertificatesReplaced,
     /// The members still accept client certificates from a [CA that was removed](tls.md#former-client-cas) from `ca.crt`.
-    /// That ends when the last known certificate from that CA expires. To end it now, set the annotation that the message
-    /// names.
+    /// That ends when the last known certificate from that CA expires.
+    ///
+    /// To end it now, set the annotation that the message names.
     Warning FormerCATrusted,
-    /// Members of etcd 3.6.0 to 3.6.3 can crash at every start once another member has been removed. Set spec.version to
-    /// 3.6.4 or newer. That also starts a member that already crashes.
+    /// Members of etcd 3.6.0 to 3.6.3 can crash at every start once another member has been removed.
+    ///
+    /// Set spec.version to 3.6.4 or newer. That also starts a member that already crashes.
     Warning VersionHasKnownBug,
+    /// The members run with a quantity that is probably a mistake, such as 512m of memory, which is half a byte. A new
+    /// quantity of that kind is refused with InvalidSpec.
+    ///
+    /// Correct it with `kubectl edit etcdcluster <cluster>`.
+    Warning QuantityImplausible,
     /// Data in memory counts against resources.limits.memory, and that limit does not cover storage.size. etcd may be
-    /// OOM-killed repeatedly. Raise the limit above the size.
+    /// OOM-killed repeatedly.
+    ///
+    /// Raise the limit above the size.
     Warning MemoryLimitTooSmall,
     /// storage.size does not hold a database at its quota, the copy that a defragmentation makes, and etcd's WAL. The disks
-    /// of all members may fill up, and etcd then exits. Raise storage.size, or lower options.quotaBackendBytes. The message
-    /// has the numbers.
+    /// of all members may fill up, and etcd then exits.
+    ///
+    /// Raise storage.size, or lower options.quotaBackendBytes. The message has the numbers.
     Warning QuotaExceedsStorage,
-    /// Large writes can fill the volumes with WAL files while the database stays small, and etcd then exits. Set
-    /// options.snapshotCount to the number in the message, or raise storage.size.
+    /// Large writes can fill the volumes with WAL files while the database stays small, and etcd then exits.
+    ///
+    /// Set options.snapshotCount to the number in the message, or raise storage.size.
     Warning WalExceedsStorage,
     /// options.autoCompactionRetention is a duration, but autoCompactionMode is revision, so etcd will hardly ever compact.
+    ///
     /// Set the mode to periodic, or the retention to a number of revisions.
     Warning RetentionNotRevisions,
     /// With authentication, only clients with the role root may compact, and auto-compaction is off. The database may grow
-    /// until it is full. Set options.autoCompactionRetention, or set it to 0 if such a client compacts.
+    /// until it is full.
+    ///
+    /// Set options.autoCompactionRetention, or set it to 0 if such a client compacts.
     Warning CompactionNeedsRoot,
-    /// Nothing compacts the cluster, and old revisions will fill its quota within 30 days. The message has the estimate. Set
-    /// [options.autoCompactionRetention](compaction.md).
+    /// Nothing compacts the cluster, and old revisions will fill its quota within 30 days. The message has the estimate.
+    ///
+    /// Set [options.autoCompactionRetention](compaction.md).
     Warning HistoryNotCompacted,
     /// The cluster has auth.allowPlaintext, so passwords may be readable on the network.
+    ///
     /// [Turn TLS on](tls.md#turning-tls-on-and-off), then remove that field.
     Warning PasswordsUnencrypted,
-    /// A client has a password, and a certificate whose CN logs it in without that password. Set commonName on the client.
+    /// A client has a password, and a certificate whose CN logs it in without that password.
+    ///
+    /// Set commonName on the client.
     Warning CertificateBypassesPassword,
-    /// A user has the name of the CN in the members' or the operator's certificate, so requests through etcd's HTTP gateway can
-    /// act as that user without a login. Rename the user.
+    /// A user has the name of the CN in the members' or the operator's certificate, so requests through etcd's HTTP gateway
+    /// can act as that user without a login.
+    ///
+    /// Rename the user.
     Warning UserNameReserved,
-    /// The Secret of `options.jwt` is missing, or its key does not fit `signMethod`. Members keep the key that they have. Correct
-    /// the Secret.
+    /// The Secret of `options.jwt` is missing, or its key does not fit `signMethod`. Members keep the key that they have.
+    ///
+    /// Correct the Secret.
     Warning JwtKeyUnusable,
-    /// A member signs tokens with another key than the one in the Secret of `options.jwt`. Run `kubectl etcd restart`.
+    /// A member signs tokens with another key than the one in the Secret of `options.jwt`.
+    ///
+    /// Run `kubectl etcd restart <cluster>`.
     Warning JwtKeyNotInForce,
-    /// With `selfSigned`, the members' certificate comes from a new CA on the date in the message. Before that, restart the clients
-    /// that read `ca.crt` only at start.
+    /// With `selfSigned`, the members' certificate comes from a new CA on the date in the message.
+    ///
+    /// Before that, restart the clients that read `ca.crt` only at start.
     Warning ServerCAChanges,
-    /// The client Service is a NodePort or a LoadBalancer, and etcd lets every client in. Turn on mTLS or authentication, or
-    /// remove clientService.type.
+    /// The client Service is a NodePort or a LoadBalancer, and etcd lets every client in.
+    ///
+    /// Turn on mTLS or authentication, or remove clientService.type.
     Warning ClusterExposed,
-    /// A field of clientService has no effect. The message names the field and the cause.
+    /// A field of clientService has no effect.
+    ///
+    /// Correct or remove the field that the message names, with `kubectl edit etcdcluster <cluster>`.
     Warning ClientServiceFieldIgnored,
-    /// deletionProtection is set, but the API server does not enforce it, or the operator cannot check that. The message
-    /// says [what is missing](disasters.md#deletion-protection).
+    /// deletionProtection is set, but the API server does not enforce it, or the operator cannot check that.
+    ///
+    /// Install [what the message names as missing](disasters.md#deletion-protection).
     Warning DeletionNotProtected,
-    /// A database takes more than 80% of its quota. At the quota, etcd accepts no writes. Raise options.quotaBackendBytes,
-    /// or [compact and defragment](alerts.md#etcddatabasenearquota).
+    /// A database takes more than 80% of its quota. At the quota, etcd accepts no writes.
+    ///
+    /// Raise options.quotaBackendBytes and storage.size with `kubectl edit etcdcluster <cluster>`. Or see what fills it with
+    /// `kubectl etcd usage <cluster>`, then [compact and defragment](alerts.md#etcddatabasenearquota).
     Warning DatabaseNearQuota,
 
     // Snapshots.
@@ -269,47 +350,68 @@ reasons! {
     Normal SnapshotRunning,
     /// An attempt to take the snapshot failed, and the operator retries. The message has the error.
     Warning SnapshotRetried,
-    /// Every attempt to take the snapshot failed. The message has the last error. Fix the cause, and create the
-    /// EtcdSnapshot again.
+    /// Every attempt to take the snapshot failed. The message has the last error.
+    ///
+    /// Fix the cause, and create the EtcdSnapshot again.
     Warning SnapshotFailed,
     /// The snapshot cannot be stored as requested, for example because its name is taken in the bucket. Nothing was
-    /// overwritten. Fix what the message names, and create the EtcdSnapshot again.
+    /// overwritten.
+    ///
+    /// Fix what the message names, and create the EtcdSnapshot again.
     Warning SnapshotRefused,
     /// The operator takes a snapshot before the first member gets the new version.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal SnapshotBeforeUpgrade,
-    /// The members keep their version, because a voter does not serve, or the snapshot of updateStrategy.snapshotBefore is not stored.
-    /// Other changes continue. The message says why, and how to proceed.
+    /// The members keep their version, because a voter does not serve, or the snapshot of updateStrategy.snapshotBefore is
+    /// not stored. Other changes continue.
+    ///
+    /// Fix the cause that the message names.
     Warning UpgradeHeldBack,
     /// The snapshot in bootstrap.restore is being restored into the first member's volume.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal Restoring,
     /// A restore has filled the volume of a new member. The message says from which backup, and up to which revision.
     Normal SnapshotRestored,
     /// Users, passwords or roles were changed between the restored snapshot and the target, or just after the target. The
-    /// cluster has those of the snapshot. Repeat the changes, or restore a later point.
+    /// cluster has those of the snapshot.
+    ///
+    /// Repeat the changes, or restore a later point.
     Warning OlderUsersRestored,
-    /// The snapshot in bootstrap.restore or restoreInPlace cannot be restored, and the operator keeps retrying. Fix the
-    /// cause that the message names. To use another snapshot, edit restoreInPlace, or create another EtcdCluster with
+    /// The snapshot cannot be restored, and the operator keeps retrying.
+    ///
+    /// Fix the cause that the message names. To use another snapshot, edit restoreInPlace, or create another EtcdCluster with
     /// bootstrap.restore.
     Warning RestoreFailed,
-    /// The cluster's data is being replaced with the snapshot in restoreInPlace. The message has the
-    /// [current phase](restore-in-place.md#phases) and what the operator waits for.
+    /// The cluster's data is being replaced with the snapshot in restoreInPlace. The message has the [current
+    /// phase](restore-in-place.md#phases) and what the operator waits for.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`. To keep the old data, remove spec.restoreInPlace before the phase
+    /// Growing.
     Warning RestoringInPlace,
-    /// The restore in place cannot continue. No data was changed. Fix the cause that the message names, or remove
-    /// restoreInPlace.
+    /// The restore in place cannot continue. No data was changed.
+    ///
+    /// Fix the cause that the message names, or remove restoreInPlace.
     Warning RestoreHeldBack,
-    /// The operator refuses the request in restoreInPlace. The message says why. Change or remove the field.
+    /// The operator refuses the request in restoreInPlace. The message says why.
+    ///
+    /// Change or remove the field.
     Warning RestoreRefused,
     /// The restore in place was cancelled, and the cluster keeps its data. If restoreInPlace is still set, the restore
     /// starts again.
     Normal RestoreCancelled,
     /// The desired number of voters serve the data of the snapshot. You can remove restoreInPlace.
     Normal RestoredInPlace,
-    /// clusterRef names an EtcdCluster that does not exist in this namespace. Create the EtcdSnapshot, EtcdPrefixRestore or
-    /// EtcdDefrag again with the right name. An EtcdSnapshotSchedule waits for the cluster, and deletes no snapshot
-    /// meanwhile.
+    /// clusterRef names an EtcdCluster that does not exist in this namespace.
+    ///
+    /// Create the EtcdSnapshot, EtcdPrefixRestore or EtcdDefrag again with the right name. An EtcdSnapshotSchedule waits for
+    /// the cluster, and deletes no snapshot meanwhile.
     Warning ClusterNotFound,
     /// The operator does not know its own image, which helper Pods run. It runs outside of a Pod, or RBAC does not let it
-    /// read its Pod. Start the operator with --operator-image.
+    /// read its Pod.
+    ///
+    /// Start the operator with --operator-image.
     Warning OperatorImageUnknown,
 
     // Restores of one prefix.
@@ -320,20 +422,25 @@ reasons! {
     Normal PrefixRestored,
     /// An attempt to restore the keys failed. The next attempt continues where that one stopped. The message has the error.
     Warning PrefixRestoreRetried,
-    /// The keys were not restored. The message says why, and whether the prefix may hold some of them. Fix the cause, and
-    /// [create another EtcdPrefixRestore](prefixes.md#if-a-restore-is-interrupted).
+    /// The keys were not restored. The message says why, and whether the prefix may hold some of them.
+    ///
+    /// Fix the cause, and [create another EtcdPrefixRestore](prefixes.md#if-a-restore-is-interrupted).
     Warning PrefixRestoreFailed,
 
     // Defragmentation.
 
     /// A member is being defragmented and does not answer until that is done. All other changes wait.
+    ///
+    /// Wait for its end. If no operator runs and the client Service still leaves out a member, remove the label serves-for
+    /// from the selector with `kubectl edit service <cluster>-client`.
     Normal Defragmenting,
     /// The databases with enough space to reclaim were defragmented.
     Normal Defragmented,
     /// The member was skipped, because it has less space to reclaim than the rule requires.
     Normal LittleToReclaim,
-    /// A member could not be defragmented, so the remaining members were skipped. See the message, and
-    /// `kubectl logs <member>`. If an EtcdDefrag asked for the defragmentation, create it again.
+    /// A member could not be defragmented, so the remaining members were skipped.
+    ///
+    /// See the message, and `kubectl logs <member>`. If an EtcdDefrag asked for the defragmentation, create it again.
     Warning DefragFailed,
     /// The EtcdDefragPolicy could not start on the clusters that the message names. They are retried at the next scheduled
     /// time. A defragmentation starts only while all members serve and no other change is in progress.
@@ -342,8 +449,9 @@ reasons! {
     Normal Scheduled,
     /// The EtcdDefragPolicy creates no runs, because spec.suspend is set.
     Normal Suspended,
-    /// The EtcdDefragPolicy creates no runs, because its schedule, time zone or selector is invalid. Fix the field that the
-    /// message names.
+    /// The EtcdDefragPolicy creates no runs, because its schedule, time zone or selector is invalid.
+    ///
+    /// Fix the field that the message names.
     Warning InvalidSchedule,
     /// An older EtcdDefrag for this cluster goes first. Only one runs at a time.
     Normal AnotherDefragFirst,
@@ -356,11 +464,13 @@ reasons! {
     Normal ScheduleActive,
     /// spec.suspend is set, so no run starts and no snapshot is deleted. Set it to false to resume.
     Normal ScheduleSuspended,
-    /// No snapshot was stored for two or more scheduled times. The message has the last error. Fix the cause, or create an
-    /// EtcdSnapshot by hand.
+    /// No snapshot was stored for two or more scheduled times. The message has the last error.
+    ///
+    /// Fix the cause, or create an EtcdSnapshot by hand.
     Warning StaleBackup,
-    /// A scheduled snapshot was skipped, because the previous one was still being taken. If that repeats, take snapshots
-    /// less often or use faster storage.
+    /// A scheduled snapshot was skipped, because the previous one was still being taken.
+    ///
+    /// If that repeats, take snapshots less often or use faster storage.
     Warning SnapshotSkipped,
     /// A snapshot was deleted under the retention of its schedule. The message says what happened to its file.
     Normal SnapshotExpired,
@@ -383,8 +493,10 @@ reasons! {
 
     // Recovery from lost quorum.
 
-    /// The cluster is being recovered from the member that the annotation recover-from names. The message has the
-    /// [current phase](troubleshooting.md#quorum-is-lost) and what the operator waits for.
+    /// The cluster is being recovered from the member that the annotation recover-from names. The message has the [current
+    /// phase](troubleshooting.md#quorum-is-lost) and what the operator waits for.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Warning Recovering,
     /// The cluster continues with the data of one member, and scales up from there. Writes that only the lost members had
     /// are gone.
@@ -392,74 +504,109 @@ reasons! {
     /// The recovery was cancelled before any data was changed, because the annotation was removed or the quorum returned.
     /// The stopped members start again.
     Normal RecoveryCancelled,
-    /// The operator [refuses the recovery](troubleshooting.md#quorum-is-lost) that the annotation recover-from requests.
-    /// The message says why. Change or remove the annotation.
+    /// The operator [refuses the recovery](troubleshooting.md#quorum-is-lost) that the annotation recover-from requests. The
+    /// message says why.
+    ///
+    /// Change or remove the annotation.
     Warning RecoveryRefused,
 
     // Reasons that halt all changes until a user intervenes.
 
-    /// EtcdMembers, Pods or PVCs of a former cluster with this name exist, and the operator
-    /// [cannot adopt them](disasters.md#when-the-operator-does-not-adopt). It forms no new cluster beside them. The message
-    /// has the steps.
+    /// EtcdMembers, Pods or PVCs of a former cluster with this name exist, and the operator [cannot adopt
+    /// them](disasters.md#when-the-operator-does-not-adopt). It forms no new cluster beside them.
+    ///
+    /// Take the steps in the message. `kubectl etcd volumes <cluster>` lists the PVCs.
     Warning FormerCluster,
     /// EtcdMembers of this cluster have no owner, as after a restore of Kubernetes objects or after the Go operator's
-    /// migration tool. The operator adopts them within seconds. If that lasts, the message says what blocks the adoption.
+    /// migration tool. The operator adopts them within seconds.
+    ///
+    /// If that lasts, remove the obstacle that the message names.
     Warning MemberWithoutOwner,
     /// An object with a name that the cluster needs exists and does not belong to the cluster. The operator does not change
-    /// that object. Save its content, then delete it. Deleting a PVC destroys its data, and deleting a Secret destroys its
-    /// keys.
+    /// that object.
+    ///
+    /// Give the cluster another name if the object is in use. Otherwise save its content, then delete it. Deleting a PVC
+    /// destroys its data, and deleting a Secret destroys its keys.
     Warning ForeignObject,
-    /// A member answers with a cluster ID other than status.clusterID. The operator has stopped all changes. Before you do
-    /// anything else, find out which cluster runs in that Pod.
+    /// A member answers with a cluster ID other than status.clusterID. The operator has stopped all changes.
+    ///
+    /// Before you do anything else, find out which cluster runs in that Pod.
     Warning ForeignClusterID,
     /// etcd lists a member that has no EtcdMember and that the operator did not add. The operator has stopped all changes.
-    /// If the member is not needed, [remove it](troubleshooting.md#etcd-lists-a-member-without-an-etcdmember) with
-    /// `kubectl etcd remove-member`. A removed member can never rejoin with its data.
+    ///
+    /// If the member is not needed, [remove it](troubleshooting.md#etcd-lists-a-member-without-an-etcdmember) with `kubectl
+    /// etcd remove-member <ID> --pod <member>`. A removed member can never rejoin with its data.
     Warning UnexplainedMember,
     /// The EtcdMembers of all voters were deleted, but the EtcdCluster still exists. The operator keeps each member and its
-    /// volume until a replacement is a voter. To remove the cluster, delete the EtcdCluster. That destroys its data by
-    /// default.
+    /// volume until a replacement is a voter.
+    ///
+    /// Delete no Pod, and follow the replacements with `kubectl etcd wait <cluster>`. If the cluster was meant to go, delete
+    /// the EtcdCluster instead. That destroys its data by default.
     Warning LastMemberKept,
     /// All EtcdMembers of the cluster are gone, and their volumes with them. The operator starts no new cluster under this
-    /// name. Put the PVCs back, and the operator adopts them. Or delete the EtcdCluster and
-    /// [restore a backup](backup.md#restore), which loses all writes since the backup.
+    /// name.
+    ///
+    /// Put the PVCs back, and the operator adopts them. Or [restore a backup](backup.md#restore) with `kubectl etcd restore
+    /// <cluster> --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning AllMembersLost,
-    /// The annotation reconcile-paused is set, so the operator only renews certificates. Remove the annotation, or run
-    /// `kubectl etcd resume <cluster>`.
+    /// Reconciliation is paused, so no member is repaired and no edit is applied. The operator only renews certificates.
+    ///
+    /// Run `kubectl etcd resume <cluster>`, which removes the annotation reconcile-paused.
     Normal ReconcilePaused,
     /// The CRDs are older than the operator, so the API server drops a part of the status. Rollbacks and the disk budget of
-    /// new clusters need it. [Apply the CRDs](upgrading.md) of the operator's release.
+    /// new clusters need it.
+    ///
+    /// [Apply the CRDs](upgrading.md) of the operator's release.
     Warning CrdsOutdated,
 
     // A member's volume and Pod.
 
-    /// The member's PVC is gone, and its data with it. The operator replaces the member if the others hold a quorum. If
-    /// they do not, [recover from a member](troubleshooting.md#quorum-is-lost) that has data, which loses the writes that
-    /// it lacks. If no member has data, [restore a backup](backup.md#restore), which loses all writes since the backup.
+    /// The member's PVC is gone, and its data with it. The operator replaces the member if the others hold a quorum.
+    ///
+    /// With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one, [recover from a
+    /// member](troubleshooting.md#quorum-is-lost) that has data with `kubectl etcd recover <cluster>`, which loses the writes
+    /// that it lacks. If no member has data, [restore a backup](backup.md#restore) with `kubectl etcd restore <cluster>
+    /// --in-place --skip-snapshot`.
     Warning VolumeMissing,
-    /// The member's PVC is not the volume recorded for it, so its Pod does not start. The operator replaces the member if
-    /// the others hold a quorum.
+    /// The member's PVC is not the volume recorded for it, so its Pod does not start. The operator replaces the member if the
+    /// others hold a quorum.
+    ///
+    /// Follow the replacement with `kubectl etcd wait <cluster>`. Find out what replaced the PVC.
     Warning VolumeReplaced,
-    /// The member's PVC is being deleted, and its data lasts only as long as the Pod. The operator replaces the member
-    /// while it still serves. Do not delete the Pod until then.
+    /// The member's PVC is being deleted, and its data lasts only as long as the Pod. The operator replaces the member while
+    /// it still serves.
+    ///
+    /// Do not delete Pod `<member>`. Follow the replacement with `kubectl etcd wait <cluster>`.
     Warning VolumeTerminating,
-    /// The changed spec is rolled out one member at a time. Each member restarts only while all others serve. If that
-    /// lasts, check the Pod of the member that the message names.
+    /// The changed spec is rolled out one member at a time. Each member restarts only while all others serve.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal RollingUpdate,
     /// The rollout [waits for those of other clusters](maintenance.md#changing-the-spec) in the namespace, and starts by
     /// itself.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal RolloutQueued,
     /// A change waits for the [maintenance window](maintenance.md#maintenance-windows). The message says when that opens.
+    ///
+    /// To roll out now, remove updateStrategy.maintenanceWindow with `kubectl edit etcdcluster <cluster>`.
     Normal OutsideMaintenanceWindow,
-    /// updateStrategy.maintenanceWindow never opens, so only urgent changes roll out. Correct the field that the message names.
+    /// updateStrategy.maintenanceWindow never opens, so only urgent changes roll out.
+    ///
+    /// Correct the field that the message names.
     Warning MaintenanceWindowInvalid,
     /// Members restart one at a time, because the trusted CAs have changed or a new certificate is tested on one member
     /// first. etcd loads CAs only at startup.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal CertificatesChanged,
     /// TLS is being turned on or off. Members restart one at a time, in up to three rollouts.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal TlsChanging,
-    /// The client port accepts both plaintext and TLS connections. [Move your clients](tls.md#moving-clients), then set the
-    /// annotation clients-use as the message says.
+    /// The client port accepts both plaintext and TLS connections.
+    ///
+    /// [Move your clients](tls.md#moving-clients), then set the annotation clients-use as the message says.
     Normal AwaitingClients,
     /// A rolling restart was requested with `kubectl etcd restart` or the annotation restarted-at. Each member restarts
     /// once, while all others serve.
@@ -467,80 +614,121 @@ reasons! {
     /// A volume was expanded, and its file system grows only with a new Pod. The operator restarts the members one at a
     /// time.
     Normal VolumeGrows,
-    /// A volume cannot be expanded, because its StorageClass or CSI driver does not allow that. Set allowVolumeExpansion on
-    /// the StorageClass, or delete the EtcdMembers one at a time. Each replacement gets a volume of the new size, and the
-    /// old volume is then deleted.
+    /// A volume cannot be expanded, because its StorageClass or CSI driver does not allow that.
+    ///
+    /// Set allowVolumeExpansion on the StorageClass, or delete the EtcdMembers one at a time. Each replacement gets a volume
+    /// of the new size, and the old volume is then deleted.
     Warning VolumeCannotGrow,
     /// spec.storage names another StorageClass or a smaller size. Members are replaced one at a time, and each is removed
     /// after its replacement is a voter.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal StorageChanged,
-    /// The data would not fit into the volumes that the spec asks for, so no member is replaced. The message has the
-    /// numbers. Raise storage.size, revert the change of storage, or make the database smaller.
+    /// The data would not fit into the volumes that the spec asks for, so no member is replaced. The message has the numbers.
+    ///
+    /// Raise storage.size, revert the change of storage, or make the database smaller.
     Warning StorageChangeRefused,
     /// The data would not fit into the quota that the spec asks for, so members keep their quota. The message has the
-    /// numbers. Raise options.quotaBackendBytes, or make the database smaller.
+    /// numbers.
+    ///
+    /// Raise options.quotaBackendBytes, or make the database smaller.
     Warning QuotaChangeRefused,
-    /// A member failed with the changed spec, so it [went back](maintenance.md#a-change-that-fails) to the last good
-    /// spec, and the rollout pauses. Correct the spec. The operator tries again later, or at once after
-    /// `kubectl etcd restart <cluster>`.
+    /// An edit failed on a member, and was [rolled back](maintenance.md#a-change-that-fails). The rollout pauses, and the
+    /// operator tries again later.
+    ///
+    /// Correct or revert the edit with `kubectl edit etcdcluster <cluster>`. If the cause was outside the spec and is gone,
+    /// retry with `kubectl etcd restart <cluster>`.
     Warning RolledBack,
-    /// etcd exited because its volume is full, and has not served since. Raise storage.size.
+    /// etcd exited because its volume is full, and has not served since.
+    ///
+    /// Raise storage.size.
     Warning VolumeFull,
-    /// etcd cannot go from the running version to the one in the spec. The cluster continues unchanged. The message names
-    /// the version to set first, or says how to confirm a [downgrade](versions.md#downgrading).
+    /// etcd cannot go from the running version to the one in the spec. The cluster continues unchanged.
+    ///
+    /// Set the version that the message names with `kubectl edit etcdcluster <cluster>`, or confirm a
+    /// [downgrade](versions.md#downgrading) as the message says.
     Warning VersionStepRefused,
     /// The operator could not enable or cancel etcd's [downgrade](versions.md#downgrading), and retries. The Event has
     /// etcd's error.
     Warning DowngradeCallFailed,
-    /// The member kept its data in its Pod's memory, and the Pod is gone. The operator replaces the member if the others
-    /// hold a quorum. If they do not, save a snapshot from a member that still runs, and [restore](backup.md#restore) that
-    /// snapshot or a backup into a new cluster. Deleting the other Pods destroys the last copies of the data.
+    /// The member kept its data in its Pod's memory, and the Pod is gone. The operator replaces the member if the others hold
+    /// a quorum.
+    ///
+    /// Without a quorum, save a snapshot from a member that still runs, and [restore](backup.md#restore) that snapshot or a
+    /// backup into a new cluster. Deleting the other Pods destroys the last copies of the data.
     Warning MemoryLost,
-    /// The member's data directory is empty, but it had data before. The member never votes again, and the operator
-    /// replaces it if the others hold a quorum. Find out what emptied the volume.
+    /// The member's data directory is empty, but it had data before. The member never votes again, and the operator replaces
+    /// it if the others hold a quorum.
+    ///
+    /// Find out what emptied PVC `data-<member>`.
     Warning DataDirectoryEmpty,
-    /// etcd cannot read the member's data. The operator replaces the member if the others hold a quorum. Check the disk.
+    /// etcd cannot read the member's data. The operator replaces the member if the others hold a quorum.
+    ///
+    /// Check the disk of PVC `data-<member>`. Keep that PVC while there is no quorum.
     Warning DataDamaged,
     /// The member's node has been gone for longer than --replace-lost-node-after. The operator replaces the member if the
-    /// others hold a quorum. If the [node is gone for good](troubleshooting.md#a-node-is-gone-for-good), run
-    /// `kubectl delete node <node>` so that the Pod can be deleted.
+    /// others hold a quorum.
+    ///
+    /// If the [node is gone for good](troubleshooting.md#a-node-is-gone-for-good), run `kubectl delete node <node>` so that
+    /// the Pod can be deleted.
     Warning NodeLost,
     /// The member's node is cordoned, tainted or deleted, so the member [moves to another node](maintenance.md#replacing-nodes)
     /// after evacuation.afterSeconds.
     Normal NodeUnschedulable,
-    /// The spec asks for evacuation, but the operator cannot read Nodes. Allow it to list and watch them.
+    /// The spec asks for evacuation, but the operator cannot read Nodes.
+    ///
+    /// Allow it to list and watch them.
     Warning NodesUnknown,
-    /// Losing one node or zone would cost the quorum, although there are enough of them to avoid that. Delete the EtcdMember of
-    /// one voter there. It stays until its successor votes.
+    /// Losing one node or zone would cost the quorum.
+    ///
+    /// Make room on another node or zone, then move a voter with `kubectl etcd replace-member <member>`. It stays until its
+    /// successor votes.
     Warning SingleFailureDomain,
-    /// etcd has raised the CORRUPT alarm: members hold different data. The operator does not add or remove members on its
-    /// own. The message names the member that differs, and the
-    /// [steps that replace it](troubleshooting.md#members-hold-different-data).
+    /// Members hold different data, so etcd has raised the CORRUPT alarm. The operator does not add or remove members on its
+    /// own.
+    ///
+    /// Follow the message's [steps](troubleshooting.md#members-hold-different-data), which replace the member that differs.
     Warning CorruptAlarm,
-    /// etcd has raised the NOSPACE alarm: a database is at its quota, and etcd accepts no writes. Raise
-    /// options.quotaBackendBytes and storage.size. Or delete keys and run `kubectl etcd compact <cluster>`, which destroys
-    /// the history of all keys. The operator then
-    /// [defragments and disarms the alarm](troubleshooting.md#a-database-is-full).
+    /// A database is at its quota, so etcd has raised the NOSPACE alarm and accepts no writes.
+    ///
+    /// Raise options.quotaBackendBytes and storage.size with `kubectl edit etcdcluster <cluster>`. Or delete keys and run
+    /// `kubectl etcd compact <cluster>`, which destroys the history of all keys. The operator then [defragments and disarms
+    /// the alarm](troubleshooting.md#a-database-is-full). If no operator runs, do that with `kubectl etcd defrag <cluster>`
+    /// and `kubectl etcd alarm disarm <cluster>`.
     Warning NoSpaceAlarm,
-    /// No node fits the member's Pod. The message is from the scheduler. Free up capacity, or relax the affinity,
-    /// nodeSelector or resources in the spec.
+    /// No node fits the member's Pod. The message is from the scheduler.
+    ///
+    /// Add a node that fits, or change the resources, nodeSelector, affinity or tolerations with `kubectl edit etcdcluster
+    /// <cluster>`.
     Warning PodUnschedulable,
-    /// The image cannot be pulled. Check spec.version, the image repository and imagePullSecrets.
+    /// The image cannot be pulled.
+    ///
+    /// Correct spec.version, the image repository or imagePullSecrets with `kubectl edit etcdcluster <cluster>`.
     Warning ImagePullFailed,
-    /// etcd keeps crashing. The message has its last error. For the full log, run `kubectl logs <member> --previous`.
+    /// etcd keeps crashing. The message has its last error.
+    ///
+    /// Correct what the message names. For the full log, run `kubectl logs <member> --previous`. Keep the member's volume
+    /// while there is no quorum.
     Warning PodCrashLooping,
-    /// etcd was OOM-killed. Raise resources.limits.memory.
+    /// etcd was OOM-killed.
+    ///
+    /// Raise resources.limits.memory with `kubectl edit etcdcluster <cluster>`.
     Warning PodOutOfMemory,
-    /// The kubelet cannot create the container, usually because a Secret or a volume is missing. See the message, and
-    /// `kubectl describe pod <member>`.
+    /// The kubelet cannot create the container, usually because a Secret or a volume is missing.
+    ///
+    /// Correct what the message names. `kubectl describe pod <member>` has more.
     Warning PodCannotStart,
     /// The Pod has terminated, for example because it was evicted. The operator creates a new Pod, with a growing delay if
-    /// that repeats. See the Pod's events for the cause.
+    /// that repeats.
+    ///
+    /// Find the cause with `kubectl etcd events <cluster>`.
     Warning PodEnded,
     /// The Pod is being deleted. If that lasts, its [node may be gone](troubleshooting.md#a-node-is-gone-for-good).
     Normal PodTerminating,
-    /// The API server refused a write of the operator. The message has its error. The usual causes are an admission policy
-    /// or webhook, a ResourceQuota, or a missing RBAC permission.
+    /// The API server refused a write of the operator. The message has its error. The usual causes are an admission policy or
+    /// webhook, a ResourceQuota, or a missing RBAC permission.
+    ///
+    /// Change the rule that the message names, or make the spec meet it with `kubectl edit etcdcluster <cluster>`.
     Warning ObjectRefused,
 
     // Joining and leaving.
@@ -549,26 +737,33 @@ reasons! {
     Normal AnotherMemberFirst,
     /// Another member is a learner, and etcd allows only one learner at a time.
     Normal LearnerPresent,
-    /// A member was added to etcd, but has not started yet. If that lasts, run `kubectl describe pod <member>`.
+    /// A new member has not started yet.
+    ///
+    /// If that lasts, run `kubectl describe pod <member>`.
     Warning MemberNotStarted,
-    /// etcd runs in the Pod of a learner or of the first member, but has made no progress for a minute. The message has the
-    /// likely cause. See also `kubectl logs <member>`.
+    /// A learner or the first member has made no progress for a minute, although etcd runs. The message has the likely cause.
+    ///
+    /// Check what the message names, and `kubectl logs <member>`.
     Warning MemberStuck,
     /// The replacement becomes a voter before the old member is removed.
     Normal ReplacementFirst,
     /// The learner is copying data from the leader. A large database takes minutes.
     Normal AwaitingLearnerSync,
-    /// The learner does not answer reliably, so the operator does not promote it. If that lasts, run
-    /// `kubectl logs <member>`.
+    /// The learner does not answer reliably, so the operator does not promote it.
+    ///
+    /// If that lasts, run `kubectl logs <member>`.
     Warning LearnerNotAnswering,
-    /// A change waits, because too few voters serve to keep the quorum. Run `kubectl etcd doctor <cluster>` to see which
-    /// voters are down.
+    /// A change waits, because too few voters serve to keep the quorum.
+    ///
+    /// Run `kubectl etcd doctor <cluster>` to see which voters are down.
     Warning AwaitingQuorum,
-    /// A change waits, because another voter does not serve. Run `kubectl etcd doctor <cluster>` to see which voter is
-    /// down.
+    /// A change waits, because another voter does not serve.
+    ///
+    /// Run `kubectl etcd doctor <cluster>` to see which voter is down.
     Warning VoterNotServing,
-    /// The operator refuses to remove the last voter. To remove the cluster, delete the EtcdCluster. That destroys its data
-    /// by default.
+    /// The operator refuses to remove the last voter.
+    ///
+    /// To remove the cluster, delete the EtcdCluster. That destroys its data by default.
     Warning LastVoter,
     /// etcd refused a change with "unhealthy cluster", because its voters must have been connected for 5 seconds. The
     /// operator retries. If that lasts, check the network between the members.
@@ -576,13 +771,19 @@ reasons! {
     /// The cluster has not formed yet, so its membership cannot change.
     Normal NotFormed,
     /// The operator has not checked this yet.
+    ///
+    /// Run `kubectl etcd status <cluster>` again in a minute.
     Normal NotKnownYet,
     /// The operator is creating or updating an object.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal InProgress,
     /// A member is joining and is not a voter yet.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal MemberJoining,
-    /// The member's volume and Pod are prepared while others join before it. Its Pod shows CreateContainerConfigError
-    /// meanwhile, and starts by itself.
+    /// The member's volume and Pod are prepared while others join before it. Its Pod waits in an init container, and starts
+    /// by itself.
     Normal WaitingToJoin,
     /// The last membership change got no clear answer from etcd, and may still take effect. The operator makes no other
     /// change meanwhile, and continues by itself once etcd answers.
@@ -593,18 +794,26 @@ reasons! {
     Normal NotJoined,
     /// The member is a voter and serves linearizable reads.
     Normal MemberServing,
-    /// The member does not serve. Run `kubectl describe pod <member>` and `kubectl logs <member>`.
+    /// The member does not serve.
+    ///
+    /// Find the cause with `kubectl etcd events <cluster>` and `kubectl logs <member>`.
     Warning MemberNotServing,
     /// The member is a learner, which does not count towards the quorum.
     Normal MemberIsLearner,
     /// The member is being removed from the cluster.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Normal MemberLeaving,
     /// etcd no longer lists this member, so the member can never rejoin. The operator replaces it.
+    ///
+    /// Follow it with `kubectl etcd wait <cluster>`.
     Warning RemovedFromEtcd,
     /// etcd does not list this member yet. Members join one at a time.
     Normal NotListed,
     /// etcd lists another member ID at this peer URL than the recorded one. The operator has stopped all changes to the
-    /// cluster. Compare `etcdctl member list` with `kubectl get etcdmembers -o wide`.
+    /// cluster.
+    ///
+    /// Compare `etcdctl member list` with `kubectl get etcdmembers -o wide`.
     Warning MemberIdMismatch,
     /// The member is paused, because replicas is 0. Raise replicas to resume.
     Normal Dormant,
@@ -615,18 +824,88 @@ reasons! {
 
     // The operator itself.
 
-    /// A part of the operator keeps failing on this cluster, and is retried with backoff. Fix what the message names. If it
-    /// names nothing that you can change, report a bug with the operator's log.
+    /// A part of the operator keeps failing on this cluster, and is retried with backoff.
+    ///
+    /// Fix what the message names. If it names nothing that you can change, report a bug with the operator's log.
     Warning OperatorFault,
-    /// An operator in another namespace manages the same clusters. This operator waits until the other has stopped, and
-    /// then starts by itself. Uninstall one of the two, or give each its own namespaces with --watch-namespace.
+    /// An operator in another namespace manages the same clusters. This operator waits until the other has stopped, and then
+    /// starts by itself.
+    ///
+    /// Uninstall one of the two, or give each its own namespaces with --watch-namespace.
     Warning AnotherOperatorRunning,
     /// The operator lost its leader election Lease, so it has stopped all changes and restarts. Another replica takes over,
     /// if there is one.
     Warning NotOwner,
     /// The operator skips this object. It is not valid for this API version, is too large, or its namespace has used up its
-    /// share of the operator's memory. Fix what the message names.
+    /// share of the operator's memory.
+    ///
+    /// Fix what the message names.
     Warning UnreadableObject,
+
+    // Causes that the diagnosis finds. They appear in `kubectl etcd doctor`, and some in status.problem.
+
+    /// A member's PVC gets no volume. The conditions report this under the Pod's reason, such as PodUnschedulable.
+    ///
+    /// Compare storage.storageClassName with `kubectl get storageclass`, and correct it. If it is right, run `kubectl
+    /// describe pvc data-<member>`, and check the provisioner.
+    Warning VolumeNotBound,
+    /// A new member reaches no other member. It has never had data, so none is lost. The conditions report this as
+    /// PodCrashLooping.
+    ///
+    /// Check DNS in its Pod, NetworkPolicies for port 2380, and the peer certificate. The failed calls are in `kubectl logs
+    /// <member> --previous`.
+    Warning CannotJoin,
+    /// Backups of the cluster fail. The message names the EtcdSnapshotSchedule and its own reason.
+    ///
+    /// Correct what the message names, in the store, its Secret or `kubectl edit etcdsnapshotschedule <schedule>`. Then test
+    /// it with `kubectl etcd backup now <cluster>`.
+    Warning BackupFailing,
+    /// No schedule backs up the cluster.
+    ///
+    /// [Set one up](backup.md) with `kubectl etcd backup schedule <cluster> --to s3://BUCKET/KEY --keep-days 7`.
+    /// If one is suspended, set its spec.suspend to
+    /// false.
+    Normal NoBackup,
+    /// A member's node is down.
+    ///
+    /// Bring the node back. If it is [gone for good](troubleshooting.md#a-node-is-gone-for-good), delete its Node. If the
+    /// volume was on that node and the other members hold a quorum, run `kubectl etcd replace-member <member>`, which deletes
+    /// the volume.
+    Warning NodeNotReady,
+    /// A Service does not lead to the members. The operator repairs that within seconds.
+    ///
+    /// If it lasts, check that the operator runs, and stop the tool that edits or deletes the object.
+    Warning ServiceBroken,
+    /// A member is far behind the others.
+    ///
+    /// Compare the disk latency and the CPU limit of `<member>` with those of the other members.
+    Warning MemberLagging,
+    /// The plugin cannot reach a member whose Pod is Ready, so the member probably serves.
+    ///
+    /// Check that you may create pods/portforward, and read the cluster's Secrets.
+    Normal MemberNotProbed,
+    /// More than half of a database file is free space.
+    ///
+    /// Reclaim it with `kubectl etcd defrag <cluster>`.
+    Normal DatabaseFragmented,
+    /// No member uses some volumes of this cluster, or of a former cluster with its name.
+    ///
+    /// Run `kubectl etcd volumes <cluster>`. Deleting a PVC destroys its data, so keep them until the cluster has all the
+    /// data that you need.
+    Normal VolumesRetained,
+    /// No operator is running, so no member is repaired and no edit is applied. etcd keeps serving.
+    ///
+    /// Start the operator. Find its Pod with `kubectl get pods -A -l app.kubernetes.io/name=etcd-operator`, and read its log.
+    Warning OperatorNotRunning,
+    /// No operator has read the current spec, so the status is stale.
+    ///
+    /// Check that an operator runs and watches this namespace. If it refuses the object, `kubectl etcd events <cluster>` says
+    /// why.
+    Warning SpecNotObserved,
+    /// The operator reports a reason that this plugin does not know.
+    ///
+    /// Follow the message, and install the plugin of the operator's release.
+    Warning UnknownToPlugin,
 
     // Steps, as Events.
 
@@ -648,7 +927,9 @@ reasons! {
     Normal MemberAdopted,
     /// A paused member is being resumed.
     Normal MemberWoken,
-    /// The adopted members have no quorum yet. If that lasts, the message has the steps.
+    /// The adopted members have no quorum yet.
+    ///
+    /// If that lasts, take the steps in the message.
     Normal Adopting,
     /// A member's Pod was created.
     Normal PodCreated,
@@ -658,8 +939,10 @@ reasons! {
     Normal VolumeCreated,
     /// Leadership was transferred to another member.
     Normal LeaderMoved,
-    /// etcd did not confirm a leadership transfer. Each attempt can cost an election, so the operator retries after a delay that
-    /// grows to two minutes. If that lasts, look for rejected peer connections in the followers' logs.
+    /// etcd did not confirm a leadership transfer. Each attempt can cost an election, so the operator retries after a delay
+    /// that grows to two minutes.
+    ///
+    /// If that lasts, look for rejected peer connections in the followers' logs.
     Warning LeaderTransferFailed,
     /// The cluster is scaling down to replicas.
     Normal ScalingDown,
@@ -667,6 +950,38 @@ reasons! {
     Normal DriftRepaired,
     /// The EtcdCluster is gone. Its members are deleted without changing etcd's membership.
     Normal ClusterGone,
+}
+
+impl Reason {
+    /// The first sentence of its help, as plain text.
+    #[must_use]
+    pub fn summary(self) -> String {
+        let meaning = plain(self.help().split("\n\n").next().unwrap_or_default());
+        meaning.split(". ").next().unwrap_or_default().trim_end_matches('.').to_owned()
+    }
+
+    /// What a user can do, as plain text with the placeholders. None if its help names no action.
+    #[must_use]
+    pub fn remedy(self) -> Option<String> {
+        Some(plain(self.help().split_once("\n\n")?.1).trim_end_matches('.').to_owned())
+    }
+}
+
+/// One line, without Markdown's links, and with backticks only around commands.
+fn plain(markdown: &str) -> String {
+    let words = Vec::from_iter(markdown.split_whitespace()).join(" ");
+    let span = |(n, part): (usize, &str)| {
+        if n % 2 == 1 && part.contains(' ') { format!("`{part}`") } else { part.to_owned() }
+    };
+    let words: String = words.split('`').enumerate().map(span).collect();
+    let (mut text, mut rest) = (String::new(), words.as_str());
+    while let Some((before, (label, target))) =
+        rest.split_once('[').and_then(|(before, link)| Some((before, link.split_once("](")?)))
+    {
+        text = text + before + label;
+        rest = target.split_once(')').map_or("", |(_, rest)| rest);
+    }
+    text + rest
 }
 
 impl fmt::Display for Reason {
@@ -713,6 +1028,16 @@ mod tests {
         for &reason in Reason::ALL.iter().filter(|r| r.is_warning()) {
             assert!(reason.help().matches(['.', ';', ',']).count() >= 2, "{reason}: {}", reason.help());
         }
+    }
+
+    #[test]
+    fn help_is_shown_without_markdown() {
+        assert_eq!(
+            plain("Gone. [Restore a\n backup](backup.md), or run `x y` on `z`"),
+            "Gone. Restore a backup, or run `x y` on z"
+        );
+        assert_eq!(Reason::PodOutOfMemory.summary(), "etcd was OOM-killed");
+        assert!(Reason::PodOutOfMemory.remedy().unwrap().starts_with("Raise"));
     }
 
     #[test]

@@ -114,6 +114,8 @@ pub struct ClusterView {
     pub progress_deadline_seconds: u64,
     /// An object that would still be deleted with the cluster, although the spec asks to retain it.
     pub unretained: Option<String>,
+    /// Why its schedules fail, if one does.
+    pub failing_backups: Option<String>,
     /// What its status records.
     pub recorded: ClusterRecord,
 }

@@ -7,6 +7,8 @@
 mod cluster;
 pub mod idle;
 mod member;
+mod observer;
 mod sizes;
 
 pub use cluster::ClusterMemory;
+pub use observer::observe_once;

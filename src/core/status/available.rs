@@ -9,6 +9,7 @@ use super::{
     Fact, ReasonMessage, SILENCE, StatusInput, adopting, all_members_lost, bootstrap_failed,
     certificates_missing, clients_refused, cut_off, locked_out_before_it_formed, no_quorum_by_pod_readiness,
     not_probed, paused, quorum_by_pod_readiness, recovering, stopped_for_restore, trouble::alarm, unknown,
+    voter_count_message,
 };
 use crate::{
     condition::ConditionStatus,
@@ -82,7 +83,7 @@ fn service_closed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn alarm_raised(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    alarm(case).filter(|_| case.s.serving() > 0)
+    alarm(case.s).filter(|_| case.s.serving() > 0)
 }
 
 fn all_serve(case: &StatusInput<'_>) -> Option<ReasonMessage> {
@@ -115,7 +116,11 @@ fn not_all_probed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn a_quorum_serves(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let (serving, voters) = (case.s.serving(), case.s.voters().count());
     let all = voters.max(case.s.wanted().unwrap_or(voters));
-    (serving > 0).then(|| (Reason::QuorumAvailable, format!("{serving} of {all} voters serve")))
+    let message = match voters < all && serving < quorum(all) {
+        true => format!("{}. That is a quorum until more members have joined", voter_count_message(case.s)),
+        false => format!("{serving} of {all} voters serve"),
+    };
+    (serving > 0).then_some((Reason::QuorumAvailable, message))
 }
 
 /// No voter serves, but enough of them run to elect a leader. The condition is not rewritten for that.

@@ -5,7 +5,7 @@ use super::{
     cut_off, locked_out_before_it_formed, no_quorum_by_pod_readiness, paused, recovering,
     stopped_for_restore,
     stuck::stuck,
-    trouble::{alarm, trouble},
+    trouble::{alarm, isolated, trouble},
     unknown, voter_count_message,
 };
 use crate::{
@@ -60,7 +60,7 @@ pub(super) fn condition(case: &StatusInput<'_>) -> Condition {
     if other.status == ConditionStatus::True {
         other.message += &drift::pods_to_delete(case.s).unwrap_or_default();
     }
-    let Some((reason, mut message)) = alarm(case) else { return other };
+    let Some((reason, mut message)) = alarm(case.s) else { return other };
     if other.status == ConditionStatus::True {
         message = format!("{message}. Also: {}", other.message);
     }
@@ -205,7 +205,13 @@ fn voters_down(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     match down.len() {
         0 => None,
         n if n == case.s.voters().count() => Some((Reason::QuorumLost, "no voter serves".into())),
-        _ => Some((Reason::MembersUnhealthy, format!("not serving: {}", down.join(" ")))),
+        _ => {
+            let cause = case.s.voters().find_map(|m| isolated(case.s, m)).map(|cause| format!(". {cause}"));
+            Some((
+                Reason::MembersUnhealthy,
+                format!("not serving: {}{}", down.join(" "), cause.unwrap_or_default()),
+            ))
+        }
     }
 }
 

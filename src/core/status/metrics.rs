@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::StatusInput;
+use super::{StatusInput, rollout::is_updated};
 use crate::{
     action::ClusterDecision,
     etcd::{MemberList, Probe, quorum},
@@ -24,6 +24,8 @@ pub struct ClusterGauges {
     pub quota: Option<u64>,
     /// The number of members that are joining, leaving or restarting.
     pub moves: BTreeMap<Move, usize>,
+    /// Whether a part of the spec has not reached every member.
+    pub edit_pending: bool,
     /// What the cluster waits for. None if it acts, or has nothing to do.
     pub waits_for: Option<Reason>,
 }
@@ -80,7 +82,7 @@ label_values! {
     Move { Joining "joining" Leaving "leaving" Restarting "restarting" }
 }
 
-pub(super) fn metrics(case: &StatusInput<'_>) -> ClusterGauges {
+pub(super) fn metrics(case: &StatusInput<'_>, accepted: bool) -> ClusterGauges {
     let mut metrics = ClusterGauges { quorum_margin: quorum_margin(case), ..ClusterGauges::default() };
     for m in &case.s.members {
         *metrics.members.entry((role(case, m), health(m))).or_default() += 1;
@@ -89,6 +91,9 @@ pub(super) fn metrics(case: &StatusInput<'_>) -> ClusterGauges {
         }
     }
     metrics.quota = case.s.members.iter().map(|m| m.member.blueprint.quota).min();
+    metrics.edit_pending = !accepted
+        || case.record.progress_deadline.is_some()
+        || case.s.staying().any(|m| !m.member.dormant && !is_updated(case.s, m));
     metrics.waits_for = match case.next {
         ClusterDecision::Wait(wait) => Some(wait.reason()),
         ClusterDecision::Halt { reason, .. } => Some(reason),

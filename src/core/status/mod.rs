@@ -12,6 +12,7 @@ mod metrics;
 mod progressing;
 mod provisional;
 mod record;
+mod rollout;
 mod stuck;
 mod trouble;
 
@@ -43,12 +44,16 @@ use crate::{
         target::{self, Resolution},
         tls::{mtls_removal, repair, rotation},
     },
+    version::EtcdVersion,
 };
 
 pub use member::member_trouble;
 pub use metrics::{ClusterGauges, Health, Move, Role};
 pub use provisional::{PROVISIONAL_FOR, is_provisional};
+pub use rollout::{running_versions, updated_members};
 pub use stuck::{NO_SPACE, stuck_in};
+pub(crate) use stuck::{UNBOUND, not_started};
+pub(crate) use trouble::{ISOLATED, REACHES_NO_PEER, alarm, isolated, trouble_of};
 
 /// The computed status of an EtcdCluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +68,8 @@ pub struct Report {
     pub leader: Option<MemberName>,
     /// Size of the leader's database file in bytes.
     pub db_size: Option<u64>,
+    /// The versions that the members run.
+    pub versions: Vec<EtcdVersion>,
     /// Whether the recorded target is the whole spec, apart from what waits for the maintenance window.
     pub accepted: bool,
     /// When the members' certificates expire.
@@ -81,6 +88,8 @@ pub struct Report {
     pub degraded: Condition,
     /// Warnings about risky settings in the spec. None if there are none. They say nothing about the cluster's health.
     pub spec_warnings: Option<Condition>,
+    /// Why backups fail. None if they do not.
+    pub backups: Option<Condition>,
     /// Whether voters can be evicted. None before the cluster has formed.
     pub disruptions: Option<Condition>,
 }
@@ -135,12 +144,13 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
     let case = StatusInput { s, record: &record, halt, next, held };
     let available = case.condition(available::FACTS);
     let no_quorum = matches!(available.reason, Reason::QuorumLost | Reason::ClusterUnreachable);
-    let metrics = metrics::metrics(&case);
+    let metrics = metrics::metrics(&case, accepted);
     let report = Report {
         ready_members: ready(s),
         broken_members: s.members.iter().filter(|m| is_broken(s, m)).count(),
         leader: leader(s).map(|m| m.member.name.clone()),
         db_size: leader(s).and_then(|m| m.probe.status()).map(|status| status.db_size),
+        versions: running_versions(s),
         accepted,
         certificates: Port::ALL
             .iter()
@@ -154,6 +164,11 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
         progressing: case.condition(progressing::FACTS),
         degraded: degraded::condition(&case),
         spec_warnings: spec_warnings(s, &record),
+        backups: s.cluster.failing_backups.clone().map(|message| Condition {
+            status: ConditionStatus::True,
+            reason: Reason::BackupFailing,
+            message,
+        }),
         disruptions: pdb::condition(s, &record, no_quorum),
         record,
     };

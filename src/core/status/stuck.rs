@@ -42,8 +42,7 @@ pub(super) fn stuck(s: &ClusterSituation) -> Option<ReasonMessage> {
     let (m, pod, waited) = waiting(s).find(|(_, _, waited)| *waited >= STUCK_AFTER)?;
     let formed = s.is_formed();
     let (reason, cause) = if !pod.started && m.probe.status().is_none() {
-        let cause = "etcd has not started in its Pod. See the Pod's events: a volume may not be attached, or the image not pulled yet";
-        (Reason::InProgress, cause.to_owned())
+        (Reason::InProgress, unbound(m).unwrap_or_else(|| NOT_STARTED.to_owned()))
     } else if formed {
         of_learner(s, m, waited)
     } else {
@@ -53,6 +52,30 @@ pub(super) fn stuck(s: &ClusterSituation) -> Option<ReasonMessage> {
         pod.last_exit.as_ref().map(|message| format!(". Its last exit: {message}")).unwrap_or_default();
     let (role, name) = (if formed { "learner" } else { "the first member" }, &m.member.name);
     Some((reason, format!("{role} {name} has made no progress for over a minute: {cause}{exit}")))
+}
+
+const NOT_STARTED: &str = "etcd has not started in its Pod. See the Pod's events: a volume may not be attached, or the image not pulled yet";
+
+/// In the message about a PVC without a volume.
+pub(crate) const UNBOUND: &str = "has no volume yet";
+
+/// The message if the member's PVC is not bound.
+pub(super) fn unbound(m: &MemberFacts) -> Option<String> {
+    let (pvc, name) = (m.pvc.present().filter(|pvc| pvc.capacity.is_none())?, &m.member.name);
+    Some(match pvc.class.as_deref().filter(|class| !class.is_empty()) {
+        Some(class) => format!(
+            "PVC data-{name} {UNBOUND}. If that lasts, StorageClass {class} does not exist or its provisioner fails"
+        ),
+        None => format!(
+            "PVC data-{name} {UNBOUND}, and no StorageClass. Set storage.storageClassName, or make one the default"
+        ),
+    })
+}
+
+/// What a Pod may wait for in which no container has started.
+pub(crate) fn not_started(m: &MemberFacts) -> Option<String> {
+    m.pod.present().filter(|pod| !pod.has_run() && !pod.deleting && !pod.ended && pod.restore.is_none())?;
+    Some(unbound(m).unwrap_or_else(|| format!("etcd has not started in Pod {}", m.member.name)))
 }
 
 const UNREACHABLE: &str = "etcd runs, but the operator cannot reach it. Check NetworkPolicies for port 2379, and with TLS the server certificate";

@@ -1,10 +1,14 @@
 //! The messages for a member with a problem in its Pod, volume or data, and what happens next.
 
-use super::{ReasonMessage, StatusInput, stuck::volume_full};
+use super::{
+    ReasonMessage,
+    stuck::{unbound, volume_full},
+};
 use crate::{
     lost::{fatal_exit, lost_volume},
     lost_node::is_lost,
     reason::Reason,
+    running::may_have_quorum,
     situation::{ClusterSituation, MemberFacts},
     topics::{
         maintenance::{corruption, nospace},
@@ -12,7 +16,7 @@ use crate::{
         recovery::from_snapshot,
         resources::dry_run,
     },
-    view::Presence,
+    view::{PodFailure, Presence},
     volume::{is_foreign, is_memory_lost},
 };
 
@@ -25,45 +29,77 @@ pub(super) fn trouble(s: &ClusterSituation) -> Option<ReasonMessage> {
     if let Some(message) = s.members.iter().find_map(|m| dry_run::message(s, m)) {
         return Some((Reason::ObjectRefused, message));
     }
-    s.staying().find_map(|m| {
-        let name = &m.member.name;
-        if let Some(message) = volume_trouble(s, m).or_else(|| data_trouble(s, m)) {
-            return Some(message);
+    s.staying().find_map(|m| trouble_of(s, m))
+}
+
+/// The problem in this member's Pod or volume.
+pub(crate) fn trouble_of(s: &ClusterSituation, m: &MemberFacts) -> Option<ReasonMessage> {
+    let name = &m.member.name;
+    if let Some(message) = volume_trouble(s, m).or_else(|| data_trouble(s, m)) {
+        return Some(message);
+    }
+    // A user may have expanded the volume meanwhile.
+    let large = m.pvc.present().is_some_and(|pvc| pvc.requested >= m.member.blueprint.size);
+    if let Some(message) = m.cannot_grow.as_ref().filter(|_| !large) {
+        return Some((Reason::VolumeCannotGrow, format!("PVC data-{name} cannot grow: {message}")));
+    }
+    if let Some(message) = &m.refused {
+        return Some((Reason::ObjectRefused, format!("member {name}: {message}")));
+    }
+    if let Some(message) = from_snapshot::stalled(m, s.now) {
+        return Some((Reason::PodCannotStart, message));
+    }
+    if let Some(problem) = volume_full(s, m) {
+        return Some(problem);
+    }
+    // A Pod that reports its own problem is more informative.
+    let silent = m.pod.present().is_none_or(|pod| pod.trouble.is_none());
+    if silent && m.failed_pods.pods > MANY_PODS {
+        let message = format!(
+            "Pod {name} was created {} times and etcd never started. Retrying with a growing delay. See the Pod's events",
+            m.failed_pods.pods
+        );
+        return Some((Reason::PodEnded, message));
+    }
+    match &m.pod {
+        Presence::Present(pod) if !pod.ours && !pod.deleting => Some((
+            Reason::ForeignObject,
+            format!(
+                "Pod {name} exists and does not belong to this member. The operator leaves it alone. Find out what runs in it. Deleting the Pod frees the name, and destroys data that is not on a PVC"
+            ),
+        )),
+        Presence::Present(pod) => {
+            pod.trouble.as_ref().map(|trouble| (trouble.reason(), pod_message(m, trouble)))
         }
-        // A user may have expanded the volume meanwhile.
-        let large = m.pvc.present().is_some_and(|pvc| pvc.requested >= m.member.blueprint.size);
-        if let Some(message) = m.cannot_grow.as_ref().filter(|_| !large) {
-            return Some((Reason::VolumeCannotGrow, format!("PVC data-{name} cannot grow: {message}")));
+        Presence::Unknown | Presence::Absent => None,
+    }
+}
+
+/// In the message about a new member that cannot join.
+pub(crate) const REACHES_NO_PEER: &str = "has no data yet, and reaches no other member";
+
+/// In the message about a voter that is cut off from the others.
+pub(crate) const ISOLATED: &str = "runs but has no leader, so it cannot reach the other members";
+
+/// The message if the member has no leader although others serve.
+pub(crate) fn isolated(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+    let is_alone = s.serving() > 0 && m.probe.status().is_some_and(|status| status.leader.is_none());
+    is_alone.then(|| format!("member {} {ISOLATED}. Its data is safe", m.member.name))
+}
+
+fn pod_message(m: &MemberFacts, trouble: &PodFailure) -> String {
+    let (name, said) = (&m.member.name, trouble.message());
+    let cause = match trouble {
+        PodFailure::Unschedulable(_) if said.contains("unbound") => unbound(m),
+        PodFailure::CrashLooping(_) if said.contains("cannot fetch cluster info") && !m.member.had_data() => {
+            Some(format!("member {name} {REACHES_NO_PEER}"))
         }
-        if let Some(message) = &m.refused {
-            return Some((Reason::ObjectRefused, format!("member {name}: {message}")));
-        }
-        if let Some(message) = from_snapshot::stalled(m, s.now) {
-            return Some((Reason::PodCannotStart, message));
-        }
-        if let Some(problem) = volume_full(s, m) {
-            return Some(problem);
-        }
-        // A Pod that reports its own problem is more informative.
-        let silent = m.pod.present().is_none_or(|pod| pod.trouble.is_none());
-        if silent && m.failed_pods.pods > MANY_PODS {
-            let message = format!(
-                "Pod {name} was created {} times and etcd never started. Retrying with a growing delay. See the Pod's events",
-                m.failed_pods.pods
-            );
-            return Some((Reason::PodEnded, message));
-        }
-        match &m.pod {
-            Presence::Present(pod) if !pod.ours && !pod.deleting => Some((
-                Reason::ForeignObject,
-                format!("Pod {name} exists and does not belong to this member. The operator leaves it alone. Find out what runs in it. Deleting the Pod frees the name, and destroys data that is not on a PVC"),
-            )),
-            Presence::Present(pod) => {
-                pod.trouble.as_ref().map(|t| (t.reason(), format!("Pod {name}: {}", t.message())))
-            }
-            Presence::Unknown | Presence::Absent => None,
-        }
-    })
+        _ => None,
+    };
+    match cause {
+        Some(cause) => format!("{cause}. Pod {name}: {said}"),
+        None => format!("Pod {name}: {said}"),
+    }
 }
 
 /// What happens next to a member whose data is lost.
@@ -85,7 +121,7 @@ fn next_step(s: &ClusterSituation, m: &MemberFacts) -> &'static str {
         return "No member is replaced while replicas is 0. Set replicas to 1, wait for the replacement, then set replicas to 0";
     }
     // A member that still serves is replaced before it is removed, so it does not matter whether it is counted.
-    if m.probe.serves() || s.has_quorum() {
+    if m.probe.serves() || may_have_quorum(s) {
         if s.replacement_held {
             return "The limit --max-concurrent-replacements allows no more replacements now, so the member waits. To replace it now, delete this EtcdMember. That deletes its volume too";
         }
@@ -157,8 +193,7 @@ fn volume_trouble(s: &ClusterSituation, m: &MemberFacts) -> Option<ReasonMessage
 }
 
 /// An alarm that some member reports.
-pub(super) fn alarm(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let s = case.s;
+pub(crate) fn alarm(s: &ClusterSituation) -> Option<ReasonMessage> {
     if let Some(message) = corruption::message(s) {
         return Some((Reason::CorruptAlarm, message));
     }

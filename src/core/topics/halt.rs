@@ -23,12 +23,17 @@ const CHECKS: &[fn(&ClusterSituation) -> Option<ReasonMessage>] = &[
 
 /// Why all changes are halted. None if they are not.
 pub fn halt_reason(s: &ClusterSituation) -> Option<ReasonMessage> {
-    CHECKS.iter().find_map(|check| check(s))
+    halts(s).next()
+}
+
+/// Every reason for a halt.
+pub(crate) fn halts(s: &ClusterSituation) -> impl Iterator<Item = ReasonMessage> {
+    CHECKS.iter().filter_map(|check| check(s))
 }
 
 /// Whether anything but a refused spec halts the cluster.
 pub(crate) fn is_halted_anyway(s: &ClusterSituation) -> bool {
-    CHECKS.iter().filter_map(|check| check(s)).any(|(reason, _)| reason != Reason::InvalidSpec)
+    halts(s).any(|(reason, _)| reason != Reason::InvalidSpec)
 }
 
 fn paused(s: &ClusterSituation) -> Option<ReasonMessage> {

@@ -4,27 +4,34 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{ClusterArg, Format};
+use super::{ClusterArg, Format, WaitArgs};
 
 /// What to do with backups.
 #[derive(Subcommand, Debug)]
 pub enum BackupAction {
     /// Create an EtcdSnapshotSchedule, which takes a compressed snapshot now and every six hours
     Schedule(ScheduleArgs),
-    /// Show what a folder of backups can restore. Needs the store's credentials in the environment, and no Kubernetes
+    /// Take a snapshot to the store of the cluster's schedule, and wait for it
+    Now(NowArgs),
+    /// Show what can be restored, for a cluster or in a folder. A folder needs the store's credentials in the environment, and no Kubernetes
     List {
-        /// The folder.
+        /// Name of the EtcdCluster, or s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or a local directory
+        #[arg(value_name = "CLUSTER|FOLDER")]
+        folder: Option<String>,
+        /// How a folder is read.
         #[command(flatten)]
-        folder: FolderArgs,
+        options: FolderArgs,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
     /// Write an ordinary snapshot file for any point in a folder of backups. Needs no Kubernetes
     Export {
-        /// The folder.
+        /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY, or a local directory
+        folder: String,
+        /// How the folder is read.
         #[command(flatten)]
-        folder: FolderArgs,
+        options: FolderArgs,
         /// The file, which must not exist
         file: PathBuf,
         /// latest, a revision, or a time such as "2026-12-18 03:00 UTC" or "10m ago"
@@ -47,11 +54,9 @@ pub struct StoreArgs {
     pub region: Option<String>,
 }
 
-/// A folder of backups that is read from this machine.
+/// How a folder of backups is read from this machine.
 #[derive(Args, Debug)]
 pub struct FolderArgs {
-    /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY, or a local directory
-    pub folder: String,
     /// Only the backups of this EtcdCluster, as name, namespace/name or cluster ID
     #[arg(long, value_name = "CLUSTER")]
     pub of: Option<String>,
@@ -72,6 +77,9 @@ pub struct ScheduleArgs {
     /// s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or pvc://CLAIM/PATH
     #[arg(long, value_name = "FOLDER")]
     pub to: String,
+    /// Name of the EtcdSnapshotSchedule. Default: that of the cluster
+    #[arg(long)]
+    pub name: Option<String>,
     /// Days after which backups are deleted
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i32).range(1..))]
     pub keep_days: i32,
@@ -90,4 +98,18 @@ pub struct ScheduleArgs {
     /// Print the manifest instead of creating it
     #[arg(long)]
     pub dry_run: bool,
+}
+
+/// The arguments of `backup now`.
+#[derive(Args, Debug)]
+pub struct NowArgs {
+    /// The cluster.
+    #[command(flatten)]
+    pub arg: ClusterArg,
+    /// The EtcdSnapshotSchedule with the store, if the cluster has several
+    #[arg(long, value_name = "NAME")]
+    pub schedule: Option<String>,
+    /// The limit.
+    #[command(flatten)]
+    pub wait: WaitArgs,
 }

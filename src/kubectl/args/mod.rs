@@ -4,13 +4,14 @@
 
 pub(crate) mod backup;
 mod cluster_names;
+pub(crate) mod restore;
 
-use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf};
+use std::{ffi::OsString, num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::ArgValueCandidates;
 
-use self::backup::BackupAction;
+use self::{backup::BackupAction, restore::RestoreArgs};
 use crate::connect::GlobalFlags;
 
 /// Inspect and diagnose etcd clusters, and do routine maintenance.
@@ -40,9 +41,9 @@ impl Arguments {
             | Command::Health(view)
             | Command::Top(view)
             | Command::Events(view)
-            | Command::Doctor(view) => &view.arg,
+            | Command::Doctor { view, .. } => &view.arg,
             Command::Defrag { arg, .. }
-            | Command::Compact(arg)
+            | Command::Compact { arg, .. }
             | Command::Shell(arg)
             | Command::Usage(UsageArgs { arg, .. })
             | Command::Run { arg, .. }
@@ -50,6 +51,9 @@ impl Arguments {
             | Command::Snapshot(SnapshotArgs { action: Some(SnapshotAction::Save { arg, .. }), .. }) => arg,
             Command::Recover(_) => return refuse("recover takes no --pod. Choose the member with --from"),
             Command::Backup { .. } => return refuse("backup takes no --pod: a backup is of a whole cluster"),
+            Command::Restore(_) | Command::Wait { .. } => {
+                return refuse("restore and wait act on a whole cluster. Name the cluster instead of --pod");
+            }
             Command::Volumes(_) => return refuse("volumes takes no --pod: retained volumes have no Pod"),
             Command::MoveLeader { .. } => {
                 return refuse("move-leader takes no --pod. Choose the new leader with --to");
@@ -70,7 +74,7 @@ impl Arguments {
 /// The command.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Show a cluster and its members
+    /// Show a cluster on one screen: members, version, rollout, quota, backups, expiry and problems
     Status(ViewArgs),
     /// Show etcd's member list beside the EtcdMembers
     Members(ViewArgs),
@@ -83,12 +87,30 @@ pub enum Command {
     /// Show the Events of a cluster, its members, Pods and volumes
     Events(ViewArgs),
     /// Diagnose a cluster: what is wrong, why, and what to do. Exit code 0: healthy, 2: warning, 3: outage or data at risk
-    Doctor(ViewArgs),
+    Doctor {
+        /// The cluster and the format.
+        #[command(flatten)]
+        view: ViewArgs,
+        /// Also save the findings, objects, Events and logs as a tar.gz archive, without Secrets
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["all_namespaces", "watch", "pod"])]
+        save: Option<PathBuf>,
+    },
+    /// Wait until every member has the current spec. Exit code 1 if the edit is refused, held back or rolled back
+    Wait {
+        /// The cluster.
+        #[command(flatten)]
+        arg: ClusterArg,
+        /// The limit.
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
     /// Show retained volumes: PVCs of members that no cluster uses. Works without the EtcdCluster and without the CRDs
     Volumes(ViewArgs),
     /// Save a snapshot to a local file, or verify a snapshot file
     Snapshot(SnapshotArgs),
-    /// Set up backups, list those in a store, or export one to a local file
+    /// Restore a backup, in place or into a new cluster. Shows the moment and what will be lost, asks, and waits
+    Restore(RestoreArgs),
+    /// Set up backups, take one now, list them, or export one to a local file
     Backup {
         /// The subcommand.
         #[command(subcommand)]
@@ -104,7 +126,14 @@ pub enum Command {
         force: bool,
     },
     /// Compact the history of all keys. Watches and reads of old revisions fail afterwards
-    Compact(ClusterArg),
+    Compact {
+        /// The cluster.
+        #[command(flatten)]
+        arg: ClusterArg,
+        /// Do not ask for confirmation. Without a terminal, it never asks
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// List or disarm etcd alarms
     Alarm {
         /// The subcommand.
@@ -196,6 +225,18 @@ pub struct ViewArgs {
     /// Refresh until Ctrl-C
     #[arg(short, long)]
     pub watch: bool,
+}
+
+/// The arguments of a command that waits.
+#[derive(Args, Debug, Clone)]
+pub struct WaitArgs {
+    /// Stop waiting after this time, such as 90s or 2h. The operator continues
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
+    pub timeout: Duration,
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    etcd_operator_api::go_duration(text).ok_or("write a duration in h, m or s, such as 30m")
 }
 
 /// The arguments of `usage`.

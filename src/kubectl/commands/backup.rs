@@ -1,8 +1,9 @@
-//! `kubectl etcd backup`: sets up backups, and reads a folder of them without the operator and without Kubernetes.
+//! `kubectl etcd backup`: sets up, takes and lists backups, and reads a folder of them without the operator and without Kubernetes.
 
 mod folder;
 mod list;
-mod point;
+mod now;
+pub(super) mod point;
 mod schedule;
 
 use std::{
@@ -14,10 +15,10 @@ use std::{
 use etcd_operator_backup::{Catalog, Settings};
 use k8s_openapi::jiff::Timestamp;
 
-use super::{Failure, Screen, view::render};
+use super::{Failure, Screen, render};
 use crate::{
     args::{Format, backup::BackupAction},
-    connect::GlobalFlags,
+    connect::{GlobalFlags, Kubernetes},
 };
 
 pub(super) async fn run(
@@ -27,13 +28,25 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match action {
         BackupAction::Schedule(arguments) => schedule::run(flags, &arguments, screen).await,
-        BackupAction::List { folder, output } => {
-            let catalog = Catalog::read(&folder::settings(&folder, flags.namespace.as_deref())?).await?;
-            screen.write(&render(&list::frame(&catalog, screen.style(output == Format::Wide)), output)?)
+        BackupAction::Now(arguments) => now::run(&Kubernetes::open(flags).await?, &arguments, screen).await,
+        BackupAction::List { folder, options, output } => {
+            let style = screen.style(output == Format::Wide);
+            let listing = match folder.as_deref() {
+                Some(folder) if list::is_folder(folder, &options) => {
+                    let settings = folder::settings(folder, &options, flags.namespace.as_deref())?;
+                    list::Listing::of_folder(&Catalog::read(&settings).await?)
+                }
+                cluster => list::Listing::of_cluster(&Kubernetes::open(flags).await?, cluster).await?,
+            };
+            screen.write(&render(&listing.frame(style), output)?)
         }
-        BackupAction::Export { folder, file, at, identity } => {
-            let exported =
-                export(folder::settings(&folder, flags.namespace.as_deref())?, &at, &identity, &file);
+        BackupAction::Export { folder, options, file, at, identity } => {
+            let exported = export(
+                folder::settings(&folder, &options, flags.namespace.as_deref())?,
+                &at,
+                &identity,
+                &file,
+            );
             let source = tokio::select! {
                 source = exported => source?,
                 // Catch Ctrl-C: a killed process would leave its temporary files, with all the data.

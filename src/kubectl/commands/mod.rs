@@ -8,6 +8,7 @@ pub(crate) mod completion;
 mod defrag;
 mod doctor;
 mod events;
+mod follow;
 mod forfeit_leadership;
 mod health;
 mod leave;
@@ -19,6 +20,7 @@ mod recover;
 mod remove_member;
 mod replace_member;
 mod restart;
+mod restore;
 mod resume;
 mod run;
 mod shell;
@@ -28,6 +30,7 @@ mod top;
 mod usage;
 mod view;
 mod volumes;
+mod wait;
 
 use etcd_operator_api::EtcdCluster;
 use kube::ResourceExt as _;
@@ -35,7 +38,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use self::view::View;
-use crate::args::{Arguments, ClusterArg, Command};
+use crate::args::{Arguments, ClusterArg, Command, Format};
 use crate::connect::{Kubernetes, Selection, observe, qualified_name, request};
 use crate::output::{Screen, tables, tables::Style};
 use crate::{doctor::OperatorState, failure::Failure, report::ClusterReport};
@@ -61,7 +64,16 @@ pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Fa
         Command::Health(args) => (View::Health, args),
         Command::Top(args) => (View::Top, args),
         Command::Events(args) => (View::Events, args),
-        Command::Doctor(args) => (View::Doctor, args),
+        Command::Doctor { view, save: None } => (View::Doctor, view),
+        Command::Doctor { view, save: Some(path) } => {
+            return Box::pin(doctor::save(&open().await?, &view, &path, screen)).await;
+        }
+        Command::Restore(args) => return Box::pin(restore::run(&open().await?, &args, screen)).await.map(ok),
+        Command::Wait { arg, wait } => {
+            let kubernetes = open().await?;
+            let cluster = kubernetes.cluster(arg.cluster.as_deref()).await?;
+            return Box::pin(wait::run(&kubernetes, &cluster, wait.timeout, screen)).await.map(ok);
+        }
         Command::Volumes(args) => (View::Volumes, args),
         Command::Shell(arg) => return shell::run(&open().await?, &arg).await,
         Command::Run { arg, program } => return run::run(&open().await?, &arg, &program).await,
@@ -71,7 +83,9 @@ pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Fa
         Command::Defrag { arg, force } => {
             return Box::pin(defrag::run(&open().await?, &arg, force, screen)).await.map(ok);
         }
-        Command::Compact(arg) => return compact::run(&open().await?, &arg, screen).await.map(ok),
+        Command::Compact { arg, yes } => {
+            return compact::run(&open().await?, &arg, yes, screen).await.map(ok);
+        }
         Command::Alarm { action } => return alarm::run(&open().await?, &action, screen).await.map(ok),
         Command::MoveLeader { arg, to } => {
             return move_leader::run(&open().await?, &arg, to, screen).await.map(ok);
@@ -102,6 +116,15 @@ struct Frame {
     /// For `-o json` and `-o yaml`.
     data: Value,
     code: u8,
+}
+
+fn render(frame: &Frame, format: Format) -> Result<String, Failure> {
+    let failed = |why: &dyn std::error::Error| Failure::refused(format!("cannot format the output: {why}"));
+    match format {
+        Format::Table | Format::Wide => Ok(frame.text.clone()),
+        Format::Json => Ok(serde_json::to_string_pretty(&frame.data).map_err(|e| failed(&e))? + "\n"),
+        Format::Yaml => serde_yaml_ng::to_string(&frame.data).map_err(|e| failed(&e)),
+    }
 }
 
 /// The report of a cluster. With --pod it lists only that member.

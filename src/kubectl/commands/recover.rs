@@ -17,7 +17,7 @@ pub(super) async fn run(
     let cluster = kubernetes.cluster(args.arg.cluster.as_deref()).await?;
     let report = ClusterReport::of(&observe(kubernetes, cluster.clone()).await?);
     let survivor = survivor(&report, args.from.as_deref()).map_err(Failure::Refused)?;
-    screen.println(tables::status(&report, screen.style(true)))?;
+    screen.println(tables::status(&report, None, screen.style(true)))?;
     screen.println(losses(&report, survivor))?;
     if !args.yes {
         screen.confirm(&format!(

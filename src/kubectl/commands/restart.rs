@@ -21,8 +21,8 @@ pub(super) async fn run(
         _ => "",
     };
     screen.println(format!(
-        "{name}: the operator restarts each member once, when all others serve, the leader last{cost}. Follow with {} --watch",
-        suggest(kubernetes, "etcd status", &cluster)
+        "{name}: the operator restarts each member once, when all others serve, the leader last{cost}. Follow with {}",
+        suggest(kubernetes, "etcd wait", &cluster)
     ))?;
     warn_if_no_operator(kubernetes, screen).await
 }

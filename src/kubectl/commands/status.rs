@@ -1,12 +1,17 @@
-//! `kubectl etcd status`: a cluster and its members.
+//! `kubectl etcd status`: the one screen about a cluster.
 
-use super::{EXIT_OK, EtcdCluster, Failure, Frame, Kubernetes, Style, json, report, tables};
+use super::{ClusterReport, EXIT_OK, EtcdCluster, Failure, Frame, Kubernetes, Style, json, tables};
+use crate::{doctor, overview::Overview};
 
 pub(super) async fn frame(
     kubernetes: &Kubernetes,
     cluster: EtcdCluster,
     style: Style,
 ) -> Result<Frame, Failure> {
-    let report = report(kubernetes, cluster).await?;
-    Ok(Frame { text: tables::status(&report, style), data: json!(report), code: EXIT_OK })
+    let (observed, environment) = doctor::gather(kubernetes, cluster).await?;
+    let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
+    let overview = Overview::of(ClusterReport::of(&observed), &observed, &environment, findings);
+    let text =
+        format!("{}\n{}", tables::status(&overview.report, overview.concern(), style), overview.text(style));
+    Ok(Frame { text, data: json!(overview), code: EXIT_OK })
 }

@@ -4,8 +4,9 @@ use serde_json::json;
 
 use super::{doctor, events, members};
 use crate::{
-    doctor::{Severity, findings},
+    doctor::{Finding, Severity, findings},
     fixtures::{MEMBERS, crash, crashing, environment, healthy},
+    overview::Overview,
     report::{ClusterReport, Health, Role, Serves},
 };
 
@@ -23,15 +24,17 @@ fn json() {
         "metadata": {}, "eventTime": "2026-01-01T00:00:00.000000Z", "regarding": {"kind": "EtcdCluster", "name": "db"},
     });
     let event = serde_json::from_value(event).unwrap();
+    let severity = |severity| json!(Finding { severity, ..findings[0].clone() })["severity"].clone();
+    let severities = [Severity::Hint, Severity::Warning, Severity::Outage].map(severity);
     let printed = json!({
-        "status": ClusterReport::of(&observed),
+        "status": Overview::of(ClusterReport::of(&observed), &observed, &environment(), findings.clone()),
         "members": members::to_json(&observed),
         "doctor": doctor::to_json("ns/db", &findings),
         "events": events::rows(vec![event], "db", &[], Default::default()),
         "healthValues": [Health::Healthy, Health::Degraded, Health::NoQuorum, Health::Paused, Health::Unknown],
         "roleValues": [Role::Leader, Role::Voter, Role::Learner, Role::Joining, Role::Paused],
         "servesValues": [Serves::Yes, Serves::No, Serves::Unknown],
-        "severityValues": [Severity::Hint, Severity::Warning, Severity::Outage],
+        "severityValues": severities,
     });
     insta::assert_snapshot!(serde_json::to_string_pretty(&printed).unwrap());
 }

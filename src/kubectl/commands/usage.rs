@@ -7,7 +7,7 @@ use comfy_table::Cell;
 use etcd_operator_backup::{PrefixUsage, usage};
 use serde_json::json;
 
-use super::{EXIT_OK, Failure, Frame, Screen, Style, snapshot, tables, view};
+use super::{EXIT_OK, Failure, Frame, Screen, Style, render, snapshot, tables};
 use crate::{
     args::{Format, UsageArgs},
     connect::GlobalFlags,
@@ -32,7 +32,7 @@ pub(super) async fn run(
     let database = file.metadata().map_err(Failure::file(&path))?.len();
     let text = text(&prefixes, database, if args.output == Format::Wide { usize::MAX } else { ROWS });
     let frame = Frame { text, data: json!({"databaseBytes": database, "prefixes": prefixes}), code: EXIT_OK };
-    screen.println(view::render(&frame, args.output)?.trim_end())
+    screen.println(render(&frame, args.output)?.trim_end())
 }
 
 fn text(prefixes: &[PrefixUsage], database: u64, rows: usize) -> String {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use etcd_operator_etcd::EtcdReads as _;
 
-use super::{EXIT_OK, Failure, Frame, Kubernetes, Screen, Selection, Style, json, tables};
+use super::{EXIT_OK, Failure, Frame, Kubernetes, Screen, Selection, Style, json, render, tables};
 use super::{doctor, events, health, members, status, top, volumes};
 use crate::args::{Format, ViewArgs};
 use crate::{output::go_plugin, retained};
@@ -44,15 +44,6 @@ pub(super) async fn run(
         screen.redraw(&text, &last)?;
         last = text;
         tokio::time::sleep(WATCH_INTERVAL).await;
-    }
-}
-
-pub(super) fn render(frame: &Frame, format: Format) -> Result<String, Failure> {
-    let failed = |why: &dyn std::error::Error| Failure::refused(format!("cannot format the output: {why}"));
-    match format {
-        Format::Table | Format::Wide => Ok(frame.text.clone()),
-        Format::Json => Ok(serde_json::to_string_pretty(&frame.data).map_err(|e| failed(&e))? + "\n"),
-        Format::Yaml => serde_yaml_ng::to_string(&frame.data).map_err(|e| failed(&e)),
     }
 }
 

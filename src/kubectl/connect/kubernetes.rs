@@ -121,6 +121,23 @@ impl Kubernetes {
         only_cluster(self.clusters(name, false).await?, &self.namespace).map_err(Failure::Refused)
     }
 
+    /// The namespace and name that a command acts on, and the cluster unless it has been deleted.
+    pub(crate) async fn cluster_or_name(
+        &self,
+        name: Option<&str>,
+    ) -> Result<(String, String, Option<EtcdCluster>), Failure> {
+        match (self.cluster(name).await, name) {
+            (Ok(cluster), _) => {
+                Ok((cluster.namespace().unwrap_or_default(), cluster.name_any(), Some(cluster)))
+            }
+            (Err(Failure::Refused(_)), Some(name)) => {
+                let (namespace, name) = name.split_once('/').unwrap_or((&self.namespace, name));
+                Ok((namespace.to_owned(), name.to_owned(), None))
+            }
+            (Err(failure), _) => Err(failure),
+        }
+    }
+
     /// The cluster of this name in the command's namespace. None if it does not exist.
     pub(crate) async fn find_cluster(&self, name: &str) -> Result<Option<EtcdCluster>, Failure> {
         let api = self.api(&self.namespace);

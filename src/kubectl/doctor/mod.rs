@@ -1,44 +1,34 @@
-//! Diagnoses a cluster: what is wrong, why, and what to do. [`findings`] is a pure function of an [`Observation`] and an
-//! [`Environment`].
+//! Runs core's diagnosis on what the plugin has read, and fills the real names into each remedy. No rule is here.
 
+pub(crate) mod bundle;
 mod certificates;
-mod conditions;
 mod environment;
-mod etcd;
-mod members;
 mod operator;
-mod restore_in_place;
-mod services;
+mod surroundings;
 
 use std::fmt::Write as _;
 
 use etcd_operator_api::Reason;
-use serde::Serialize;
+use etcd_operator_core::diagnosis;
+pub use etcd_operator_core::diagnosis::Severity;
+use etcd_operator_kubernetes::convert::diagnosis::reported;
+use kube::ResourceExt as _;
+use serde::{Serialize, Serializer};
 
 pub use certificates::Certificate;
-pub use environment::Environment;
-pub(crate) use environment::read_environment;
+pub use environment::{Environment, gather};
 pub use operator::OperatorState;
+pub(crate) use surroundings::situation;
 
-use crate::connect::Observation;
+use crate::connect::{GlobalFlags, Observation};
 use crate::output::tables::{self, Style};
-use crate::report::{ClusterReport, Health};
-
-/// How serious a finding is.
-#[derive(Serialize, Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// Worth knowing. Nothing breaks if it stays.
-    Hint,
-    /// etcd serves, but the next fault may cause an outage.
-    Warning,
-    /// etcd does not serve, or data is at risk.
-    Outage,
-}
+use crate::report::{ClusterReport, MemberReport, Serves};
 
 /// Something that is wrong.
 #[derive(Serialize, Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How serious a finding is.
+    /// How serious it is.
+    #[serde(serialize_with = "by_name")]
     pub severity: Severity,
     /// What is wrong.
     pub what: String,
@@ -47,68 +37,122 @@ pub struct Finding {
     /// What to do.
     #[serde(rename = "do")]
     pub advice: String,
-    /// The reasons under which the operator's conditions report the same problem.
-    #[serde(skip)]
-    covers: &'static [Reason],
+    /// Its entry in the list of reasons.
+    #[serde(serialize_with = "by_name")]
+    pub reason: Reason,
+    /// The members that it is about.
+    pub members: Vec<String>,
 }
 
-impl Finding {
-    fn new(
-        severity: Severity,
-        what: impl Into<String>,
-        why: impl Into<String>,
-        advice: impl Into<String>,
-    ) -> Self {
-        Self { severity, what: what.into(), why: why.into(), advice: advice.into(), covers: &[] }
-    }
-
-    fn covering(self, covers: &'static [Reason]) -> Self {
-        Self { covers, ..self }
-    }
+fn by_name<S: Serializer>(variant: &impl std::fmt::Debug, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(&format_args!("{variant:?}"))
 }
 
-/// All findings, the most severe first.
+/// All findings, the root cause first.
 #[must_use]
 pub fn findings(observed: &Observation, environment: &Environment) -> Vec<Finding> {
+    let Some(s) = situation(observed, environment) else { return Vec::new() };
+    let conditions = reported(&observed.cluster.status_or_default().conditions);
     let report = ClusterReport::of(observed);
-    let mut findings = etcd::quorum(observed, &report);
-    findings.extend(members::down(observed, &report, environment));
-    findings.extend(etcd::data(observed, &report));
-    findings.extend(members::at_risk(observed, &report, environment));
-    findings.extend(services::findings(observed, environment));
-    findings.extend(certificates::expiring(&environment.certificates, environment.now));
-    findings.extend(environment::retained_volumes(environment));
-    findings.extend(conditions::findings(observed, &report, environment, &findings));
-    // A stable sort keeps findings of one severity in reading order.
-    findings.sort_by_key(|f| std::cmp::Reverse(f.severity));
-    findings
+    let present = |found: diagnosis::Finding| {
+        let members: Vec<String> = found.members.iter().map(ToString::to_string).collect();
+        let about = if members.is_empty() { String::new() } else { format!("{}: ", members.join(", ")) };
+        Finding {
+            severity: found.severity,
+            what: format!("{about}{} ({})", found.reason.summary(), found.reason),
+            advice: remedy(&found, &report, observed, environment),
+            reason: found.reason,
+            why: found.message,
+            members,
+        }
+    };
+    diagnosis::diagnose(&s, &conditions, &surroundings::of(observed, environment))
+        .into_iter()
+        .map(present)
+        .collect()
+}
+
+/// The same, with commands that can be pasted.
+pub(crate) fn findings_for(
+    flags: &GlobalFlags,
+    observed: &Observation,
+    environment: &Environment,
+) -> Vec<Finding> {
+    let namespace = observed.cluster.namespace().unwrap_or_default();
+    let qualify = |found: Finding| Finding {
+        why: flags.qualify(&namespace, &found.why),
+        advice: flags.qualify(&namespace, &found.advice),
+        ..found
+    };
+    findings(observed, environment).into_iter().map(qualify).collect()
+}
+
+fn remedy(
+    found: &diagnosis::Finding,
+    report: &ClusterReport,
+    observed: &Observation,
+    environment: &Environment,
+) -> String {
+    let is_named =
+        |name: &str| found.message.split([' ', ':', ',']).any(|word| word.trim_end_matches('.') == name);
+    let fit = |m: &&MemberReport| {
+        let is_about = found.members.first().is_some_and(|name| name.as_str() == m.name);
+        // The remedy for a foreign member goes through one that serves.
+        let fails = (m.serves == Serves::Yes) == (found.reason == Reason::UnexplainedMember);
+        (is_about, found.message.contains(&m.name), m.node.as_deref().is_some_and(is_named), fails)
+    };
+    let member = report.members.iter().rev().max_by_key(fit);
+    let schedules = environment.backups.iter().flat_map(|backups| &backups.schedules).map(|it| it.name_any());
+    let mut listed = observed.list.iter().flat_map(|list| &list.members).map(|m| m.id.to_string());
+    let names = [
+        ("<cluster>", Some(report.name.clone())),
+        ("<member>", member.map(|m| m.name.clone())),
+        ("<node>", member.and_then(|m| m.node.clone())),
+        ("<schedule>", schedules.max_by_key(|name| found.message.contains(&format!("Schedule {name} ")))),
+        ("<ID>", listed.find(|id| is_named(id))),
+    ];
+    let fallback = || format!("See kubectl etcd events {}", report.name);
+    let fill = |text: String, (hole, name): &(&str, Option<String>)| match name {
+        Some(name) => Some(text.replace(hole, name)),
+        None => (!text.contains(hole)).then_some(text),
+    };
+    found.reason.remedy().and_then(|remedy| names.iter().try_fold(remedy, fill)).unwrap_or_else(fallback)
 }
 
 pub(crate) fn worst(findings: &[Finding]) -> Option<Severity> {
     findings.iter().map(|f| f.severity).max()
 }
 
-fn member_fault_severity(report: &ClusterReport) -> Severity {
-    if report.health == Health::NoQuorum { Severity::Outage } else { Severity::Warning }
-}
-
-/// The findings as text.
-pub(crate) fn render(heading: &str, findings: &[Finding], environment: &Environment, style: Style) -> String {
-    let mut text =
-        if findings.is_empty() { format!("{heading}: nothing is wrong\n") } else { format!("{heading}\n") };
-    for finding in findings {
-        let (word, colour) = match finding.severity {
+impl Finding {
+    /// Its severity and what is wrong, as one line.
+    pub(crate) fn headline(&self, style: Style) -> String {
+        let (word, colour) = match self.severity {
             Severity::Outage => ("OUTAGE", "31"),
             Severity::Warning => ("WARNING", "33"),
             Severity::Hint => ("HINT", "36"),
         };
         let word = if style.colour { format!("\x1b[1;{colour}m{word}\x1b[0m") } else { word.to_owned() };
-        let _ = writeln!(text, "\n{word}  {}", finding.what);
-        for (label, message) in [("why", &finding.why), ("do", &finding.advice)] {
+        format!("{word}  {}\n", self.what)
+    }
+
+    /// That line, with the cause and the remedy.
+    pub(crate) fn text(&self, style: Style) -> String {
+        let mut text = self.headline(style);
+        for (label, message) in [("why", &self.why), ("do", &self.advice)] {
             if !message.is_empty() {
                 let _ = writeln!(text, "  {label:4}{}", tables::wrapped(message, 6));
             }
         }
+        text
+    }
+}
+
+/// The findings as text.
+pub(crate) fn render(heading: &str, findings: &[Finding], environment: &Environment, style: Style) -> String {
+    let is_well = findings.iter().all(|finding| finding.reason == Reason::NoBackup);
+    let mut text = if is_well { format!("{heading}: nothing is wrong\n") } else { format!("{heading}\n") };
+    for finding in findings {
+        let _ = write!(text, "\n{}", finding.text(style));
     }
     for unreadable in &environment.unreadable {
         let _ = writeln!(text, "\nNot checked: {unreadable}");

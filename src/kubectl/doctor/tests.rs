@@ -9,21 +9,14 @@ use super::*;
 use crate::args::Arguments;
 use crate::fixtures::{MEMBERS, NOW, crash, crashing, environment, healthy, node};
 
-/// The commands that a sentence gives.
-fn commands(advice: &str) -> impl Iterator<Item = &str> {
-    let ends = [", ", ". ", " --previous", " and "];
-    let whole =
-        move |rest| ends.into_iter().fold(rest, |rest: &str, end| rest.split(end).next().unwrap_or(rest));
-    advice.split("kubectl etcd ").skip(1).map(whole)
+fn assert_commands_parse(advice: &str) {
+    for command in advice.split('`').filter_map(|span| span.strip_prefix("kubectl etcd ")) {
+        let parsed = Arguments::try_parse_from(std::iter::once("etcd").chain(command.split_whitespace()));
+        assert!(parsed.is_ok(), "{command}: {advice}");
+    }
 }
 
 fn diagnose(observed: &Observation, environment: &Environment) -> String {
-    for finding in findings(observed, environment) {
-        for command in commands(&finding.advice) {
-            let words = std::iter::once("etcd").chain(command.split_whitespace());
-            assert!(Arguments::try_parse_from(words).is_ok(), "{command}: {}", finding.advice);
-        }
-    }
     render("demo/db", &findings(observed, environment), environment, Style::default())
 }
 
@@ -44,27 +37,25 @@ fn a_healthy_cluster_has_no_findings() {
 }
 
 #[test]
-fn a_volume_with_two_owners_or_none_is_no_fault_and_one_without_a_member_is_a_hint() {
+fn a_volume_without_a_member_is_a_hint() {
     let mut environment = environment();
-    let owners = json!([
-        {"apiVersion": "v", "kind": "EtcdMember", "name": MEMBERS[0], "uid": "m", "controller": true},
-        {"apiVersion": "v", "kind": "EtcdCluster", "name": "db", "uid": "c"},
-    ]);
-    environment.volumes[0].metadata.owner_references = serde_json::from_value(owners).unwrap();
-    assert_eq!(findings(&healthy(), &environment), []);
-
-    let labels = etcd_operator_api::labels::for_member("db", "db-old");
-    let claim =
-        serde_json::from_value(json!({"metadata": {"name": "data-db-old", "labels": labels}})).unwrap();
-    environment.retained = vec![crate::retained::volume(&claim)];
+    environment.retained = vec!["data-db-old".to_owned()];
     let output = diagnose(&healthy(), &environment);
-    assert!(output.contains("HINT  No member uses these retained volumes: data-db-old"), "{output}");
-    environment.retained[0].state = crate::retained::State::Terminating;
-    assert_eq!(findings(&healthy(), &environment), []);
+    assert!(output.contains("HINT  No member uses") && output.contains("PVC data-db-old"), "{output}");
 }
 
 #[test]
-fn a_lost_quorum_comes_first_and_then_each_member_with_its_cause() {
+fn every_remedy_has_commands_that_exist_and_names_that_are_filled_in() {
+    for remedy in Reason::ALL.iter().filter_map(|reason| reason.remedy()) {
+        let fill = |text: String, hole| text.replace(hole, "x");
+        let remedy = ["<cluster>", "<member>", "<node>", "<schedule>", "<ID>"].into_iter().fold(remedy, fill);
+        assert!(!remedy.contains('<'), "{remedy}");
+        assert_commands_parse(&remedy);
+    }
+}
+
+#[test]
+fn the_cause_of_a_lost_quorum_comes_first_and_once() {
     let mut observed = healthy();
     lose_quorum(&mut observed);
     let findings = findings(&observed, &environment());
@@ -78,8 +69,9 @@ fn a_cluster_without_a_voter_is_not_to_be_recovered() {
     lose_quorum(&mut observed);
     crash(&mut observed, MEMBERS[0], crashing("no key"));
     observed.members.iter_mut().for_each(|member| member.status = None);
+    observed.cluster.status.as_mut().unwrap().cluster_id = None;
     let output = diagnose(&observed, &environment());
-    assert!(output.contains("has no voter yet") && !output.contains("recover"), "{output}");
+    assert!(output.contains("keeps crashing") && !output.contains("recover"), "{output}");
 }
 
 #[test]
@@ -92,11 +84,10 @@ fn members_that_a_restore_keeps_from_serving_are_not_to_be_repaired() {
     };
     let mut observed = healthy();
     crash(&mut observed, MEMBERS[2], crashing("there is no snapshot"));
-    assert!(!during(observed.clone(), "Preparing").contains("replace-member"));
-    assert!(during(observed.clone(), "Restored").contains("replace-member"));
+    assert!(during(observed.clone(), "Restored").contains("keeps crashing"));
     lose_quorum(&mut observed);
     let output = during(observed, "Fencing");
-    assert!(output.contains("stopped for a restore") && !output.contains("recover"), "{output}");
+    assert!(!output.contains("db-bbbbb") && !output.contains("recover"), "{output}");
 }
 
 #[test]
@@ -111,17 +102,17 @@ fn the_deepest_cause_is_named() {
     case("a member that crashes", &crashed, &environment());
 
     let mut world = environment();
-    world.nodes[2] = node("node-3", "Unknown");
+    world.nodes.as_mut().unwrap()[2] = node("node-3", "Unknown");
     case("the same on a node that is down", &crashed, &world);
-    world.nodes.truncate(2);
+    world.nodes.as_mut().unwrap().truncate(2);
     case("the same on a node that is gone", &crashed, &world);
 
     let mut world = environment();
-    world.volumes.truncate(2);
+    world.volumes.as_mut().unwrap().truncate(2);
     case("the same without its volume", &crashed, &world);
 
     let mut world = environment();
-    world.volumes[2].metadata.uid = Some("another".to_owned());
+    world.volumes.as_mut().unwrap()[2].metadata.uid = Some("another".to_owned());
     case("the same on another volume", &crashed, &world);
 
     let mut wiped = healthy();
@@ -129,6 +120,10 @@ fn the_deepest_cause_is_named() {
 {"level":"fatal","msg":"discovery failed","error":"cannot fetch cluster info from peer urls"}"#;
     crash(&mut wiped, MEMBERS[2], crashing(message));
     case("a member whose data directory was emptied", &wiped, &environment());
+
+    wiped.members[2].status = None;
+    wiped.list.as_mut().unwrap().members[2].is_learner = true;
+    case("a new member with the same message", &wiped, &environment());
 
     let mut damaged = healthy();
     crash(
@@ -145,13 +140,13 @@ fn the_deepest_cause_is_named() {
     case("a member that is cut off from its peers", &cut_off, &environment());
 
     let mut in_memory = healthy();
-    in_memory.cluster.spec.storage.medium = StorageMedium::Memory;
+    in_memory.members[2].spec.storage.medium = StorageMedium::Memory;
     in_memory.pods.truncate(2);
     in_memory.probes.remove(MEMBERS[2]);
     case("a member in memory without its Pod", &in_memory, &environment());
 
     let mut world = environment();
-    world.volumes[2].metadata.deletion_timestamp =
+    world.volumes.as_mut().unwrap()[2].metadata.deletion_timestamp =
         serde_json::from_value(json!("2026-01-01T00:50:00Z")).unwrap();
     case("a volume that is deleted under the Pod", &healthy(), &world);
 
@@ -176,10 +171,10 @@ fn the_deepest_cause_is_named() {
 }
 
 #[test]
-fn a_full_or_damaged_database_is_an_outage_with_the_way_out() {
+fn a_full_database_is_an_outage_with_the_way_out() {
     let mut observed = healthy();
     let status = observed.probes.get_mut(MEMBERS[0]).unwrap().status.as_mut().unwrap();
-    status.errors = vec!["memberID:1 alarm:NOSPACE".to_owned(), "memberID:2 alarm:CORRUPT".to_owned()];
+    status.errors = vec!["memberID:1 alarm:NOSPACE".to_owned()];
     insta::assert_snapshot!(diagnose(&observed, &environment()));
 }
 
@@ -187,7 +182,7 @@ fn a_full_or_damaged_database_is_an_outage_with_the_way_out() {
 fn members_of_two_clusters_are_an_outage() {
     let mut observed = healthy();
     observed.probes.get_mut(MEMBERS[1]).unwrap().status.as_mut().unwrap().cluster_id.0 = 8;
-    assert!(diagnose(&observed, &environment()).contains("belong to different clusters"));
+    assert!(diagnose(&observed, &environment()).contains("OUTAGE  A member answers with a cluster ID other"));
 }
 
 #[test]
@@ -198,15 +193,14 @@ fn what_serves_and_may_not_for_long_is_a_warning() {
         pod.spec.as_mut().unwrap().node_name = Some("node-1".to_owned());
     }
     world.operator = OperatorState::Down(Some(600));
-    world.certificates = vec![certificate("tls.crt", 3 * 86_400), certificate("ca.crt", 300 * 86_400)];
+    world.certificates = vec![certificate(3 * 86_400), certificate(300 * 86_400)];
     world.unreadable = vec!["nodes. listing nodes: forbidden".to_owned()];
     assert_eq!(worst(&findings(&observed, &world)), Some(Severity::Warning));
     insta::assert_snapshot!(diagnose(&observed, &world));
 }
 
-fn certificate(key: &str, left: i64) -> Certificate {
-    let (secret, key) = ("db-server-tls".to_owned(), key.to_owned());
-    Certificate { secret, copy_of: None, key, expiry: Some(NOW + left) }
+fn certificate(left: i64) -> Certificate {
+    Certificate { name: "the certificate of the client port".to_owned(), expiry: NOW + left }
 }
 
 #[test]
@@ -219,22 +213,36 @@ fn certificates_that_have_expired_are_the_cause_of_silence() {
         observed.probes.insert(name.to_owned(), probe);
         observed.list = Err(failure);
     }
-    let conditions = &mut observed.cluster.status.as_mut().unwrap().conditions;
-    conditions[2].status = "True".to_owned();
-    conditions[2].reason = "CertificateExpires".to_owned();
-    conditions[2].message = "the certificate in Secret db-server-tls has expired".to_owned();
-    let mut world = environment();
-    let copy = |left| Certificate {
-        secret: "db-server-copy-a".to_owned(),
-        copy_of: Some("db-server-tls".to_owned()),
-        ..certificate("tls.crt", left)
-    };
-    world.certificates = vec![copy(-60), certificate("tls.crt", -60)];
+    let world = Environment { certificates: vec![certificate(-60)], ..environment() };
     insta::assert_snapshot!(diagnose(&observed, &world));
-    world.certificates = vec![copy(-60), certificate("tls.crt", 80 * 86_400)];
+}
+
+#[test]
+fn a_stale_condition_is_not_believed() {
+    let mut observed = healthy();
+    let degraded = &mut observed.cluster.status.as_mut().unwrap().conditions[2];
+    (degraded.status, degraded.reason) = ("True".to_owned(), "PodCrashLooping".to_owned());
+    let world = Environment { operator: OperatorState::Down(None), ..environment() };
+    assert_eq!(
+        Vec::from_iter(findings(&observed, &world).iter().map(|it| it.reason)),
+        [Reason::OperatorNotRunning]
+    );
+}
+
+#[test]
+fn a_member_whose_data_is_lost_is_no_lost_quorum_just_because_the_others_cannot_be_probed() {
+    let mut observed = healthy();
+    let silence = || EtcdFailure::Unreachable("forbidden".to_owned());
+    observed
+        .probes
+        .values_mut()
+        .for_each(|probe| (probe.status, probe.serves) = (Err(silence()), Err(silence())));
+    observed.list = Err(silence());
+    crash(&mut observed, MEMBERS[2], crashing("panic: freepages: failed"));
+    let output = diagnose(&observed, &environment());
     assert!(
-        diagnose(&observed, &world)
-            .contains("The operator copies the certificate from Secret db-server-tls, which is valid")
+        output.contains("DataDamaged") && !output.contains("recover") && !output.contains("OUTAGE"),
+        "{output}"
     );
 }
 
@@ -243,7 +251,7 @@ fn what_the_operator_tells_of_a_fault_that_is_named_already_is_not_said_again() 
     let mut observed = healthy();
     crash(&mut observed, MEMBERS[2], crashing(""));
     let mut world = environment();
-    world.volumes.truncate(2);
+    world.volumes.as_mut().unwrap().truncate(2);
     let degraded = &mut observed.cluster.status.as_mut().unwrap().conditions[2];
     (degraded.status, degraded.reason) = ("True".to_owned(), "VolumeMissing".to_owned());
     degraded.message = "PVC data-db-ccccc is gone".to_owned();

@@ -56,6 +56,11 @@ impl<'a> Screen<'a> {
         if text == last { Ok(()) } else { self.write(text) }
     }
 
+    /// Whether a user is there to answer a question.
+    pub(crate) fn can_ask(&self) -> bool {
+        self.live && io::stdin().is_terminal()
+    }
+
     /// Asks a yes/no question. Fails on "no", and if stdin is not a terminal.
     pub(crate) fn confirm(&mut self, question: &str) -> Result<(), Failure> {
         let input = io::stdin();

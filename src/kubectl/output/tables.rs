@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets::NOTHING};
 use etcd_operator_api::{EtcdCluster, conditions};
 use etcd_operator_core::{etcd::ListedMember, ids::PeerUrl, reason::Reason};
+use etcd_operator_kubernetes::convert::diagnosis;
 use kube::ResourceExt as _;
 
 use super::units::size;
@@ -64,23 +65,25 @@ fn serves(member: &MemberReport) -> Cell {
     }
 }
 
-/// The cluster's health in one line.
-fn headline(report: &ClusterReport) -> String {
+/// The cluster's health in one line. `concern` is a problem beside that.
+fn headline(report: &ClusterReport, concern: Option<Reason>) -> String {
     let ClusterReport { namespace, name, serving, replicas, .. } = report;
     let alarm =
         report::alarm(&report.members).map(|alarm| format!("has a {alarm} alarm and accepts no writes"));
+    let concern = concern.map(|reason| format!("serves, but needs attention ({reason})"));
     let how = match report.health {
-        Health::Healthy => "is healthy",
+        Health::Healthy => concern.as_deref().unwrap_or("is healthy"),
         Health::Degraded => alarm.as_deref().unwrap_or("is degraded"),
         Health::NoQuorum => "has no quorum and accepts no writes",
         Health::Paused => return format!("{namespace}/{name} is scaled to zero"),
         Health::Unknown => "is unreachable from here",
     };
-    format!("{namespace}/{name} {how}: {serving} members serve, {replicas} wanted")
+    let serve = if *serving == 1 { "member serves" } else { "members serve" };
+    format!("{namespace}/{name} {how}: {serving} {serve}, {replicas} wanted")
 }
 
 /// A cluster and its members.
-pub(crate) fn status(report: &ClusterReport, style: Style) -> String {
+pub(crate) fn status(report: &ClusterReport, concern: Option<Reason>, style: Style) -> String {
     let mut head = vec!["MEMBER", "ROLE", "SERVES", "VERSION", "DB SIZE", "POD", "RESTARTS", "NODE"];
     if style.wide {
         head.extend(["MEMBER ID", "TERM", "RAFT INDEX"]);
@@ -106,38 +109,7 @@ pub(crate) fn status(report: &ClusterReport, style: Style) -> String {
         }
         row
     });
-    let mut text = format!("{}\n\n{}", headline(report), table(&head, rows, style));
-    for c in report.conditions.iter().filter(|c| is_noteworthy(&c.kind, &c.status, &c.reason)) {
-        let _ = write!(text, "\n{}={} {}: {}", c.kind, c.status, c.reason, c.message);
-    }
-    text.trim_end().to_owned() + "\n"
-}
-
-/// Whether a condition reports a problem or a change in progress.
-fn is_noteworthy(kind: &str, status: &str, reason: &str) -> bool {
-    // These only summarise the other conditions.
-    if [conditions::READY, conditions::RECONCILING, conditions::STALLED].contains(&kind) {
-        return false;
-    }
-    let normal = if [
-        conditions::AVAILABLE,
-        conditions::DISRUPTIONS_ALLOWED,
-        conditions::USERS_READY,
-        conditions::CLIENTS_READY,
-    ]
-    .contains(&kind)
-    {
-        "True"
-    } else {
-        "False"
-    };
-    let held = [
-        Reason::AwaitingClients,
-        Reason::TlsChangeHeldBack,
-        Reason::RestoreHeldBack,
-        Reason::OutsideMaintenanceWindow,
-    ];
-    status != normal || held.iter().any(|held| held.as_str() == reason)
+    format!("{}\n\n{}", headline(report, concern), table(&head, rows, style))
 }
 
 /// Several clusters, from their status alone. No member is probed.
@@ -146,8 +118,7 @@ pub(crate) fn clusters(clusters: &[EtcdCluster], style: Style) -> String {
     let rows = clusters.iter().map(|cluster| {
         let status = cluster.status_or_default();
         let available = conditions::find(&status.conditions, conditions::AVAILABLE);
-        let trouble =
-            conditions::find(&status.conditions, conditions::DEGRADED).filter(|c| c.status != "False");
+        let problem = diagnosis::problem(&status.conditions).map(|reason| reason.to_string());
         let available_now = available.map_or("Unknown", |c| &c.status);
         let ready = status.ready_members;
         vec![
@@ -159,10 +130,10 @@ pub(crate) fn clusters(clusters: &[EtcdCluster], style: Style) -> String {
                 ready == cluster.spec.replicas,
                 format!("{ready}/{}", cluster.spec.replicas),
             ),
-            Cell::new(&cluster.spec.version),
+            Cell::new(status.running_version.as_ref().unwrap_or(&cluster.spec.version)),
             or_dash(status.leader.as_ref()),
             or_dash(status.db_size_bytes.and_then(|bytes| u64::try_from(bytes).ok()).map(size)),
-            or_dash(trouble.or(available).map(|c| &c.reason)),
+            or_dash(problem.or(available.map(|c| c.reason.clone()))),
         ]
     });
     table(&head, rows, style)
@@ -212,7 +183,7 @@ pub(crate) fn health(report: &ClusterReport, style: Style) -> String {
         .members
         .iter()
         .map(|m| vec![Cell::new(&m.name), Cell::new(role(m.role)), serves(m), or_dash(m.trouble.as_ref())]);
-    format!("{}\n\n{}", headline(report), table(&["MEMBER", "ROLE", "SERVES", "WHY NOT"], rows, style))
+    format!("{}\n\n{}", headline(report, None), table(&["MEMBER", "ROLE", "SERVES", "WHY NOT"], rows, style))
 }
 
 /// Size and load of each member. The load is the growth of the Raft log since `before`, which is `seconds` old.
@@ -242,14 +213,19 @@ pub(crate) fn top(report: &ClusterReport, before: &ClusterReport, seconds: f64, 
                 .map_or_else(|| Cell::new("-"), |e| Cell::new(e.errors.join(", ")).fg(Color::Red)),
         ]
     });
-    format!("{}\n\n{}", headline(report), table(&head, rows, style))
+    format!("{}\n\n{}", headline(report, None), table(&head, rows, style))
 }
 
-/// Wraps the text for a terminal, and indents every line but the first.
+/// Wraps the text for a terminal, and indents every line but the first. A command in backticks stays on one line.
 pub(crate) fn wrapped(text: &str, indent: usize) -> String {
     const WIDTH: usize = 100;
     let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
+    let mut is_quoted = false;
+    let ends_word = |c: char| {
+        is_quoted ^= c == '`';
+        c.is_whitespace() && !is_quoted
+    };
+    for word in text.split(ends_word).filter(|word| !word.is_empty()) {
         match lines.last_mut() {
             Some(line) if line.is_empty() => line.push_str(word),
             Some(line) if indent + line.chars().count() + 1 + word.chars().count() <= WIDTH => {

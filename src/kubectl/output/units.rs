@@ -1,5 +1,7 @@
 //! Formats sizes and ages.
 
+use etcd_operator_core::time::Time;
+
 /// Bytes in decimal units: `25 kB`, `4.1 MB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
@@ -26,6 +28,13 @@ pub(crate) fn age(seconds: i64) -> String {
         s if s < 2 * 86_400 => format!("{}h", s / 3600),
         s => format!("{}d", s / 86_400),
     }
+}
+
+/// `5m ago` or `in 5m`.
+pub(crate) fn ago(time: Time, now: Time) -> String {
+    let between =
+        |later: Time, earlier| age(i64::try_from(later.since(earlier).as_secs()).unwrap_or(i64::MAX));
+    if time > now { format!("in {}", between(time, now)) } else { format!("{} ago", between(now, time)) }
 }
 
 #[cfg(test)]

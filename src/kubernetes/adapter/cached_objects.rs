@@ -24,6 +24,8 @@ pub(super) struct CachedObjects {
     pub(super) own: BTreeMap<Owned, OwnedObject>,
     /// The Certificates of `spec.clients`.
     pub(super) client_certificates: Vec<CacheEntry>,
+    /// The EtcdSnapshotSchedules that name the cluster.
+    pub(super) schedules: Vec<CacheEntry>,
     pub(super) members: Vec<CachedMember>,
     /// Objects with the cluster's label that belong to none of its members.
     pub(super) former: Vec<Leftovers>,
@@ -63,6 +65,7 @@ impl CachedObjects {
             && self.from_member == other.from_member
             && self.own == other.own
             && self.client_certificates == other.client_certificates
+            && self.schedules == other.schedules
             && same(&self.members, &other.members, same_member)
             && same(&self.former, &other.former, same_former)
             && self.unprotected == other.unprotected
@@ -159,6 +162,7 @@ mod tests {
             snapshot: None,
             from_member: false,
             client_certificates: vec![],
+            schedules: vec![],
             own: BTreeMap::from([(HEADLESS, OwnedObject::Object(kept()))]),
             members: vec![member],
             former: vec![],
@@ -179,6 +183,7 @@ mod tests {
             snapshot: of.snapshot.clone(),
             from_member: of.from_member,
             client_certificates: of.client_certificates.clone(),
+            schedules: of.schedules.clone(),
             own: of.own.clone(),
             members: members.collect(),
             former: of.former.clone(),
@@ -278,6 +283,7 @@ mod tests {
             snapshot: None,
             from_member: false,
             client_certificates: vec![],
+            schedules: vec![],
             own: BTreeMap::new(),
             members: vec![],
             former: vec![],

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshotSchedule, StorageMedium, names};
 use etcd_operator_core::{
     action::Basis,
     certificates::{CertificateKind, Issuer, Port},
+    diagnosis::failing_backups,
     endpoint::endpoint,
     ids::{MemberName, Uid},
     kinds::defrag::DefragQueue,
@@ -37,8 +38,8 @@ use crate::{
     cache::{CacheEntry, Stored},
     client::error::ApiFailure,
     convert::{
-        adoption, clients, jwt, observed, restore_in_place, root_password, secret_names, self_signed, tls,
-        upgrade, users,
+        adoption, clients, diagnosis, jwt, observed, restore_in_place, root_password, secret_names,
+        self_signed, tls, upgrade, users,
     },
     ports::{ClusterKey, KubeReads},
     resources::{
@@ -197,6 +198,10 @@ impl Kubernetes {
             client_certificates: of_clients
                 .filter_map(|name| self.entry::<certificate::Certificate>(&key.namespace, &name))
                 .collect(),
+            schedules: (self.0.stores.entries_of_cluster::<EtcdSnapshotSchedule>(&key.namespace, &key.name))
+                .into_iter()
+                .map(|(_, entry)| entry)
+                .collect(),
             from_member: source
                 .is_some_and(|name| self.0.stores.get::<EtcdMember>(&key.namespace, name).is_some()),
             unprotected: cluster.as_deref().and_then(|cluster| self.0.protection.warning(cluster)),
@@ -269,6 +274,9 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             view.clients = clients::view(cluster, &certificates, get);
             view.refused.extend(restore_in_place::refused_source(cluster, cached.from_member));
             view.jwt = jwt::view(cluster, get);
+            let schedules = cached.schedules.iter().filter_map(CacheEntry::open::<EtcdSnapshotSchedule>);
+            view.failing_backups =
+                failing_backups(&Vec::from_iter(schedules.map(|it| diagnosis::schedule(&it))));
             view.refused.extend(
                 cluster.spec.image_repository.as_ref().and_then(|own| settings.refused_repository(own)),
             );

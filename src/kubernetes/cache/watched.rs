@@ -142,15 +142,7 @@ impl Watched for PersistentVolumeClaim {
 
 /// Whether the operator created this container. Injected containers are dropped.
 fn is_kept(container: &str) -> bool {
-    [
-        names::CONTAINER,
-        names::INSTALL_CONTAINER,
-        names::PUBLISH_CONTAINER,
-        names::RESTORE_CONTAINER,
-        names::REVISION_CONTAINER,
-        names::SNAPSHOT_CONTAINER,
-    ]
-    .contains(&container)
+    names::OWN_CONTAINERS.contains(&container)
 }
 
 impl Watched for Pod {

@@ -5,6 +5,7 @@ pub(crate) mod client_certificate;
 pub(crate) mod clients;
 pub(crate) mod continuous;
 pub(crate) mod defrag;
+pub mod diagnosis;
 pub(crate) mod helper_pod;
 pub(crate) mod jwt;
 pub mod observed;

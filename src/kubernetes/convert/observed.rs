@@ -15,7 +15,7 @@ use etcd_operator_core::{
     termination_message::restored_bytes,
     topics::recovery::quorum_loss::LONGEST_REQUEST,
     version::EtcdVersion,
-    view::{ClusterView, MemberView, PodView, PvcView, Restore},
+    view::{ClusterView, JoinInstruction, MemberView, PodView, PvcView, Restore},
 };
 use k8s_openapi::{
     api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus},
@@ -95,6 +95,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         root: None,
         users: None,
         unretained: None,
+        failing_backups: None,
         clients: Vec::new(),
         client_service_differs: false,
         client_service_excludes: None,
@@ -117,6 +118,7 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
         (Reason::ClusterExposed, object.exposed()),
         (Reason::PasswordsUnencrypted, object.spec.passwords_unencrypted()),
         (Reason::VersionHasKnownBug, object.spec.version_has_known_bug()),
+        (Reason::QuantityImplausible, object.implausible_quantity()),
         (Reason::MemoryLimitTooSmall, object.spec.memory_limit_too_small()),
         (Reason::QuotaExceedsStorage, object.spec.wal_never_fits()),
         (Reason::RetentionNotRevisions, object.spec.retention_not_revisions()),
@@ -276,12 +278,22 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let mut init = status.init_container_statuses.iter().flatten();
     let failing = init.find(|&c| c.name == names::PUBLISH_CONTAINER && trouble(object, Some(c)).is_some());
     let restarts = container.into_iter().chain(failing).map(|c| c.restart_count).max();
+    // A new Pod does without the operator's image. Data in memory would go with this one.
+    let may_go = owner.spec.storage.medium == StorageMedium::Volume || resources::data_uid(owner).is_none();
+    let instruction = resources::read_instruction(object.metadata.annotations.as_ref());
+    let is_waiter = |c: &&ContainerStatus| c.name == names::WAIT_CONTAINER;
+    let waiter = status.init_container_statuses.iter().flatten().find(is_waiter);
+    let never_starts = may_go
+        && instruction != Some(JoinInstruction::Wait)
+        && waiter.is_some_and(|waiter| trouble(object, Some(waiter)).is_some());
     PodView {
         uid: uid(object),
         ours: owners::is_of_member(&object.metadata, owner),
         created: object.metadata.creation_timestamp.as_ref().map(from_api).unwrap_or_default(),
         deleting: object.metadata.deletion_timestamp.is_some(),
-        ended: matches!(phase, Some("Failed" | "Succeeded")) || matches!(restore, Some(Restore::Done(_))),
+        ended: matches!(phase, Some("Failed" | "Succeeded"))
+            || matches!(restore, Some(Restore::Done(_)))
+            || never_starts,
         ip: status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()),
         node: object.spec.as_ref().and_then(|s| s.node_name.clone()),
         zone: object.labels().get(labels::ZONE).cloned(),
@@ -291,7 +303,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         jwt_key: object.annotations().get(labels::JWT_KEY).cloned(),
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),
-        instruction: resources::read_instruction(object.metadata.annotations.as_ref()),
+        instruction,
         made_from: match as_specified {
             Some(true) => generation(owner),
             Some(false) => 0,

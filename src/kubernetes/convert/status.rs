@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use crate::{
-    convert::{recovery, restore_in_place, target, time::to_api, tls_status},
+    convert::{diagnosis, recovery, restore_in_place, target, time::to_api, tls_status},
     resources::spec_diff,
 };
 
@@ -86,6 +86,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         (conditions::USERS_READY, &report.users),
         (conditions::CLIENTS_READY, &report.clients),
         (conditions::SPEC_WARNINGS, &report.spec_warnings),
+        (conditions::BACKUPS_FAILING, &report.backups),
     ] {
         match condition {
             Some(condition) if condition.keeps_previous() => {}
@@ -104,6 +105,13 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
             && compared.is_none_or(|users| users.observed_generation != generation);
     let accepted = report.accepted && !users_unknown;
     readiness::of_cluster(&mut status, accepted, generation, &to_api(now));
+    // An older CRD prunes these, so their absence alone causes no write.
+    if status.running_version.is_some() || object.status.as_ref() != Some(&status) {
+        let versions: Vec<String> = report.versions.iter().map(ToString::to_string).collect();
+        status.running_version =
+            (!versions.is_empty()).then(|| versions.join(",")).or(status.running_version);
+        status.problem = diagnosis::problem(&status.conditions).map(|reason| reason.to_string());
+    }
     status.db_size_bytes = db_size(object, &status, report.db_size);
     status
 }

@@ -46,13 +46,12 @@ pub(crate) use agent::{
     inherited::would_repel_members,
     is_restore,
     recorder::{is_as_good, recorder_pod},
-    retention::location_key,
     sizing::sized_as_member,
     with_helper_settings,
 };
 pub use agent::{
     prefix_restore_pod,
-    retention::{deletion_pod, finding_pod},
+    retention::{deletion_pod, finding_pod, location_key},
     sample::verification_pod,
     snapshot_pod,
 };

@@ -48,7 +48,8 @@ pub fn pod(
             agent::restore_pod(pod, member, restore, initial_cluster, settings.operator_image.as_deref())
         }
         _ => {
-            let pod = waiting::hold(publish_ip_first(pod, member, instruction), instruction);
+            let pod = publish_ip_first(pod, member, instruction);
+            let pod = waiting::hold(pod, instruction, settings.operator_image.as_deref());
             Ok(evictable(pre_stop::with(pod), member))
         }
     }
@@ -175,7 +176,7 @@ fn container(member: &EtcdMember, settings: &PodSettings, args: Vec<String>) -> 
         ]),
         resources: Some(resources(member.spec.resources.clone())),
         volume_mounts: Some(mounts(member)),
-        startup_probe: Some(startup_probe()),
+        startup_probe: Some(startup_probe(member)),
         readiness_probe: Some(readiness_probe()),
         liveness_probe: Some(liveness_probe()),
         // etcd's last log lines then arrive with the Pod's status, so the operator need not read logs.
@@ -228,8 +229,13 @@ fn probe(path: &str) -> Probe {
 
 /// Every second, so that a start is noticed at once, and for two hours: at 5 MB/s that is 36 GB of snapshot, four times
 /// etcd's largest advised database. Killing a member that is catching up only makes it start over.
-fn startup_probe() -> Probe {
+///
+/// The readiness probe begins after it, and fails on a learner with a Warning Event. A small cluster promotes a new member
+/// within two seconds.
+fn startup_probe(member: &EtcdMember) -> Probe {
+    let joins = !member.spec.bootstrap && member.status.as_ref().is_none_or(|status| !status.is_voter);
     Probe {
+        initial_delay_seconds: joins.then_some(2),
         period_seconds: Some(1),
         timeout_seconds: Some(5),
         failure_threshold: Some(7_200),

@@ -20,7 +20,7 @@ pub(super) fn publish_ip_first(mut pod: Pod, member: &EtcdMember, instruction: &
 }
 
 /// Has the image, resources and security context of etcd, so that admission accepts both and the Pod requests no more.
-fn print_version(etcd: &Container) -> Container {
+pub(super) fn print_version(etcd: &Container) -> Container {
     Container {
         name: names::PUBLISH_CONTAINER.to_owned(),
         image: etcd.image.clone(),

@@ -1,24 +1,28 @@
 //! Makes the kubelet prepare the Pod of a waiting member without starting etcd.
 //!
 //! The kubelet mounts the volumes, creates the sandbox and pulls the image. It creates no container while a variable in a
-//! `subPathExpr` is empty, and tries again as soon as the Pod's annotations change. So this needs no other image, and causes no
-//! crash backoff.
+//! `subPathExpr` is empty, and tries again as soon as the Pod's annotations change. But it reports that as an error. So if the
+//! operator knows its image, the agent waits in an init container first.
 
+use etcd_operator_api::{labels, names};
 use etcd_operator_core::view::JoinInstruction;
 use k8s_openapi::api::core::v1::{
-    DownwardAPIVolumeFile, DownwardAPIVolumeSource, ObjectFieldSelector, Pod, Volume, VolumeMount,
+    Container, DownwardAPIVolumeFile, DownwardAPIVolumeSource, ObjectFieldSelector, Pod, Volume, VolumeMount,
 };
 
-use super::{flags::JOIN_STATE, volumes};
+use super::{agent::AGENT, flags::JOIN_STATE, publish_ip::print_version, volumes};
 
 const VOLUME: &str = "join";
+const DIRECTORY: &str = "/etc/etcd/join";
 
-/// The Pod with such a mount, if its member waits. Nothing reads the file. An emptyDir would block `kubectl drain`.
-pub(super) fn hold(mut pod: Pod, instruction: &JoinInstruction) -> Pod {
+/// The Pod with that mount and container, if its member waits. An emptyDir would block `kubectl drain`.
+pub(super) fn hold(mut pod: Pod, instruction: &JoinInstruction, operator_image: Option<&str>) -> Pod {
     let Some(spec) = pod.spec.as_mut().filter(|_| *instruction == JoinInstruction::Wait) else { return pod };
+    // The file is named after the only state that a waiting member gets, so that the subPath finds it.
+    let field_path = format!("metadata.annotations['{}']", labels::INITIAL_CLUSTER_STATE);
     let file = DownwardAPIVolumeFile {
         path: "existing".to_owned(),
-        field_ref: Some(ObjectFieldSelector { api_version: None, field_path: "metadata.name".to_owned() }),
+        field_ref: Some(ObjectFieldSelector { api_version: None, field_path }),
         ..Default::default()
     };
     spec.volumes.get_or_insert_default().push(Volume {
@@ -26,12 +30,22 @@ pub(super) fn hold(mut pod: Pod, instruction: &JoinInstruction) -> Pod {
         downward_api: Some(DownwardAPIVolumeSource { items: Some(vec![file]), default_mode: None }),
         ..Default::default()
     });
-    for etcd in &mut spec.containers {
-        etcd.volume_mounts.get_or_insert_default().push(VolumeMount {
-            sub_path_expr: Some(format!("$({JOIN_STATE})")),
-            ..volumes::mount(VOLUME, "/etc/etcd/join", true)
-        });
+    let Some(etcd) = spec.containers.first_mut() else { return pod };
+    let mount = volumes::mount(VOLUME, DIRECTORY, true);
+    if let Some(image) = operator_image {
+        let wait = Container {
+            name: names::WAIT_CONTAINER.to_owned(),
+            image: Some(image.to_owned()),
+            command: Some(vec![AGENT.to_owned()]),
+            args: Some(vec![names::WAIT_CONTAINER.to_owned(), format!("{DIRECTORY}/existing")]),
+            volume_mounts: Some(vec![mount.clone()]),
+            ..print_version(etcd)
+        };
+        // The first makes the kubelet pull etcd's image meanwhile.
+        spec.init_containers = Some(vec![print_version(etcd), wait]);
     }
+    let sub_path_expr = Some(format!("$({JOIN_STATE})"));
+    etcd.volume_mounts.get_or_insert_default().push(VolumeMount { sub_path_expr, ..mount });
     pod
 }
 

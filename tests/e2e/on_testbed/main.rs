@@ -37,6 +37,7 @@ mod member_loss;
 mod migrate;
 mod network_partition;
 mod oldest;
+mod on_call;
 mod outages;
 mod pause;
 mod placement;

@@ -138,10 +138,7 @@ pub(crate) async fn doctor_after_edits() {
     )
     .await;
     let (code, text) = plugin(&scene, &["doctor".to_owned()]).await;
-    assert!(
-        text.contains("has lost the label") && text.contains("Service db-client does not exist"),
-        "{text}"
-    );
+    assert!(text.contains("has lost a label") && text.contains("Service db-client does not exist"), "{text}");
     assert!(!text.contains("is gone") && !text.contains("Service db does"), "{text}");
     assert_eq!(code.unwrap(), 3);
     scene.start(&[]).await;

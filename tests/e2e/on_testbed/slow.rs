@@ -1,5 +1,6 @@
 //! Clusters that idle for minutes without a write from the operator, and the long variants of other tests.
 
+mod catalogue;
 mod cert_manager;
 mod cert_renewal;
 pub(crate) mod cloud;

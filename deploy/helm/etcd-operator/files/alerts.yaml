@@ -14,6 +14,8 @@ groups:
           severity: critical
         annotations:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has lost quorum and rejects writes
+          cause: >-
+            {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
           runbook: docs/alerts.md#etcdquorumlost
 
       - alert: EtcdDatabaseFull
@@ -38,6 +40,8 @@ groups:
           severity: warning
         annotations:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} will lose quorum if one more voter fails
+          cause: >-
+            {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
           runbook: docs/alerts.md#etcdnovotertospare
 
       - alert: EtcdClusterNeedsAttention
@@ -50,6 +54,8 @@ groups:
           summary: etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has been Degraded for 15 minutes
           reason: >-
             {{ with printf "etcd_operator_cluster_condition{condition='Degraded', namespace='%s', etcd_cluster='%s'} != 0" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
+          cause: >-
+            {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
           runbook: docs/alerts.md#etcdclusterneedsattention
 
       - alert: EtcdChangeStuck
@@ -62,6 +68,8 @@ groups:
           severity: warning
         annotations:
           summary: A change of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not finished within progressDeadlineSeconds
+          cause: >-
+            {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
           runbook: docs/alerts.md#etcdchangestuck
 
       # Each retry replaces the reason RolledBack, for about pendingTimeoutSeconds at most. The end of the rollout resolves the alert.
@@ -82,6 +90,24 @@ groups:
           summary: A member of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} was rolled back, and the rollout has not finished
           runbook: docs/alerts.md#etcdrolloutfailing
 
+      # A change that is under way, waits by design or has an alert of its own is left out.
+      - alert: EtcdEditNotApplied
+        expr: |
+          max by (namespace, etcd_cluster) (etcd_operator_cluster_edit_pending) == 1
+          unless on (namespace, etcd_cluster)
+          (
+            etcd_operator_cluster_condition{condition="Progressing", reason=~"OutsideMaintenanceWindow|AwaitingClients|Paused|RolledBack|DeadlineExceeded|BootstrapFailed"}
+            or etcd_operator_cluster_condition{condition="Progressing"} == 1
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: An edit of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not reached its members
+          cause: >-
+            {{ with printf "etcd_operator_cluster_problem{namespace='%s', etcd_cluster='%s'}" $labels.namespace $labels.etcd_cluster | query }}{{ . | first | label "reason" }}{{ end }}
+          runbook: docs/alerts.md#etcdeditnotapplied
+
       - alert: EtcdLearnerStuck
         expr: |
           time() - max by (namespace, etcd_cluster) (
@@ -92,6 +118,19 @@ groups:
         annotations:
           summary: A learner of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} has not been promoted to voter for {{ $value | humanizeDuration }}
           runbook: docs/alerts.md#etcdlearnerstuck
+
+      # The attempts of one snapshot take a quarter of an hour. The other alerts on backups are more precise.
+      - alert: EtcdBackupFailing
+        expr: |
+          max by (namespace, etcd_cluster) (etcd_operator_cluster_condition{condition="BackupsFailing"}) == 1
+          unless on (namespace, etcd_cluster)
+          (etcd_operator_schedule_stale == 1 or etcd_operator_schedule_lag_seconds > 120 or etcd_operator_schedule_verification_failed == 1)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups of etcd {{ $labels.namespace }}/{{ $labels.etcd_cluster }} have been failing for 30 minutes
+          runbook: docs/alerts.md#etcdbackupfailing
 
       # The second scheduled snapshot may take 25 minutes.
       - alert: EtcdBackupStale

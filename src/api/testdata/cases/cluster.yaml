@@ -16,7 +16,16 @@
   refused: version
 - case: a version has three numbers
   spec: {version: "3.6"}
-  refused: spec.version
+  refused: write a version of three numbers
+- case: a retention in days gets a sentence
+  spec: {version: 3.6.16, options: {autoCompactionRetention: 1d}}
+  refused: For a day, write 24h
+- case: a size with B gets a sentence
+  spec: {version: 3.6.16, storage: {size: 4GB}}
+  refused: write a quantity without B
+- case: memory with B gets a sentence
+  spec: {version: 3.6.16, resources: {limits: {cpu: 1, memory: 4GB}}}
+  refused: write a quantity without B
 - case: a version may have the v of its tag
   spec: {version: v3.6.16}
 - case: replicas 0 is a paused cluster

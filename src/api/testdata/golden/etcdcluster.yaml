@@ -181,6 +181,8 @@ status:
   recoveredAt: "2026-01-01T00:00:00Z"
   drift: Rolled
   leader: example-x7k2p
+  runningVersion: 3.6.16
+  problem: RolledBack
   dbSizeBytes: 25600
   recovery:
     request: example-x7k2p force

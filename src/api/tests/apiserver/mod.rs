@@ -31,7 +31,8 @@ impl ApiServer {
         let object = apply_defaults(schema, &object);
         let mut errors = Vec::new();
         validate(schema, &object, "", &mut errors);
-        if !errors.is_empty() {
+        // A pattern that does not match keeps no rule from running.
+        if errors.iter().any(|error| !error.contains(" does not match ")) {
             return Err(errors.join("; "));
         }
         // On create, the API server drops the status before it evaluates the rules.
@@ -46,10 +47,9 @@ impl ApiServer {
         if old.is_none() {
             sent.as_object_mut().unwrap().remove("status");
         }
-        self.validator.validate_compiled(rules, &sent, old).map_err(|errors| {
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
-        })?;
-        Ok(object)
+        let refused = self.validator.validate_compiled(rules, &sent, old).err();
+        errors.extend(refused.into_iter().flat_map(|all| all.into_vec()).map(|error| error.to_string()));
+        if errors.is_empty() { Ok(object) } else { Err(errors.join("; ")) }
     }
 }
 

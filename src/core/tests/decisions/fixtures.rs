@@ -316,6 +316,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             allowed_downgrade: None,
             warnings: vec![],
             unretained: None,
+            failing_backups: None,
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,

@@ -259,6 +259,7 @@ impl Server {
             allowed_downgrade: None,
             warnings: vec![],
             unretained: None,
+            failing_backups: None,
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,

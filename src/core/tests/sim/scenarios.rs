@@ -17,7 +17,7 @@ fn page(page: &'static str, title: &str, message: &str, w: World) -> Scenario {
     let story = w.story.map(Story::text).unwrap_or_default();
     let text = format!(
         "# {title}\n\n{message}\n\nThe simulation of the tests tells this, with the decisions and the memory of the operator that ships. Run \
-         `make simulate SEED=7` for a story by chance.\n\n```text\n{story}```\n"
+         `make simulate SEED=7` for a run with random faults.\n\n```text\n{story}```\n"
     );
     Scenario { page, text }
 }

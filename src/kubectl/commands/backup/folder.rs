@@ -68,7 +68,8 @@ pub(super) fn location(
 
 /// The variables that a helper Pod would get for this folder, with the credentials of this process.
 pub(super) fn settings(
-    FolderArgs { folder, of, store, store_ca }: &FolderArgs,
+    folder: &str,
+    FolderArgs { of, store, store_ca }: &FolderArgs,
     namespace: Option<&str>,
 ) -> Result<Settings, Failure> {
     let mut settings = Settings::from_env();
@@ -101,7 +102,7 @@ pub(super) fn settings(
     let location = location(folder, &store, None)?;
     if location.pvc.is_some() {
         return Err(Failure::refused(
-            "a PVC cannot be read from here. Copy its folder to this machine, and name that",
+            "a PVC cannot be read from here. Name the cluster instead, or copy the folder to this machine",
         ));
     }
     location.variables().into_iter().for_each(|(name, value)| settings.set(name, value));

@@ -1,46 +1,138 @@
-//! `kubectl etcd backup list`: shows a catalog.
+//! `kubectl etcd backup list`: shows what can be restored, from a store's catalog or from a cluster's objects.
+
+use std::path::Path;
 
 use comfy_table::Cell;
+use etcd_operator_api::RestorableWindow;
 use etcd_operator_backup::{Catalog, StoredSnapshot, show_time};
-use etcd_operator_core::kinds::windows::Span;
+use etcd_operator_core::{
+    diagnosis::failing_backups,
+    kinds::windows::{Point, Span},
+};
+use etcd_operator_kubernetes::convert::time::from_api;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::{
+    args::backup::FolderArgs,
+    backups::{Backups, Stored},
     commands::{EXIT_OK, Frame},
+    connect::Kubernetes,
+    failure::Failure,
     output::{
         tables::{Style, or_dash, table},
         units::size,
     },
 };
 
-pub(super) fn frame(catalog: &Catalog, style: Style) -> Frame {
-    let windows = catalog.windows();
-    let mut parts = vec![match &catalog.snapshots[..] {
-        [] => format!("{} has no snapshots\n", catalog.uri()),
-        snapshots => {
-            let head =
-                ["SNAPSHOT", "CLUSTER", "TAKEN", "REVISION", "SIZE", "ETCD", "CLUSTER ID", "RECIPIENTS"];
-            let columns = if style.wide { head.len() } else { 6 };
-            table(&head[..columns], snapshots.iter().map(|found| snapshot_row(found, columns)), style)
+/// Whether the argument names a folder. A directory that exists wins over a cluster of its name, as in earlier releases.
+pub(super) fn is_folder(text: &str, FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {
+    let has_options =
+        of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some();
+    let is_name =
+        |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    has_options || Path::new(text).is_dir() || !text.splitn(2, '/').all(is_name)
+}
+
+pub(super) struct Listing {
+    /// The folder, or the cluster.
+    place: String,
+    snapshots: Vec<StoredSnapshot>,
+    windows: Vec<(String, Span)>,
+    problems: Vec<String>,
+    /// A further sentence for the table.
+    note: String,
+}
+
+impl Listing {
+    pub(super) fn of_folder(catalog: &Catalog) -> Self {
+        let other = catalog.any_entry().filter(|_| catalog.snapshots.is_empty());
+        Self {
+            place: catalog.uri(),
+            snapshots: catalog.snapshots.clone(),
+            windows: catalog
+                .windows()
+                .into_iter()
+                .map(|(cluster, span)| (cluster.to_owned(), span))
+                .collect(),
+            problems: catalog.problems().into_iter().cloned().collect(),
+            note: other
+                .map(|other| format!("It has {other}. Subfolders are not searched: name one"))
+                .unwrap_or_default(),
         }
-    }];
-    if !windows.is_empty() {
-        let row = |(cluster, Span { from, to, .. }): &(&str, Span)| {
-            let revisions = format!("{}-{}", from.revision, to.revision);
-            [show_time(from.time), show_time(to.time), revisions, (*cluster).to_owned()]
-                .map(Cell::new)
-                .to_vec()
-        };
-        parts.push(table(&["RESTORABLE FROM", "TO", "REVISIONS", "CLUSTER"], windows.iter().map(row), style));
     }
-    parts.extend(catalog.problems().iter().map(|problem| format!("{problem}\n")));
-    let data = json!({
-        "folder": catalog.uri(),
-        "snapshots": Vec::from_iter(catalog.snapshots.iter().map(snapshot_data)),
-        "windows": Vec::from_iter(windows.iter().map(window_data)),
-        "problems": catalog.problems(),
-    });
-    Frame { text: parts.join("\n"), data, code: EXIT_OK }
+
+    pub(super) async fn of_cluster(kubernetes: &Kubernetes, name: Option<&str>) -> Result<Self, Failure> {
+        let (namespace, name, cluster) = kubernetes.cluster_or_name(name).await?;
+        let (backups, place) =
+            (Backups::read(kubernetes, &namespace, &name).await?, format!("{namespace}/{name}"));
+        if cluster.is_none() && backups == Backups::default() {
+            return Err(Failure::refused(format!(
+                "{place} is no directory, and no EtcdCluster, schedule or snapshot has that name"
+            )));
+        }
+        let snapshot = |Stored { object, artifact, time }| {
+            let mut found = StoredSnapshot::default();
+            (found.file, found.time, found.cluster) = (object.name_any(), time, Some(place.clone()));
+            (found.revision, found.corrupt) = (artifact.revision, artifact.corrupt_alarm);
+            found.bytes = artifact.size_bytes.unwrap_or_default().unsigned_abs();
+            found.cluster_id = artifact.cluster_id.as_ref().and_then(|id| id.parse().ok());
+            found.etcd_version.clone_from(&artifact.etcd_version);
+            found.recipients =
+                object.spec.destination.encryption.iter().flat_map(|it| it.recipients.clone()).collect();
+            found
+        };
+        let window = |it: &RestorableWindow| {
+            let from = Point { revision: it.from_revision, time: from_api(&it.from) };
+            let to = Point { revision: it.to_revision, time: from_api(&it.to) };
+            Some((place.clone(), Span { cluster: it.cluster_id.parse().ok()?, recovery: 0, from, to }))
+        };
+        let windows: Vec<_> = backups.windows().filter_map(window).collect();
+        let note = if windows.is_empty() {
+            ""
+        } else {
+            "While the recorder works, the last window ends up to five minutes later than shown"
+        };
+        Ok(Self {
+            snapshots: backups.stored().into_iter().map(snapshot).collect(),
+            problems: failing_backups(&backups.views()).into_iter().collect(),
+            note: note.to_owned(),
+            windows,
+            place,
+        })
+    }
+
+    pub(super) fn frame(&self, style: Style) -> Frame {
+        let mut parts = vec![match &self.snapshots[..] {
+            [] => format!("{} has no snapshots\n", self.place),
+            snapshots => {
+                let head =
+                    ["SNAPSHOT", "CLUSTER", "TAKEN", "REVISION", "SIZE", "ETCD", "CLUSTER ID", "RECIPIENTS"];
+                let columns = if style.wide { head.len() } else { 6 };
+                table(&head[..columns], snapshots.iter().map(|found| snapshot_row(found, columns)), style)
+            }
+        }];
+        if !self.windows.is_empty() {
+            let row = |(cluster, Span { from, to, .. }): &(String, Span)| {
+                let revisions = format!("{}-{}", from.revision, to.revision);
+                [show_time(from.time), show_time(to.time), revisions, cluster.clone()].map(Cell::new).to_vec()
+            };
+            parts.push(table(
+                &["RESTORABLE FROM", "TO", "REVISIONS", "CLUSTER"],
+                self.windows.iter().map(row),
+                style,
+            ));
+        }
+        let sentences = self.problems.iter().chain([&self.note]).filter(|text| !text.is_empty());
+        parts.extend(sentences.map(|text| format!("{text}\n")));
+        let data = json!({
+            "folder": self.place,
+            "snapshots": Vec::from_iter(self.snapshots.iter().map(snapshot_data)),
+            "windows": Vec::from_iter(self.windows.iter().map(window_data)),
+            "problems": self.problems,
+        });
+        Frame { text: parts.join("\n"), data, code: EXIT_OK }
+    }
 }
 
 fn snapshot_row(found: &StoredSnapshot, columns: usize) -> Vec<Cell> {
@@ -63,7 +155,7 @@ fn snapshot_data(found: &StoredSnapshot) -> Value {
         "etcdVersion": found.etcd_version, "recipients": found.recipients, "corruptAlarm": found.corrupt})
 }
 
-fn window_data((cluster, span): &(&str, Span)) -> Value {
+fn window_data((cluster, span): &(String, Span)) -> Value {
     json!({"cluster": cluster, "clusterID": span.cluster.to_string(), "from": show_time(span.from.time),
         "to": show_time(span.to.time), "fromRevision": span.from.revision, "toRevision": span.to.revision})
 }

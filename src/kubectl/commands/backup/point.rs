@@ -49,7 +49,7 @@ const CLOCKS: [&str; 7] = ["%I%p", "%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f%p", "%I:
 const UNKNOWN: &str = "is not latest, a revision, or a time such as \"2026-12-18 03:00 UTC\" or \"10m ago\"";
 
 /// The target that `text` names. An error completes a sentence that begins with the text.
-pub(super) fn parse(text: &str, now: Timestamp) -> Result<Target, String> {
+pub(in crate::commands) fn parse(text: &str, now: Timestamp) -> Result<Target, String> {
     let has_capital_m = text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
     let text = text.trim().to_lowercase();
     if let Some(target) = parse_target(if text == "now" { "latest" } else { &text }) {

@@ -1,4 +1,4 @@
-//! `kubectl etcd backup schedule`: creates an EtcdSnapshotSchedule with the name of its cluster.
+//! `kubectl etcd backup schedule`: creates an EtcdSnapshotSchedule.
 
 use etcd_operator_api::{
     Compression, ContinuousBackup, Encryption, EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec,
@@ -11,7 +11,7 @@ use kube::{ResourceExt as _, api::PostParams};
 use super::folder;
 use crate::{
     args::backup::ScheduleArgs,
-    commands::{suggest, warn_if_no_operator},
+    commands::warn_if_no_operator,
     connect::{GlobalFlags, Kubernetes, request},
     failure::Failure,
     output::Screen,
@@ -46,6 +46,7 @@ pub(super) async fn run(
         verify: None,
         continuous: arguments.continuous.then(ContinuousBackup::default),
     };
+    let name = arguments.name.clone().unwrap_or(name);
     let mut schedule = EtcdSnapshotSchedule::new(&name, spec);
     schedule.metadata.namespace = Some(namespace.clone());
     if arguments.dry_run {
@@ -55,10 +56,16 @@ pub(super) async fn run(
     let (api, doing) =
         (kubernetes.api::<EtcdSnapshotSchedule>(&namespace), format!("creating EtcdSnapshotSchedule {name}"));
     // An older CRD, which would drop the encryption, refuses an object without spec.schedule.
-    request(doing, api.create(&PostParams::default(), &schedule)).await?;
+    let created = request(doing, api.create(&PostParams::default(), &schedule)).await;
+    if matches!(&created, Err(Failure::Api { why, .. }) if why.ends_with("already exists")) {
+        return Err(Failure::refused(format!(
+            "EtcdSnapshotSchedule {name} exists. Edit it, or add another with --name"
+        )));
+    }
+    created?;
     screen.println(format!(
         "{namespace}/{name}: the schedule is created, and takes its first snapshot now. Follow it with {}",
-        suggest(&kubernetes, "get --watch etcdsnapshotschedule", &cluster)
+        kubernetes.flags.qualify(&namespace, &format!("kubectl get --watch etcdsnapshotschedule {name}"))
     ))?;
     warn_if_no_operator(&kubernetes, screen).await
 }

@@ -19,8 +19,8 @@ fn every_table_of_a_cluster_with_a_member_that_crashes() {
     before.members[0].etcd.as_mut().unwrap().raft_index -= 500;
     let (plain, wide) = (Style::default(), Style { wide: true, ..Style::default() });
     let tables = [
-        status(&now, plain),
-        status(&now, wide),
+        status(&now, None, plain),
+        status(&now, None, wide),
         members(&observed, plain),
         health(&now, plain),
         top(&now, &before, 2.0, plain),
@@ -38,15 +38,15 @@ fn a_cluster_with_an_alarm_is_not_healthy_although_every_member_serves() {
         let report = ClusterReport::of(&observed);
         assert_eq!(report.health, Health::Degraded);
         let wanted = format!("demo/db has a {alarm} alarm and accepts no writes: 3 members serve, 3 wanted");
-        assert_eq!(status(&report, Style::default()).lines().next(), Some(wanted.as_str()));
+        assert_eq!(status(&report, None, Style::default()).lines().next(), Some(wanted.as_str()));
     }
 }
 
 #[test]
 fn colours_are_there_only_when_they_are_wanted() {
     let report = ClusterReport::of(&healthy());
-    assert!(!status(&report, Style::default()).contains('\x1b'));
-    assert!(status(&report, Style { colour: true, wide: false }).contains("\x1b["));
+    assert!(!status(&report, None, Style::default()).contains('\x1b'));
+    assert!(status(&report, None, Style { colour: true, wide: false }).contains("\x1b["));
 }
 
 #[test]

@@ -44,6 +44,8 @@ fn report(object: &EtcdCluster) -> Report {
         broken_members: 1,
         leader: Some("db-x7k2p".into()),
         db_size: Some(1_000),
+        versions: Vec::new(),
+        backups: None,
         accepted: true,
         certificates: Default::default(),
         auth_enabled: false,

@@ -82,7 +82,7 @@ fn expect_newest(inputs: &mut ContainerInputs, newest: &EtcdSnapshot) {
 }
 
 /// A comparable key for where snapshots are stored, regardless of credentials, compression and encryption.
-pub(crate) fn location_key(location: &SnapshotLocation) -> String {
+pub fn location_key(location: &SnapshotLocation) -> String {
     let s3 = location.s3.as_ref().map(|s3| (&s3.endpoint, &s3.bucket, &s3.key));
     let azure = location.azure.as_ref().map(|at| (&at.endpoint, &at.account, &at.container, &at.key));
     let gcs = location.gcs.as_ref().map(|gcs| (&gcs.bucket, &gcs.key));

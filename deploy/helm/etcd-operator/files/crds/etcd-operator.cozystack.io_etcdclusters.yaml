@@ -58,6 +58,12 @@ spec:
       name: Cluster ID
       priority: 1
       type: string
+    - jsonPath: .status.runningVersion
+      name: Running
+      type: string
+    - jsonPath: .status.problem
+      name: Problem
+      type: string
     name: v1alpha2
     schema:
       openAPIV3Schema:
@@ -499,6 +505,9 @@ spec:
                           maxLength: 64
                           pattern: ^[ -~]+$
                           type: string
+                          x-kubernetes-validations:
+                          - message: write one or more printable ASCII characters
+                            rule: self.matches("^[ -~]+$")
                         permissions:
                           description: All permissions of the role. The operator revokes any others.
                           items:
@@ -516,16 +525,25 @@ spec:
                                 maxLength: 100
                                 pattern: ^[ -~]+$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: write one or more printable ASCII characters
+                                  rule: self.matches("^[ -~]+$")
                               prefix:
                                 description: All keys with this prefix. An empty prefix means every key.
                                 maxLength: 100
                                 pattern: ^[ -~]*$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: write only printable ASCII characters
+                                  rule: self.matches("^[ -~]*$")
                               rangeEnd:
                                 description: The first key after the range.
                                 maxLength: 100
                                 pattern: ^[ -~]+$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: write one or more printable ASCII characters
+                                  rule: self.matches("^[ -~]+$")
                             required:
                             - access
                             type: object
@@ -569,6 +587,9 @@ spec:
                           maxLength: 64
                           pattern: ^[ -~]+$
                           type: string
+                          x-kubernetes-validations:
+                          - message: write one or more printable ASCII characters
+                            rule: self.matches("^[ -~]+$")
                         passwordSecretRef:
                           description: |-
                             Secret with the key `password`. It needs the label `etcd-operator.cozystack.io/password-for` with the name of this
@@ -579,6 +600,9 @@ spec:
                               minLength: 1
                               pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               type: string
+                              x-kubernetes-validations:
+                              - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                           required:
                           - name
                           type: object
@@ -589,6 +613,9 @@ spec:
                             maxLength: 64
                             pattern: ^[ -~]+$
                             type: string
+                            x-kubernetes-validations:
+                            - message: write one or more printable ASCII characters
+                              rule: self.matches("^[ -~]+$")
                           maxItems: 8
                           type: array
                       required:
@@ -668,6 +695,9 @@ spec:
                                   maxLength: 4096
                                   pattern: ^\s*age1[a-z0-9]+\s*$
                                   type: string
+                                  x-kubernetes-validations:
+                                  - message: write a public key of age, which begins with age1
+                                    rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                                 maxItems: 16
                                 type: array
                               secretRef:
@@ -678,6 +708,9 @@ spec:
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
+                                    x-kubernetes-validations:
+                                    - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                      rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                                 required:
                                 - name
                                 type: object
@@ -818,6 +851,9 @@ spec:
                       maxLength: 253
                       pattern: ^(\*\.)?[-\w]+(\.[-\w]+)*$
                       type: string
+                      x-kubernetes-validations:
+                      - message: write a DNS name without a scheme or a port, such as etcd.example.com
+                        rule: self.matches("^(\\*\\.)?[-\\w]+(\\.[-\\w]+)*$")
                     maxItems: 32
                     type: array
                   ipAddresses:
@@ -826,6 +862,9 @@ spec:
                       maxLength: 45
                       pattern: ^(((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)\.){3}(25[0-5]|(2[0-4]|1\d|[1-9]?)\d)|([0-9a-fA-F]{0,4}:){2,8}[0-9a-fA-F.]*)$
                       type: string
+                      x-kubernetes-validations:
+                      - message: write an IP address without a prefix length or a port, such as 192.0.2.1
+                        rule: self.matches("^(((25[0-5]|(2[0-4]|1\\d|[1-9]?)\\d)\\.){3}(25[0-5]|(2[0-4]|1\\d|[1-9]?)\\d)|([0-9a-fA-F]{0,4}:){2,8}[0-9a-fA-F.]*)$")
                     maxItems: 32
                     type: array
                   ipFamilies:
@@ -833,6 +872,9 @@ spec:
                     items:
                       pattern: ^IPv[46]$
                       type: string
+                      x-kubernetes-validations:
+                      - message: write IPv4 or IPv6
+                        rule: self.matches("^IPv[46]$")
                     maxItems: 2
                     type: array
                   ipFamilyPolicy:
@@ -999,6 +1041,9 @@ spec:
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
                         type: object
+                        x-kubernetes-validations:
+                        - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                          rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
                       requests:
                         additionalProperties:
                           anyOf:
@@ -1007,6 +1052,9 @@ spec:
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
                         type: object
+                        x-kubernetes-validations:
+                        - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                          rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
                     type: object
                 type: object
               imagePullSecrets:
@@ -1053,6 +1101,9 @@ spec:
                       mode periodic, revisions in mode revision).
                     pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a whole number, or a duration in h, m or s, such as 30m. For a day, write 24h
+                      rule: self.matches("^\\+?([0-9]+|(([0-9]+(\\.[0-9]*)?|\\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$")
                   backendBboltFreelistType:
                     description: |-
                       `--backend-bbolt-freelist-type`. With array the file may grow less, and writes are slower if it has many free pages. Absent means
@@ -1124,6 +1175,9 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
+                            x-kubernetes-validations:
+                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                              rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
                         type: object
@@ -1132,6 +1186,9 @@ spec:
                         description: The algorithm for that key, such as RS256 or ES256.
                         pattern: ^((RS|PS|ES|HS)(256|384|512)|EdDSA)$
                         type: string
+                        x-kubernetes-validations:
+                        - message: write EdDSA, or RS, PS, ES or HS with 256, 384 or 512, such as ES256
+                          rule: self.matches("^((RS|PS|ES|HS)(256|384|512)|EdDSA)$")
                       ttlSeconds:
                         description: How long a token lasts, from 10 seconds. Absent means etcd's 300.
                         format: int32
@@ -1216,6 +1273,9 @@ spec:
                       needs a short interval to serve consistent lists from its cache. Absent means etcd's 10m.
                     pattern: ^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a duration in h, m, s or ms, such as 5s. There is no unit for days
+                      rule: self.matches("^\\+?(0|(([0-9]+(\\.[0-9]*)?|\\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$")
                 type: object
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
@@ -1311,6 +1371,9 @@ spec:
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
+                x-kubernetes-validations:
+                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                  rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
               progressDeadlineSeconds:
                 default: 600
                 description: Seconds after which an unfinished change is reported as stuck. The operator keeps retrying.
@@ -1320,7 +1383,7 @@ spec:
               replicas:
                 default: 3
                 description: |-
-                  Number of members. Use an odd number. etcd advises 7 at most. 0 pauses the cluster: its Pods are deleted and its data
+                  Number of members. Use an odd number. etcd advises 7 at most. 0 scales it to zero: its Pods are deleted and its data
                   is kept.
                 format: int32
                 minimum: 0.0
@@ -1350,6 +1413,9 @@ spec:
                       pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                       x-kubernetes-int-or-string: true
                     type: object
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
                   requests:
                     additionalProperties:
                       anyOf:
@@ -1358,6 +1424,9 @@ spec:
                       pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                       x-kubernetes-int-or-string: true
                     type: object
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
                 type: object
               restoreInPlace:
                 description: Replaces all data of this cluster with a snapshot, once.
@@ -1368,6 +1437,9 @@ spec:
                       request never acts twice.
                     pattern: ^[0-9a-f]{1,16}$
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'write the value of status.clusterID: up to 16 hex digits, in lower case and in quotes'
+                      rule: self.matches("^[0-9a-f]{1,16}$")
                   skipSnapshot:
                     description: Discards the current data without a snapshot. A cluster without a quorum cannot be saved.
                     type: boolean
@@ -1423,6 +1495,9 @@ spec:
                                   maxLength: 4096
                                   pattern: ^\s*age1[a-z0-9]+\s*$
                                   type: string
+                                  x-kubernetes-validations:
+                                  - message: write a public key of age, which begins with age1
+                                    rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                                 maxItems: 16
                                 type: array
                               secretRef:
@@ -1433,6 +1508,9 @@ spec:
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
+                                    x-kubernetes-validations:
+                                    - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                      rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                                 required:
                                 - name
                                 type: object
@@ -1572,6 +1650,9 @@ spec:
                               maxLength: 4096
                               pattern: ^\s*age1[a-z0-9]+\s*$
                               type: string
+                              x-kubernetes-validations:
+                              - message: write a public key of age, which begins with age1
+                                rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                             maxItems: 16
                             type: array
                           secretRef:
@@ -1582,6 +1663,9 @@ spec:
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                  rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                             required:
                             - name
                             type: object
@@ -1733,6 +1817,9 @@ spec:
                       Volumes grow in place. For a smaller size, members are replaced one at a time.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: isQuantity(string(self))
                   storageClassName:
                     description: |-
                       StorageClass of the PersistentVolumeClaim. Absent means the default class; "" means no dynamic
@@ -1964,6 +2051,9 @@ spec:
                         maxLength: 1024
                         pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
                         type: string
+                        x-kubernetes-validations:
+                        - message: write a schedule of five fields as in a CronJob, or @daily, or @every 12h
+                          rule: self.matches("^\\s*((CRON_)?TZ=\\S*\\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\\s+\\S+)|[^\\s@]+(\\s+[^\\s@]+){4})\\s*$")
                       timeZone:
                         description: Time zone of the schedule, such as Europe/Berlin. Absent means UTC.
                         maxLength: 64
@@ -2041,6 +2131,9 @@ spec:
                                   maxLength: 4096
                                   pattern: ^\s*age1[a-z0-9]+\s*$
                                   type: string
+                                  x-kubernetes-validations:
+                                  - message: write a public key of age, which begins with age1
+                                    rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                                 maxItems: 16
                                 type: array
                               secretRef:
@@ -2051,6 +2144,9 @@ spec:
                                     minLength: 1
                                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                     type: string
+                                    x-kubernetes-validations:
+                                    - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                      rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                                 required:
                                 - name
                                 type: object
@@ -2148,6 +2244,9 @@ spec:
                 description: etcd version, such as 3.6.16 or v3.6.16.
                 pattern: ^v?\d+\.\d+\.\d+$
                 type: string
+                x-kubernetes-validations:
+                - message: write a version of three numbers, such as 3.6.16
+                  rule: self.matches("^v?\\d+\\.\\d+\\.\\d+$")
             required:
             - version
             type: object
@@ -2272,7 +2371,7 @@ spec:
                 description: '`--initial-cluster-token` of every member.'
                 type: string
               conditions:
-                description: Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, DisruptionsAllowed, UsersReady and ClientsReady where they apply.
+                description: Available, Progressing, Degraded, Ready, Reconciling and Stalled; SpecWarnings, BackupsFailing, DisruptionsAllowed, UsersReady and ClientsReady where they apply.
                 items:
                   properties:
                     lastTransitionTime:
@@ -3312,6 +3411,9 @@ spec:
                 items:
                   type: string
                 type: array
+              problem:
+                description: The reason of the root cause among the conditions. Absent if nothing needs a user.
+                type: string
               progressDeadline:
                 description: When the change in progress is reported as stuck. Absent when nothing is in progress.
                 format: date-time
@@ -3479,6 +3581,9 @@ spec:
                 - since
                 - sourceHash
                 type: object
+              runningVersion:
+                description: The etcd versions that the voters run, separated by commas.
+                type: string
               selector:
                 description: Label selector of the cluster's Pods, for the scale subresource.
                 type: string

@@ -107,6 +107,9 @@ spec:
                     description: Defragment a member with more reclaimable space than this. Absent means 200Mi.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: isQuantity(string(self))
                   minReclaim:
                     anyOf:
                     - type: integer
@@ -114,12 +117,18 @@ spec:
                     description: Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: isQuantity(string(self))
                   quotaUsageAbove:
                     description: |-
                       If the database uses more than this share of its quota ("1%" to "100%"), minReclaim applies instead of
                       freeSpaceAbove.
                     pattern: ^([1-9][0-9]?|100)%$
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a whole percentage from 1% to 100%
+                      rule: self.matches("^([1-9][0-9]?|100)%$")
                 type: object
                 x-kubernetes-validations:
                 - message: rule.all cannot be combined with freeSpaceAbove, quotaUsageAbove or minReclaim
@@ -137,11 +146,11 @@ spec:
                   When a run starts or a window begins: a schedule as in a CronJob, such as "0 3 * * *", "@daily" or "@every 12h". It may
                   begin with CRON_TZ=. Or an object with the fields cron and timezone.
                 maxLength: 1024
-                pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
+                pattern: (?:write a schedule of five fields as in a CronJob, or @daily, or @every 12h){0}^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
                 properties:
                   cron:
                     maxLength: 1024
-                    pattern: ^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
+                    pattern: (?:write a schedule of five fields as in a CronJob, or @daily, or @every 12h){0}^\s*((CRON_)?TZ=\S*\s+)?(@(yearly|annually|monthly|weekly|daily|midnight|hourly|every\s+\S+)|[^\s@]+(\s+[^\s@]+){4})\s*$
                     type: string
                   timezone:
                     maxLength: 64

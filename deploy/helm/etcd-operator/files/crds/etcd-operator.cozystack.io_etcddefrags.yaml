@@ -60,6 +60,9 @@ spec:
                     description: Defragment a member with more reclaimable space than this. Absent means 200Mi.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: isQuantity(string(self))
                   minReclaim:
                     anyOf:
                     - type: integer
@@ -67,12 +70,18 @@ spec:
                     description: Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: isQuantity(string(self))
                   quotaUsageAbove:
                     description: |-
                       If the database uses more than this share of its quota ("1%" to "100%"), minReclaim applies instead of
                       freeSpaceAbove.
                     pattern: ^([1-9][0-9]?|100)%$
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a whole percentage from 1% to 100%
+                      rule: self.matches("^([1-9][0-9]?|100)%$")
                 type: object
                 x-kubernetes-validations:
                 - message: rule.all cannot be combined with freeSpaceAbove, quotaUsageAbove or minReclaim

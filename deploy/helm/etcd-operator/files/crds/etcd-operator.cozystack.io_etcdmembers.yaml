@@ -520,6 +520,9 @@ spec:
                       mode periodic, revisions in mode revision).
                     pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a whole number, or a duration in h, m or s, such as 30m. For a day, write 24h
+                      rule: self.matches("^\\+?([0-9]+|(([0-9]+(\\.[0-9]*)?|\\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$")
                   backendBboltFreelistType:
                     description: |-
                       `--backend-bbolt-freelist-type`. With array the file may grow less, and writes are slower if it has many free pages. Absent means
@@ -591,6 +594,9 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                             type: string
+                            x-kubernetes-validations:
+                            - message: 'write the name of an object: lower-case letters, digits, - and .'
+                              rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                         required:
                         - name
                         type: object
@@ -599,6 +605,9 @@ spec:
                         description: The algorithm for that key, such as RS256 or ES256.
                         pattern: ^((RS|PS|ES|HS)(256|384|512)|EdDSA)$
                         type: string
+                        x-kubernetes-validations:
+                        - message: write EdDSA, or RS, PS, ES or HS with 256, 384 or 512, such as ES256
+                          rule: self.matches("^((RS|PS|ES|HS)(256|384|512)|EdDSA)$")
                       ttlSeconds:
                         description: How long a token lasts, from 10 seconds. Absent means etcd's 300.
                         format: int32
@@ -683,6 +692,9 @@ spec:
                       needs a short interval to serve consistent lists from its cache. Absent means etcd's 10m.
                     pattern: ^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: write a duration in h, m, s or ms, such as 5s. There is no unit for days
+                      rule: self.matches("^\\+?(0|(([0-9]+(\\.[0-9]*)?|\\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$")
                 type: object
                 x-kubernetes-validations:
                 - message: electionTimeoutMs must be at least 5 times heartbeatIntervalMs, or etcd does not start. Absent, they are 1000 and 100
@@ -775,6 +787,9 @@ spec:
                 minLength: 1
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
+                x-kubernetes-validations:
+                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                  rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
               replicas:
                 default: 1
                 description: Always 1. It exists because the disruption controller asks a Pod's controller for its scale.
@@ -807,6 +822,9 @@ spec:
                       pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                       x-kubernetes-int-or-string: true
                     type: object
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
                   requests:
                     additionalProperties:
                       anyOf:
@@ -815,6 +833,9 @@ spec:
                       pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                       x-kubernetes-int-or-string: true
                     type: object
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: '[''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self) || isQuantity(string(self[k])))'
                 type: object
               restore:
                 description: The snapshot that is restored into the seed. Only set on a seed.
@@ -873,6 +894,9 @@ spec:
                               maxLength: 4096
                               pattern: ^\s*age1[a-z0-9]+\s*$
                               type: string
+                              x-kubernetes-validations:
+                              - message: write a public key of age, which begins with age1
+                                rule: self.matches("^\\s*age1[a-z0-9]+\\s*$")
                             maxItems: 16
                             type: array
                           secretRef:
@@ -883,6 +907,9 @@ spec:
                                 minLength: 1
                                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: 'write the name of an object: lower-case letters, digits, - and .'
+                                  rule: self.matches("^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
                             required:
                             - name
                             type: object
@@ -1027,6 +1054,9 @@ spec:
                       Volumes grow in place. For a smaller size, members are replaced one at a time.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: write a quantity without B and without a space, such as 512Mi or 4Gi
+                      rule: isQuantity(string(self))
                   storageClassName:
                     description: |-
                       StorageClass of the PersistentVolumeClaim. Absent means the default class; "" means no dynamic
@@ -1154,6 +1184,9 @@ spec:
                 description: etcd version of this member.
                 pattern: ^v?\d+\.\d+\.\d+$
                 type: string
+                x-kubernetes-validations:
+                - message: write a version of three numbers, such as 3.6.16
+                  rule: self.matches("^v?\\d+\\.\\d+\\.\\d+$")
             required:
             - clusterName
             - clusterToken

@@ -123,6 +123,7 @@ impl World {
             cluster: self.get("EtcdCluster", name),
             snapshot: None,
             client_certificates: Vec::new(),
+            schedules: Vec::new(),
             unprotected: None,
             from_member: false,
             own: BTreeMap::from_iter(

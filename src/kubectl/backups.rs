@@ -1,0 +1,116 @@
+//! The backups of a cluster, as its EtcdSnapshotSchedules and EtcdSnapshots record them. No store is read.
+
+use etcd_operator_api::{
+    EtcdSnapshot, EtcdSnapshotSchedule, Reason, RestorableWindow, SnapshotArtifact, SnapshotPhase,
+};
+use etcd_operator_core::{diagnosis::BackupView, time::Time};
+use etcd_operator_kubernetes::convert::{diagnosis, time::from_api};
+use kube::{ResourceExt as _, api::ListParams};
+use serde::{Deserialize, Serialize};
+
+use crate::connect::{Kubernetes, list};
+use crate::failure::Failure;
+
+/// The objects that name one cluster. They outlive that cluster.
+#[derive(Serialize, Deserialize, Debug, Clone, Default, PartialEq)]
+pub struct Backups {
+    /// Its schedules.
+    pub schedules: Vec<EtcdSnapshotSchedule>,
+    /// The snapshots of the whole cluster, oldest first.
+    pub snapshots: Vec<EtcdSnapshot>,
+}
+
+/// A complete snapshot.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stored<'a> {
+    pub(crate) object: &'a EtcdSnapshot,
+    pub(crate) artifact: &'a SnapshotArtifact,
+    /// It has every write up to this time.
+    pub(crate) time: Time,
+}
+
+impl Stored<'_> {
+    /// Whether a restore may choose it by its time. The copy before a restore in place has the data that was to be replaced.
+    pub(crate) fn is_candidate(&self) -> bool {
+        !self.artifact.corrupt_alarm && !self.object.name_any().ends_with("-before-restore")
+    }
+}
+
+impl Backups {
+    pub(crate) async fn read(
+        kubernetes: &Kubernetes,
+        namespace: &str,
+        cluster: &str,
+    ) -> Result<Self, Failure> {
+        fn or_none<K>(listed: Result<Vec<K>, Failure>) -> Result<Vec<K>, Failure> {
+            if let Err(Failure::NoCrd(_)) = listed { Ok(Vec::new()) } else { listed }
+        }
+        let (schedules, snapshots) = (kubernetes.api(namespace), kubernetes.api(namespace));
+        let all = ListParams::default();
+        let (schedules, snapshots) = futures::join!(list(&schedules, &all), list(&snapshots, &all));
+        let mut backups = Self { schedules: or_none(schedules)?, snapshots: or_none(snapshots)? };
+        backups.schedules.retain(|it| it.spec.cluster_ref.name == cluster);
+        backups.snapshots.retain(|it| it.spec.cluster_ref.name == cluster && it.spec.prefix.is_none());
+        backups.snapshots.sort_by_key(|it| it.creation_timestamp());
+        Ok(backups)
+    }
+
+    /// The named schedule, or else the only one.
+    pub(crate) fn schedule(
+        &self,
+        cluster: &str,
+        name: Option<&str>,
+    ) -> Result<&EtcdSnapshotSchedule, Failure> {
+        let names = Vec::from_iter(self.schedules.iter().map(|it| it.name_any())).join(", ");
+        let mut found = self.schedules.iter().filter(|it| name.is_none_or(|name| it.name_any() == name));
+        match (found.next(), found.next()) {
+            (Some(only), None) => Ok(only),
+            _ if names.is_empty() => Err(Failure::refused(format!(
+                "no EtcdSnapshotSchedule names {cluster}, so its store is not known. Create one with kubectl etcd backup schedule, or save a local file with kubectl etcd snapshot save"
+            ))),
+            _ => Err(Failure::refused(format!("choose a schedule of {cluster} with --schedule: {names}"))),
+        }
+    }
+
+    /// The complete snapshots, oldest first.
+    pub(crate) fn stored(&self) -> Vec<Stored<'_>> {
+        fn stored(object: &EtcdSnapshot) -> Option<Stored<'_>> {
+            let status =
+                object.status.as_ref().filter(|status| status.phase == Some(SnapshotPhase::Complete))?;
+            let time = from_api(status.started_at.as_ref().or(object.metadata.creation_timestamp.as_ref())?);
+            Some(Stored { object, artifact: status.artifact.as_ref()?, time })
+        }
+        let mut all: Vec<_> = self.snapshots.iter().filter_map(stored).collect();
+        all.sort_by_key(|it| it.time);
+        all
+    }
+
+    /// The windows of all continuous backups.
+    pub(crate) fn windows(&self) -> impl Iterator<Item = &RestorableWindow> {
+        self.schedules.iter().flat_map(windows)
+    }
+
+    /// The schedules. Without one, the newest snapshot that has succeeded or has a problem, as from a CronJob.
+    pub(crate) fn views(&self) -> Vec<BackupView> {
+        if !self.schedules.is_empty() {
+            return self.schedules.iter().map(diagnosis::schedule).collect();
+        }
+        let view = |it: &EtcdSnapshot| Some(diagnosis::backup(it, &it.status.as_ref()?.conditions));
+        let tells = |view: &BackupView| {
+            view.ready
+                .as_ref()
+                .is_some_and(|(reason, _)| reason.is_warning() || *reason == Reason::SnapshotStored)
+        };
+        // The operator's own, as before an upgrade, are reported by the change that needs them.
+        let own = self
+            .snapshots
+            .iter()
+            .filter(|it| it.owner_references().iter().all(|owner| owner.kind != "EtcdCluster"));
+        own.filter_map(view).rfind(tells).into_iter().collect()
+    }
+}
+
+/// The windows of one schedule, oldest first. The last grows between two updates of the status.
+pub(crate) fn windows(schedule: &EtcdSnapshotSchedule) -> &[RestorableWindow] {
+    schedule.status.as_ref().and_then(|status| status.continuous.as_ref()).map_or(&[], |it| &it.windows)
+}

@@ -1,0 +1,71 @@
+//! `kubectl etcd restore`: chooses a backup, shows what a restore loses, asks, and follows the restore.
+
+mod choice;
+mod copy;
+mod in_place;
+
+use etcd_operator_api::EtcdCluster;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::PostParams;
+
+use super::{Failure, Kubernetes, Screen, request, wait};
+use crate::{args::restore::RestoreArgs, backups::Backups, output::tables::wrapped};
+
+pub(super) async fn run(
+    kubernetes: &Kubernetes,
+    args: &RestoreArgs,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let (namespace, name, cluster) = kubernetes.cluster_or_name(args.arg.cluster.as_deref()).await?;
+    let backups = Backups::read(kubernetes, &namespace, &name).await?;
+    if cluster.is_none() && backups == Backups::default() {
+        return kubernetes.cluster(args.arg.cluster.as_deref()).await.map(drop);
+    }
+    let choice = choice::choose(&backups, &format!("{namespace}/{name}"), args, Timestamp::now())?;
+    let (mut wanted, title, mut plan) = match (&args.into, &cluster) {
+        (Some(new), _) => {
+            let (copy, plan) = copy::cluster(new, cluster.as_ref(), &backups, choice.source);
+            (copy, format!("Restore {namespace}/{name} into the new cluster {new}"), plan)
+        }
+        (None, Some(cluster)) => {
+            let (edited, plan) =
+                in_place::request(cluster, choice.source, choice.folder, args.skip_snapshot)?;
+            (edited, format!("Restore {namespace}/{name} in place"), plan)
+        }
+        (None, None) => {
+            return Err(Failure::refused(format!(
+                "EtcdCluster {namespace}/{name} is deleted. Create it from its backup with --into {name}"
+            )));
+        }
+    };
+    wanted.metadata.namespace = Some(namespace.clone());
+    plan.insert(0, ("to", choice.moment));
+    let lines = plan.iter().map(|(label, text)| format!("  {label:7}{}\n", wrapped(text, 9)));
+    let plan = format!("{title}\n{}", String::from_iter(lines));
+    if args.dry_run {
+        let manifest =
+            serde_yaml_ng::to_string(&wanted).map_err(|error| Failure::refused(error.to_string()))?;
+        return screen
+            .write(&(String::from_iter(plan.lines().map(|line| format!("# {line}\n"))) + &manifest));
+    }
+    let api = kubernetes.api::<EtcdCluster>(&namespace);
+    let create = async |dry_run| {
+        let params = PostParams { dry_run, ..PostParams::default() };
+        request("creating the EtcdCluster", api.create(&params, &wanted)).await
+    };
+    if args.into.is_some() {
+        // A name that is taken is refused before the question.
+        create(true).await?;
+    }
+    screen.write(&plan)?;
+    if !args.yes {
+        screen.confirm(&format!("Restore in context {}?", kubernetes.context))?;
+    }
+    match cluster.filter(|_| args.into.is_none()) {
+        Some(cluster) => in_place::run(kubernetes, &cluster, &wanted, args.wait.timeout, screen).await,
+        None => wait::run(kubernetes, &create(false).await?, args.wait.timeout, screen).await,
+    }
+}
+
+/// The lines of a plan, each with its label.
+type Plan = Vec<(&'static str, String)>;

@@ -1,0 +1,281 @@
+//! Turns `--at` or `--snapshot` into the source of a restore. It never chooses an earlier moment where the one that was asked
+//! for should exist.
+
+use etcd_operator_api::{RestorableWindow, RestoreSource, RestoreTarget, SnapshotLocation};
+use etcd_operator_backup::show_time;
+use etcd_operator_core::{kinds::windows::Target, time::Time};
+use etcd_operator_kubernetes::{
+    convert::time::{from_api, from_timestamp, to_timestamp},
+    resources::location_key,
+};
+use k8s_openapi::{api::core::v1::LocalObjectReference, apimachinery::pkg::apis::meta::v1, jiff::Timestamp};
+use kube::ResourceExt as _;
+
+use crate::{
+    args::restore::RestoreArgs,
+    backups::{self, Backups, Stored},
+    commands::backup::point,
+    failure::Failure,
+    output::units::ago,
+};
+
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) source: RestoreSource,
+    /// Where a snapshot of the current data can go.
+    pub(super) folder: SnapshotLocation,
+    /// The state that is restored, as a sentence.
+    pub(super) moment: String,
+}
+
+/// `cluster` is `namespace/name`.
+pub(super) fn choose(
+    backups: &Backups,
+    cluster: &str,
+    args: &RestoreArgs,
+    now: Timestamp,
+) -> Result<Choice, Failure> {
+    let target =
+        point::parse(&args.at, now).map_err(|why| Failure::refused(format!("--at {:?} {why}", args.at)))?;
+    let now = from_timestamp(now);
+    if matches!(target, Target::Time(time) if time > now) {
+        return Err(Failure::refused(format!(
+            "--at {:?} is in the future. It is {} now",
+            args.at,
+            show_time(now)
+        )));
+    }
+    let chosen = args.schedule.as_deref().map(|name| backups.schedule(cluster, Some(name))).transpose()?;
+    let schedules = || backups.schedules.iter().filter(|it| chosen.is_none_or(|chosen| chosen == *it));
+    let mut stored = backups.stored();
+    stored.retain(|it| {
+        chosen.is_none_or(|chosen| is_same_folder(&chosen.spec.destination, &it.object.spec.destination))
+    });
+    let recording: Vec<_> = schedules().filter(|it| !backups::windows(it).is_empty()).collect();
+    let list = format!("See kubectl etcd backup list {cluster}");
+    let mut choice = match (&args.snapshot, &recording[..]) {
+        (Some(name), _) => {
+            let found = stored.iter().find(|it| it.object.name_any() == *name);
+            of_snapshot(
+                found.ok_or_else(|| {
+                    Failure::refused(format!("{cluster} has no complete EtcdSnapshot {name}. {list}"))
+                })?,
+                now,
+            )
+        }
+        (None, []) => {
+            let found = last_before(&stored, target).ok_or_else(|| {
+                let when = if target == Target::Latest {
+                    String::new()
+                } else {
+                    format!(" from {:?} or before", args.at)
+                };
+                Failure::refused(format!("{cluster} has no complete EtcdSnapshot{when}. {list}"))
+            })?;
+            of_snapshot(found, now)
+        }
+        (None, [schedule]) => {
+            let (target, moment) =
+                in_windows(backups::windows(schedule), target, cluster, now).ok_or_else(|| {
+                    let before = last_before(&stored, target).map(|it| {
+                        format!(
+                            ". The last state before it is from {}: --snapshot {}",
+                            show_time(it.time),
+                            it.object.name_any()
+                        )
+                    });
+                    Failure::refused(format!(
+                        "the continuous backup does not have {:?}. {list}{}",
+                        args.at,
+                        before.unwrap_or_default()
+                    ))
+                })?;
+            let folder = schedule.spec.destination.clone();
+            let source =
+                RestoreSource { location: folder.clone(), allow_missing_hash: false, target: Some(target) };
+            Choice {
+                source,
+                folder,
+                moment: format!("{moment}, from the continuous backup of schedule {}", schedule.name_any()),
+            }
+        }
+        (None, _) => {
+            let names = Vec::from_iter(recording.iter().map(|it| it.name_any())).join(", ");
+            return Err(Failure::refused(format!("choose a continuous backup with --schedule: {names}")));
+        }
+    };
+    // The schedule has today's credentials and keys.
+    if let Some(current) =
+        schedules().map(|it| &it.spec.destination).find(|it| is_same_folder(it, &choice.folder))
+    {
+        choice.source.location = with_access(choice.source.location, current);
+        choice.folder = current.clone();
+    }
+    choice.source.location.compression = None;
+    if let Some(name) = args.identity_secret.clone() {
+        choice.source.location.encryption.get_or_insert_default().secret_ref =
+            Some(LocalObjectReference { name });
+    }
+    if choice.source.encryption.as_ref().is_some_and(|keys| keys.secret_ref.is_none()) {
+        return Err(Failure::refused(
+            "the backup is encrypted. Put its private key into a Secret, and name that with --identity-secret",
+        ));
+    }
+    Ok(choice)
+}
+
+fn last_before<'a>(stored: &'a [Stored<'a>], target: Target) -> Option<&'a Stored<'a>> {
+    stored.iter().filter(|it| it.is_candidate()).rfind(|it| match target {
+        Target::Latest => true,
+        Target::Time(time) => it.time <= time,
+        Target::Revision(revision) => it.artifact.revision.is_some_and(|own| own <= revision),
+    })
+}
+
+fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Choice {
+    let (name, folder) = (object.name_any(), object.spec.destination.clone());
+    let (mut location, file) = (folder.clone(), folder.file_name(&name));
+    if let Some(path) = path(&mut location) {
+        let parent = path.as_deref().unwrap_or_default().trim_end_matches('/');
+        *path = Some(if parent.is_empty() { file } else { format!("{parent}/{file}") });
+    }
+    let revision = artifact.revision.map(|revision| format!(" at revision {revision}")).unwrap_or_default();
+    Choice {
+        source: RestoreSource { location, allow_missing_hash: false, target: None },
+        folder,
+        moment: format!(
+            "{} ({}), when EtcdSnapshot {name} was taken{revision}",
+            show_time(*time),
+            ago(*time, now)
+        ),
+    }
+}
+
+/// The status lags, so the last window counts as open. The restore itself refuses a moment that the store lacks.
+fn in_windows(
+    windows: &[RestorableWindow],
+    target: Target,
+    cluster: &str,
+    now: Time,
+) -> Option<(RestoreTarget, String)> {
+    let is_last = |window: &RestorableWindow| windows.last() == Some(window);
+    let mut wanted = RestoreTarget { cluster: Some(cluster.to_owned()), ..RestoreTarget::default() };
+    let (window, moment) = match target {
+        Target::Latest => {
+            let end = from_api(&windows.last()?.to);
+            let moment = format!("the last recorded write: {} ({}) or later", show_time(end), ago(end, now));
+            return Some((RestoreTarget { latest: true, ..wanted }, moment));
+        }
+        Target::Time(time) => {
+            // The API has whole seconds.
+            let time = Time(time.0 / 1_000 * 1_000);
+            wanted.time = Some(v1::Time(to_timestamp(time)?));
+            let has = |it: &&RestorableWindow| {
+                from_api(&it.from) <= time && (time <= from_api(&it.to) || is_last(it))
+            };
+            (windows.iter().rfind(has)?, format!("{} ({})", show_time(time), ago(time, now)))
+        }
+        Target::Revision(revision) => {
+            wanted.revision = Some(revision);
+            let has = |it: &&RestorableWindow| {
+                it.from_revision <= revision && (revision <= it.to_revision || is_last(it))
+            };
+            (windows.iter().rfind(has)?, format!("revision {revision}"))
+        }
+    };
+    Some((RestoreTarget { cluster: Some(window.cluster_id.clone()), ..wanted }, moment))
+}
+
+/// The key or the path in the store.
+fn path(location: &mut SnapshotLocation) -> Option<&mut Option<String>> {
+    let SnapshotLocation { s3, azure, gcs, pvc, .. } = location;
+    let in_bucket = s3.as_mut().map(|it| &mut it.key).or(azure.as_mut().map(|it| &mut it.key));
+    in_bucket.or(gcs.as_mut().map(|it| &mut it.key)).or(pvc.as_mut().map(|it| &mut it.sub_path))
+}
+
+fn is_same_folder(one: &SnapshotLocation, other: &SnapshotLocation) -> bool {
+    location_key(one) == location_key(other)
+}
+
+/// The file or folder of `source`, with the credentials and the private keys of `current`.
+fn with_access(mut source: SnapshotLocation, current: &SnapshotLocation) -> SnapshotLocation {
+    let mut location = current.clone();
+    if let Some((to, from)) = path(&mut location).zip(path(&mut source)) {
+        *to = from.take();
+    }
+    let secret = current.encryption.as_ref().and_then(|keys| keys.secret_ref.clone());
+    source.encryption.iter_mut().for_each(|keys| keys.secret_ref = secret.clone().or(keys.secret_ref.take()));
+    SnapshotLocation { encryption: source.encryption, ..location }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::args::{Arguments, Command};
+
+    fn store(secret: &str) -> Value {
+        json!({"s3": {"endpoint": "e", "bucket": "b", "key": "prod/", "credentialsSecretRef": {"name": secret}}, "compression": "Zstd"})
+    }
+
+    /// Snapshots at 01:00, 02:00 and, before a restore, 03:00. The windows are in hours too.
+    fn backups(windows: &[(u8, u8)]) -> Backups {
+        let at = |hour| format!("2026-01-01T0{hour}:00:00Z");
+        let snapshot = |(name, hour): (&str, u8)| {
+            json!({"metadata": {"name": name}, "spec": {"clusterRef": {"name": "db"}, "destination": store("old")},
+                "status": {"phase": "Complete", "startedAt": at(hour), "artifact": {"uri": "u", "revision": hour}}})
+        };
+        let window = |&(from, to): &(u8, u8)| json!({"clusterID": format!("c{from}"), "from": at(from), "to": at(to), "fromRevision": from, "toRevision": to});
+        let continuous = json!({"windows": Vec::from_iter(windows.iter().map(window)), "lagSeconds": 1, "observedAt": at(5)});
+        let schedule = json!({"metadata": {"name": "s"}, "spec": {"clusterRef": {"name": "db"}, "destination": store("new")},
+            "status": {"continuous": continuous}});
+        let snapshots = [("one", 1), ("two", 2), ("db-x-before-restore", 3)].map(snapshot);
+        serde_json::from_value(json!({"schedules": [schedule], "snapshots": snapshots})).unwrap()
+    }
+
+    fn source(backups: &Backups, flags: &str) -> Result<Value, String> {
+        let line = format!("etcd restore db --in-place {flags}");
+        let Command::Restore(args) = Arguments::parse_from(line.split_whitespace()).command else {
+            unreachable!()
+        };
+        let choice = choose(backups, "a/db", &args, "2026-01-01T06:00:00Z".parse().unwrap());
+        choice.map(|choice| json!(choice.source)).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn without_a_continuous_backup_the_last_snapshot_before_the_time_is_restored_with_current_credentials() {
+        let file = |flags| source(&backups(&[]), flags).map(|source| source["s3"].clone());
+        let wanted = json!({"endpoint": "e", "bucket": "b", "key": "prod/two.db.zst", "credentialsSecretRef": {"name": "new"}});
+        assert_eq!(file(""), Ok(wanted));
+        assert_eq!(file("--at 2026-01-01T01:59:59Z").unwrap()["key"], "prod/one.db.zst");
+        assert_eq!(file("--snapshot db-x-before-restore").unwrap()["key"], "prod/db-x-before-restore.db.zst");
+        assert!(file("--at 2026-01-01T00:59:59Z").unwrap_err().contains("or before"));
+        assert!(file("--at 2026-01-01T07:00:00Z").unwrap_err().contains("in the future"));
+    }
+
+    #[test]
+    fn a_time_in_a_gap_is_refused_and_one_after_the_last_status_is_not() {
+        let target =
+            |flags| source(&backups(&[(1, 2), (4, 5)]), flags).map(|source| source["target"].clone());
+        assert_eq!(
+            target("--at 2026-01-01T01:30:00.9Z"),
+            Ok(json!({"time": "2026-01-01T01:30:00Z", "cluster": "c1"}))
+        );
+        assert_eq!(target("--at -1m"), Ok(json!({"time": "2026-01-01T05:59:00Z", "cluster": "c4"})));
+        assert_eq!(target("--at 9"), Ok(json!({"revision": 9, "cluster": "c4"})));
+        assert_eq!(target(""), Ok(json!({"latest": true, "cluster": "a/db"})));
+        assert!(target("--at 2026-01-01T03:30:00Z").unwrap_err().ends_with("--snapshot two"));
+    }
+
+    #[test]
+    fn an_encrypted_backup_needs_its_private_key() {
+        let mut backups = backups(&[(1, 2)]);
+        backups.schedules[0].spec.destination.encryption =
+            serde_json::from_value(json!({"recipients": ["age1a"]})).unwrap();
+        assert!(source(&backups, "").unwrap_err().contains("--identity-secret"));
+        assert_eq!(source(&backups, "--identity-secret k").unwrap()["encryption"]["secretRef"]["name"], "k");
+        assert_eq!(source(&backups, "--snapshot one").unwrap()["encryption"], Value::Null);
+    }
+}

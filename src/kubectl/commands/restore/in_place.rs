@@ -1,0 +1,184 @@
+//! Requests a restore in place, and follows it. A request that fails is withdrawn, or it would act once its cause is gone.
+
+use std::time::Duration;
+
+use etcd_operator_api::{
+    EtcdCluster, Reason, RestoreInPlace, RestoreInPlacePhase as Phase, RestoreInPlaceStatus, RestoreSource,
+    SnapshotBefore, SnapshotLocation, conditions,
+};
+use kube::{
+    ResourceExt as _,
+    api::{Patch, PatchParams},
+};
+use serde_json::json;
+
+use super::Plan;
+use crate::{
+    commands::{
+        follow::{End, Step, changes, follow, named},
+        suggest, wait,
+    },
+    connect::{self, Kubernetes, qualified_name},
+    failure::Failure,
+    output::Screen,
+};
+
+/// The cluster with the request, as a manifest.
+pub(super) fn request(
+    cluster: &EtcdCluster,
+    source: RestoreSource,
+    folder: SnapshotLocation,
+    skip_snapshot: bool,
+) -> Result<(EtcdCluster, Plan), Failure> {
+    let (name, status) = (cluster.name_any(), cluster.status_or_default());
+    let refuse = |why: &str| Err(Failure::refused(format!("{name} {why}")));
+    let Some(cluster_id) = status.cluster_id.clone() else {
+        return refuse("has never formed. Restore into a new cluster with --into");
+    };
+    let available = conditions::find(&status.conditions, conditions::AVAILABLE);
+    let lost = [Reason::QuorumLost, Reason::ClusterUnreachable, Reason::AllMembersLost].map(Reason::as_str);
+    match &cluster.spec.restore_in_place {
+        Some(earlier) if earlier.cluster_id == cluster_id => {
+            return refuse(
+                "has a restore in place under way. Follow it with kubectl etcd wait, or remove spec.restoreInPlace",
+            );
+        }
+        _ if cluster.is_reconcile_paused() => return refuse("is paused. First run kubectl etcd resume"),
+        _ if cluster.spec.replicas == 0 => return refuse("is scaled to zero. First raise its replicas"),
+        _ if !skip_snapshot && available.is_some_and(|c| lost.contains(&c.reason.as_str())) => {
+            return refuse(
+                "has no quorum, so its current data cannot be saved first. Add --skip-snapshot to discard that data. If a member still has it, kubectl etcd recover loses less",
+            );
+        }
+        _ => {}
+    }
+    let mut edited = EtcdCluster::new(&name, cluster.spec.clone());
+    let mut annotations = cluster.annotations().clone();
+    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+    edited.metadata.annotations = Some(annotations).filter(|all| !all.is_empty());
+    edited.metadata.labels.clone_from(&cluster.metadata.labels);
+    let snapshot_before = (!skip_snapshot).then_some(SnapshotBefore { destination: folder });
+    edited.spec.restore_in_place =
+        Some(RestoreInPlace { cluster_id, source, snapshot_before, skip_snapshot, stop_first: false });
+    let saved = match skip_snapshot {
+        true => "The current data is NOT saved, and its volumes are deleted",
+        false => "The current data is first saved as an EtcdSnapshot, in the same store",
+    };
+    let outage = "etcd is down for half a minute or more. The members and the cluster ID are new";
+    Ok((edited, vec![("lost", format!("every write after that. {saved}")), ("outage", outage.to_owned())]))
+}
+
+/// Sets `spec.restoreInPlace`, if the cluster is still as it was read.
+async fn set(
+    kubernetes: &Kubernetes,
+    read: &EtcdCluster,
+    to: Option<&RestoreInPlace>,
+) -> Result<EtcdCluster, Failure> {
+    let (api, name) = (kubernetes.api::<EtcdCluster>(&read.namespace().unwrap_or_default()), read.name_any());
+    let patch =
+        json!({"metadata": {"resourceVersion": read.resource_version()}, "spec": {"restoreInPlace": to}});
+    connect::request(
+        format!("editing EtcdCluster {name}"),
+        api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)),
+    )
+    .await
+}
+
+pub(super) async fn run(
+    kubernetes: &Kubernetes,
+    shown: &EtcdCluster,
+    wanted: &EtcdCluster,
+    timeout: Duration,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let mut cluster = wait::current(kubernetes, shown).await?;
+    if cluster.spec.restore_in_place != shown.spec.restore_in_place {
+        return Err(Failure::refused("spec.restoreInPlace was edited meanwhile. Nothing was changed"));
+    }
+    // A merge would keep fields of a finished request.
+    if cluster.spec.restore_in_place.is_some() {
+        cluster = set(kubernetes, &cluster, None).await?;
+    }
+    let request =
+        set(kubernetes, &cluster, wanted.spec.restore_in_place.as_ref()).await?.spec.restore_in_place;
+    let cancel = suggest(kubernetes, "patch etcdcluster", shown)
+        + r#" --type=merge -p '{"spec":{"restoreInPlace":null}}'"#;
+    screen.println(format!(
+        "Requested. Ctrl-C does not stop it. Until the phase Growing, this does:\n  {cancel}"
+    ))?;
+    let step = async || Ok(step(&wait::current(kubernetes, shown).await?, request.as_ref()));
+    let changes = vec![changes::<EtcdCluster>(
+        kubernetes,
+        &shown.namespace().unwrap_or_default(),
+        named(&shown.name_any()),
+    )];
+    let why = match follow(changes, timeout, screen, step).await? {
+        End::Done => return Ok(()),
+        End::TimedOut(why) => return Err(Failure::refused(format!("{why}. The restore continues"))),
+        End::Blocked(why) => why,
+    };
+    let withdrawn = async {
+        let cluster = wait::current(kubernetes, shown).await?;
+        let has_stopped = progress(&cluster, request.as_ref())
+            .is_some_and(|it| !matches!(it.phase, Phase::Preparing | Phase::Saving | Phase::Cancelled));
+        if cluster.spec.restore_in_place != request {
+            return Ok("");
+        } else if has_stopped {
+            return Ok(". The restore continues when that is mended");
+        }
+        set(kubernetes, &cluster, None)
+            .await
+            .map(|_| ". The request is withdrawn, and the cluster keeps its data")
+    };
+    let still_set = |failure: Failure| {
+        format!(". The request is STILL SET, and acts once that is mended ({failure}). Run {cancel}")
+    };
+    Err(Failure::Refused(why + &withdrawn.await.map_or_else(still_set, str::to_owned)))
+}
+
+/// The status of this request.
+fn progress<'a>(
+    cluster: &'a EtcdCluster,
+    request: Option<&RestoreInPlace>,
+) -> Option<&'a RestoreInPlaceStatus> {
+    cluster
+        .status
+        .as_ref()?
+        .restore_in_place
+        .as_ref()
+        .filter(|it| Some(&it.cluster_id) == request.map(|it| &it.cluster_id))
+}
+
+fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
+    let status = cluster.status_or_default();
+    let message = |kind, reason: Option<Reason>| {
+        let found = conditions::find(&status.conditions, kind)
+            .filter(|c| c.observed_generation == cluster.metadata.generation);
+        found.filter(|c| reason.is_none_or(|reason| c.reason == reason.as_str())).map(|c| c.message.clone())
+    };
+    let progress = progress(cluster, request);
+    // A GitOps tool may remove the request when it is too late to cancel.
+    let is_final = progress.is_some_and(|it| matches!(it.phase, Phase::Growing | Phase::Restored));
+    if let Some(done) = progress.filter(|it| it.phase == Phase::Restored) {
+        let saved =
+            done.snapshot.as_ref().map(|name| format!("\nThe data from before is in EtcdSnapshot {name}"));
+        let logins =
+            if status.auth_enabled { "\nRestart the clients that log in with a password" } else { "" };
+        let from = done.restored.as_deref().unwrap_or("the backup is restored");
+        return Step::Done(format!(
+            "{}: {from}{}{logins}",
+            qualified_name(cluster),
+            saved.unwrap_or_default()
+        ));
+    }
+    if cluster.spec.restore_in_place.as_ref() != request && !is_final {
+        let why = "something else has removed or changed spec.restoreInPlace. If a GitOps tool manages the cluster, suspend it, or commit the output of --dry-run";
+        return Step::Blocked(why.to_owned(), Duration::from_secs(5));
+    }
+    if let Some(why) = message(conditions::SPEC_WARNINGS, Some(Reason::RestoreRefused)) {
+        return Step::Blocked(why, Duration::ZERO);
+    }
+    let phase = progress.map_or("Requested".to_owned(), |it| format!("{:?}", it.phase));
+    let doing = message(conditions::PROGRESSING, None).unwrap_or_default();
+    wait::blocked(cluster).unwrap_or_else(|| Step::Waits(format!("{phase}: {doing}")))
+}

@@ -1,0 +1,137 @@
+//! `kubectl etcd wait`: follows a rollout, and fails with the cause if the spec does not reach the members.
+
+use std::time::Duration;
+
+use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, conditions, labels};
+use etcd_operator_core::{memory::observe_once, status::updated_members};
+use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_timestamp};
+use k8s_openapi::{api::core::v1::Pod, jiff::Timestamp};
+use kube::{ResourceExt as _, runtime::watcher};
+
+use super::follow::{End, PATIENCE, Step, changes, follow, named};
+use super::{Failure, Kubernetes, Screen, qualified_name, warn_if_no_operator};
+use crate::doctor::{self, Severity};
+
+/// A requested restart ends a rollback without a new generation, so the status may lag for a moment.
+const STALLED: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    timeout: Duration,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let step = async || {
+        let cluster = current(kubernetes, cluster).await?;
+        let members = kubernetes.members(&cluster).await?;
+        let pods = kubernetes
+            .named::<Pod>(&namespace, &name, members.iter().map(|m| m.name_any()).collect())
+            .await?;
+        let objects = observed_cluster(&cluster, &members, &pods, None, None);
+        let s = observe_once(objects, None, |_| None, from_timestamp(Timestamp::now()));
+        Ok(step(&cluster, s.as_deref().map_or(0, updated_members)))
+    };
+    let labelled = || watcher::Config::default().labels(&labels::as_text(&labels::cluster_selector(&name)));
+    let changes = vec![
+        changes::<EtcdCluster>(kubernetes, &namespace, named(&name)),
+        changes::<EtcdMember>(kubernetes, &namespace, labelled()),
+        changes::<Pod>(kubernetes, &namespace, labelled()),
+    ];
+    warn_if_no_operator(kubernetes, screen).await?;
+    match follow(changes, timeout, screen, step).await? {
+        End::Done => Ok(()),
+        End::Blocked(why) | End::TimedOut(why) => {
+            show_cause(kubernetes, cluster, screen).await?;
+            Err(Failure::refused(format!("{} has not reached its spec: {why}", qualified_name(cluster))))
+        }
+    }
+}
+
+/// The same cluster, read again.
+pub(super) async fn current(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> Result<EtcdCluster, Failure> {
+    let name = qualified_name(cluster);
+    let found = Some(kubernetes.cluster(Some(&name)).await?).filter(|found| found.uid() == cluster.uid());
+    found.ok_or_else(|| Failure::refused(format!("{name} was deleted and created again")))
+}
+
+/// Prints the doctor's first finding, if that can be had.
+async fn show_cause(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let gathered = async { doctor::gather(kubernetes, current(kubernetes, cluster).await?).await };
+    let Ok((observed, environment)) = gathered.await else { return Ok(()) };
+    let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
+    let Some(first) = findings.first().filter(|first| first.severity > Severity::Hint) else { return Ok(()) };
+    screen.write(&format!("\n{}\n", first.text(screen.style(false))))
+}
+
+/// Why the operator does not work on the cluster's current spec. None if it does, or has finished.
+pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
+    let status = cluster.status_or_default();
+    if status.observed_generation != cluster.metadata.generation {
+        return Some(Step::Blocked("the operator has not read this spec yet".to_owned(), PATIENCE * 2));
+    }
+    let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
+    let stalled = find(conditions::STALLED, "True").map(|c| (c, STALLED));
+    let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());
+    let unrestored =
+        find(conditions::DEGRADED, "True").filter(|c| c.reason == Reason::RestoreFailed.as_str());
+    let (cause, patience) = stalled.or(held.or(unrestored).map(|c| (c, PATIENCE)))?;
+    Some(Step::Blocked(format!("{}: {}", cause.reason, cause.message), patience))
+}
+
+fn step(cluster: &EtcdCluster, updated: usize) -> Step {
+    let status = cluster.status_or_default();
+    let count = format!("{updated} of {} updated", cluster.spec.replicas);
+    let is_ready = status.observed_generation == cluster.metadata.generation
+        && conditions::is_true(&status.conditions, conditions::READY);
+    let find = |kind| conditions::find(&status.conditions, kind);
+    if is_ready && i32::try_from(updated) == Ok(cluster.spec.replicas) {
+        let next = find(conditions::PROGRESSING).filter(|c| c.reason == Reason::AwaitingClients.as_str());
+        let next = next.map(|c| format!(", and {}", c.message)).unwrap_or_default();
+        return Step::Done(format!("{} is ready: {count}{next}", qualified_name(cluster)));
+    }
+    let doing = find(conditions::PROGRESSING).filter(|c| c.status == "True");
+    let doing = doing.or(find(conditions::READY).filter(|_| !is_ready)).map(|c| format!(": {}", c.message));
+    blocked(cluster).unwrap_or_else(|| Step::Waits(count + &doing.unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn cluster(generation: i64, conditions: &[(&str, &str, &str)]) -> EtcdCluster {
+        let condition = |(kind, status, reason): &(&str, &str, &str)| json!({"type": kind, "status": status, "reason": reason, "message": "m", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        let status =
+            json!({"observedGeneration": 2, "conditions": Vec::from_iter(conditions.iter().map(condition))});
+        let metadata = json!({"name": "db", "namespace": "a", "generation": generation});
+        serde_json::from_value(json!({"metadata": metadata, "spec": {"version": "3.6.16"}, "status": status}))
+            .unwrap()
+    }
+
+    #[test]
+    fn a_ready_cluster_is_done_only_with_the_current_spec_on_every_member() {
+        let ready = |reason| [("Ready", "True", "QuorumHealthy"), ("Progressing", "False", reason)];
+        assert_eq!(
+            step(&cluster(2, &ready("Reconciled")), 3),
+            Step::Done("a/db is ready: 3 of 3 updated".into())
+        );
+        assert_eq!(step(&cluster(2, &ready("Reconciled")), 0), Step::Waits("0 of 3 updated".into()));
+        assert!(matches!(step(&cluster(3, &ready("Reconciled")), 3), Step::Blocked(..)));
+        let waiting = Step::Blocked("OutsideMaintenanceWindow: m".into(), PATIENCE);
+        assert_eq!(step(&cluster(2, &ready("OutsideMaintenanceWindow")), 0), waiting);
+    }
+
+    #[test]
+    fn a_slow_rollout_is_waited_for_and_a_rollback_is_not() {
+        let slow = [("Progressing", "True", "RollingUpdate"), ("Degraded", "True", "PodUnschedulable")];
+        assert_eq!(step(&cluster(2, &slow), 2), Step::Waits("2 of 3 updated: m".into()));
+        let back = [("Progressing", "False", "RolledBack"), ("Stalled", "True", "RolledBack")];
+        assert_eq!(step(&cluster(2, &back), 0), Step::Blocked("RolledBack: m".into(), STALLED));
+    }
+}

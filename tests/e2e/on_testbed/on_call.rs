@@ -1,0 +1,115 @@
+//! What the person on call sees and does: a healthy change that looks healthy, and the commands for a bad day.
+
+use etcd_operator_api::{EtcdCluster, names};
+use k8s_openapi::api::{core::v1::Pod, events::v1::Event};
+use kube::api::{DeleteParams, ListParams};
+use serde_json::{Value, json};
+
+use crate::continuous::{back_up, moment, put, run};
+use crate::plugin::plugin;
+use crate::support::converged::converged;
+use crate::support::history::History;
+use crate::support::shell::sh;
+use crate::support::{LIMIT, Scene, etcd, snapshots};
+
+async fn fails(scene: &Scene, line: &str) -> String {
+    let (result, text) = plugin(scene, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()).await;
+    let text = format!("{text}error: {}", result.expect_err(line));
+    println!("$ kubectl etcd {line}\n{text}");
+    text
+}
+
+async fn keys(scene: &Scene, cluster: &str) -> Value {
+    etcd::ask(scene, cluster, &["get", "--prefix", ""]).await.unwrap()["count"].clone()
+}
+
+#[tokio::test]
+async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_does_not_arrive() {
+    let mut scene = Scene::without_operator("looks").await;
+    scene.load_operator_image().await;
+    scene.start(&[snapshots::IMAGE]).await;
+    let (pods, clusters) = (History::<Pod>::start(scene.api()).await, scene.history().await);
+    scene.cluster("db", 3).await;
+    assert!(run(&scene, "wait db").await.ends_with("is ready: 3 of 3 updated\n"));
+    run(&scene, "restart db").await;
+    assert!(run(&scene, "wait db").await.contains("2 of 3 updated"));
+    let waits = |pod: &Pod| json!(pod.status)["initContainerStatuses"][1]["state"]["running"].is_object();
+    assert!(pods.first(waits).is_some(), "no Pod has waited in {}", names::WAIT_CONTAINER);
+    let error = pods
+        .first(|pod| ["Error", "BackOff"].iter().any(|word| json!(pod.status).to_string().contains(word)));
+    assert_eq!(error.map(|seen| json!(seen.object.status)), None);
+    assert!(clusters.first(|cluster| cluster.status_or_default().problem.is_some()).is_none());
+    // A busy machine fails probes and mounts.
+    let warnings = scene
+        .api::<Event>()
+        .list(&ListParams::default().fields("type=Warning,reason!=Unhealthy,reason!=FailedMount"))
+        .await;
+    assert_eq!(Vec::from_iter(warnings.unwrap().into_iter().filter_map(|event| event.note)), [""; 0]);
+
+    scene.edit("db", json!({"spec": {"resources": {"requests": {"memory": "512m"}}}})).await;
+    assert!(fails(&scene, "wait db").await.contains("Did you mean 512Mi?"));
+    let shown = sh(&scene, &format!("kubectl -n {} get etcdcluster db", scene.namespace.name())).await;
+    assert!(shown.ends_with("InvalidSpec\n") && shown.contains("RUNNING"), "{shown}");
+    assert!(run(&scene, "status db").await.contains("0 of 3 updated. InvalidSpec"));
+    scene.finish().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn members_join_although_the_operators_image_cannot_be_pulled() {
+        let mut scene = Scene::without_operator("unpulled").await;
+        scene.start(&[("OPERATOR_IMAGE", "etcd-operator:absent")]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn the_plugin_alone_undoes_a_wrong_delete() {
+        let mut scene = Scene::without_operator("undo").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.cluster("db", 1).await;
+        run(&scene, "wait db").await;
+        assert!(fails(&scene, "backup now db").await.contains("no EtcdSnapshotSchedule names db"));
+        back_up(&scene, &store).await;
+        put(&scene, "one").await;
+        assert!(run(&scene, "backup now db").await.contains("-manual.db.zst.age, revision 2"));
+        put(&scene, "two").await;
+        let time = moment().await;
+        etcd::ask(&scene, "db", &["del", "--prefix", ""]).await.unwrap();
+        let listed: Value = serde_json::from_str(&run(&scene, "backup list db -o json").await).unwrap();
+        let manual = listed["snapshots"][1]["file"].as_str().unwrap();
+        let status = run(&scene, "status db").await;
+        assert!(["Quota", "Last backup", "Restorable"].iter().all(|line| status.contains(line)), "{status}");
+
+        assert!(fails(&scene, "restore db --in-place").await.contains("--identity-secret"));
+        let restore = format!("restore db --in-place --at {time} --identity-secret");
+        let manifest: EtcdCluster =
+            serde_yaml_ng::from_str(&run(&scene, &format!("{restore} age --dry-run")).await).unwrap();
+        assert_eq!(json!(manifest.spec.restore_in_place)["source"]["target"]["time"], json!(time));
+        assert!(fails(&scene, &format!("{restore} absent --yes")).await.contains("The request is withdrawn"));
+        assert_eq!(scene.get("db").await.spec.restore_in_place, None);
+        assert!(run(&scene, &format!("{restore} age --yes")).await.contains("-before-restore"));
+        converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(keys(&scene, "db").await, 2);
+
+        let folder = tempfile::tempdir().unwrap();
+        let bundle = folder.path().join("db.tar.gz").display().to_string();
+        plugin(&scene, &["doctor", "db", "--save", &bundle].map(str::to_owned)).await.0.unwrap();
+        let saved = sh(&scene, &format!("tar -tzf {bundle}; tar -xzOf {bundle}")).await;
+        assert!(
+            saved.contains(".etcd.log")
+                && saved.contains("ready to serve")
+                && !saved.contains("AGE-SECRET-KEY")
+        );
+
+        scene.api::<EtcdCluster>().delete("db", &DeleteParams::default()).await.unwrap();
+        assert!(fails(&scene, "restore db --in-place --identity-secret age").await.contains("--into db"));
+        run(&scene, &format!("restore db --into copy --snapshot {manual} --identity-secret age --yes")).await;
+        assert_eq!(keys(&scene, "copy").await, 1);
+        scene.finish().await;
+    }
+}
