@@ -49,6 +49,8 @@ jobs:
     permissions:
       contents: write
       packages: write
+      # cosign signs with the identity of this workflow. docs/verify.md has this file's name.
+      id-token: write
     steps:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
@@ -57,6 +59,8 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y buildah gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static
           sudo tests/testbed/prerequisites --build
+          hack/tools helm cosign
+          hack/tools --print-dir >>"$GITHUB_PATH"
       - uses: actions/download-artifact@v4
         with: {pattern: tools-*, merge-multiple: true, path: "${{ runner.temp }}/tools"}
       - run: |
@@ -65,6 +69,7 @@ jobs:
       - env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          # buildah, helm and cosign all read Docker's credentials.
+          docker login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
           .ci/release push "ghcr.io/${GITHUB_REPOSITORY,,}" "$GITHUB_REF_NAME"
           gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/published/*
