@@ -4,7 +4,7 @@
 # (~/.cache/etcd-operator), named by their versions.
 
 .DEFAULT_GOAL := help
-.PHONY: docs help setup simulate demo demo-draw demo-down check test test-fast test-slow shards test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-bringup bench-disruption bench-life bench-data bench-fleet
+.PHONY: docs help setup simulate demo demo-draw demo-down check test test-fast test-slow shards test-release test-testbed testbed testbed-down on-testbed lint crds chaos fuzz image plugin bench bench-reconciles bench-bringup bench-disruption bench-life bench-data bench-fleet
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' $(MAKEFILE_LIST) | while IFS='|' read -r verb what; do \
@@ -79,6 +79,9 @@ plugin: ## Build kubectl-etcd for this machine, with its krew manifest
 
 bench: ## Benchmark the decision code (criterion; results in target/criterion)
 	cargo bench --locked -p etcd-operator --bench decisions
+
+bench-reconciles: ## Benchmark reconciles a second in fleets of CLUSTERS (100 1000 10000) clusters (Linux, 2 min once built)
+	cargo run --quiet --locked --profile quick -p etcd-operator-reconciles --features jemalloc -- $(CLUSTERS)
 
 bench-bringup: ## Benchmark cluster creation: time, requests, CPU, memory (root, 20 min)
 	@hack/bench bringup

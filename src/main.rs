@@ -17,7 +17,7 @@ use operator::{
 /// decode does not delay a Lease renewal.
 const WORKERS: usize = 2;
 
-/// glibc's allocator keeps the memory of a peak. `hack/image` has the settings.
+/// glibc's allocator keeps the memory of a peak. `.cargo/config.toml` has the settings.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

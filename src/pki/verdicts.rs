@@ -8,8 +8,8 @@ use std::{
 
 use ring::digest::{Context, SHA256};
 
-/// Results in each of the two generations: what fits a table of half a megabyte. A cluster has about six.
-const GENERATION: usize = 14_000;
+/// Results in each of the two generations: what fits a table of four megabytes. A cluster has about six.
+const GENERATION: usize = 114_000;
 
 /// A check with all that its result depends on.
 #[derive(Clone, Copy)]

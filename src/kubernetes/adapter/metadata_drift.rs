@@ -43,7 +43,6 @@ impl Repair {
             return Self::default();
         }
         let mut entries = labelled.map(|wanted| metadata::metadata_drift(live, wanted)).unwrap_or_default();
-        let mut whole = json!(owned);
         if let Some(change) = metadata::changed(live, owned) {
             let what = if change.get("ownerReferences").is_some() {
                 "other owner references"
@@ -52,10 +51,14 @@ impl Repair {
             };
             entries.push(format!("{what} ({})", resources::digest(&change.to_string())));
         }
+        if entries.is_empty() {
+            return Self::default();
+        }
+        let mut whole = json!(owned);
         if let Some(change) = labelled.and_then(|wanted| metadata::metadata(live, wanted)) {
             json_patch::merge(&mut whole, &change);
         }
-        Self { change: (!entries.is_empty()).then(|| patch::diff(&json!(live), &whole)).flatten(), entries }
+        Self { change: patch::diff(&json!(live), &whole), entries }
     }
 
     /// Of a Service, a PDB or a Certificate.
