@@ -3,7 +3,6 @@
 //! Run as `make bench-data GIB=8`. Each copy is deleted as soon as it has served, so the disk holds three at most.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::support::process::{Process, load};
@@ -13,7 +12,6 @@ use etcd_client::{Client, CompactionOptions, DeleteOptions, GetOptions};
 use etcd_operator_api::{
     DefragPhase, EtcdCluster, EtcdDefrag, EtcdSnapshot, SnapshotPhase, conditions, labels,
 };
-use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::{Context as _, Error, ObjectStore, Result, eventually, object};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::serde::{Serialize, de::DeserializeOwned};
@@ -38,9 +36,6 @@ const COPY: &str = "large-copy";
 pub(crate) async fn bench() -> Result<Table> {
     let gib = i64::from(number("GIB", 8).max(1));
     let (mut table, stage) = (Table::default(), Stage::open().await?);
-    let built = || Path::new(ROOT).join("target/image/etcd-operator.tar");
-    let image = std::env::var_os("ETCD_OPERATOR_IMAGE_ARCHIVE").map_or_else(built, PathBuf::from);
-    stage.testbed.load_image(&image).await?;
     let clusters = Clusters::none(&stage, "data").await?;
     let size = format!("{}Gi", 3 * gib + 2);
     // etcd deletes its log only up to its last raft snapshot.

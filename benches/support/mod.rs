@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, conditions, crds, names};
 pub use etcd_operator_e2e::{certificates, data_dir, frozen};
-use etcd_operator_test_support::program;
+use etcd_operator_test_support::{ROOT, program};
 use etcd_operator_testbed::{
     Context as _, Error, Namespace, OperatorProcess, Requests, Result, Testbed, eventually, object,
 };
@@ -52,6 +52,10 @@ impl Stage {
         for crd in crds().context("making the CRDs")? {
             testbed.apply(&serde_json::to_string(&crd).context("writing a CRD")?).await?;
         }
+        // Helper Pods and waiting members run it.
+        let built = || PathBuf::from(ROOT).join("target/image/etcd-operator.tar");
+        let image = std::env::var_os("ETCD_OPERATOR_IMAGE_ARCHIVE").map_or_else(built, PathBuf::from);
+        testbed.load_image(&image).await?;
         let shipped = std::env::var_os("ETCD_OPERATOR_BINARY");
         let binary = shipped.map_or_else(|| program("etcd-operator"), PathBuf::from);
         let args =
