@@ -49,14 +49,17 @@ fn quantities<'a>(
 impl EtcdCluster {
     pub(crate) fn implausible(&self) -> impl Iterator<Item = Implausible> {
         let status = self.status.as_ref().filter(|status| status.cluster_id.is_some());
-        let applied = status.and_then(|status| status.observed.as_ref());
-        let applied = applied.map(|target| quantities(target.resources.as_ref(), &target.storage));
+        // An edit that corrects it may be taken back.
+        let last_good = status.and_then(|status| Some(&status.last_good.as_ref()?.spec));
+        let applied = [status.and_then(|status| status.observed.as_ref()), last_good];
+        let applied = applied.map(|spec| spec.map(|spec| quantities(spec.resources.as_ref(), &spec.storage)));
         let all = quantities(self.spec.resources.as_ref(), &self.spec.storage).into_iter().enumerate();
         all.filter_map(move |(n, (field, quantity, check))| {
             let why = check(quantity?)?;
             // No Pod has ever started with such a limit.
             let runs = field != "spec.resources.limits.memory";
-            let is_applied = runs && applied.is_some_and(|all| all[n].1.map(bytes) == quantity.map(bytes));
+            let is_applied =
+                runs && applied.iter().flatten().any(|all| all[n].1.map(bytes) == quantity.map(bytes));
             Some(Implausible { field, why, is_applied })
         })
     }
@@ -97,6 +100,10 @@ mod tests {
                 (may_run, may_run)
             );
         }
+        let mut taken_back = json!(cluster(json!({"resources": {"requests": {"memory": "512m"}}}), true));
+        taken_back["status"]["lastGood"] = json!({"spec": taken_back["status"]["observed"]});
+        taken_back["status"]["observed"]["resources"]["requests"]["memory"] = json!("512Mi");
+        assert_eq!(serde_json::from_value::<EtcdCluster>(taken_back).unwrap().invalid(), []);
         let meant =
             json!({"resources": {"limits": {"memory": "512M", "cpu": 64}, "requests": {"memory": "0"}}});
         assert_eq!(cluster(meant, false).invalid(), []);

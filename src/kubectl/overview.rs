@@ -125,8 +125,12 @@ impl Overview {
         let is_open = backups.is_some_and(|backups| backups.schedules.iter().any(records));
         let end =
             |to| if is_open { format!("now. The recorder has confirmed {}", when(to)) } else { when(to) };
-        let restorable =
-            window.map(|it| format!("{} to {}", show_time(from_api(&it.from)), end(from_api(&it.to))));
+        let earlier = match backups.map_or(0, |backups| backups.windows().count()) {
+            0 | 1 => "",
+            _ => ". backup list shows earlier windows",
+        };
+        let restorable = window
+            .map(|it| format!("{} to {}{earlier}", show_time(from_api(&it.from)), end(from_api(&it.to))));
         let quota = overview.quota.as_ref();
         let lines = [
             ("Version", Some(overview.version())),

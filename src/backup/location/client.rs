@@ -68,8 +68,17 @@ impl Provider {
             }
             _ => self.service.hints.iter().find(|(text, _)| why.contains(text)).map_or("", |(_, hint)| hint),
         };
+        let why = answer(&why).unwrap_or(why);
         Failure::Transient(format!("cannot {what} {uri}{}: {why}{hint}", self.route))
     }
+}
+
+/// The store's own words, if the error ends with them as XML.
+fn answer(error: &str) -> Option<String> {
+    let element = |name: &str| error.split_once(&format!("<{name}>"))?.1.split(['<', '\n']).next();
+    let status = error.split_once("status code: ")?.1.split(':').next()?;
+    let message = element("Message")?.trim_end_matches('.');
+    Some(format!("the store answers {status}, {}: {message}", element("Code")?))
 }
 
 /// The error with its innermost cause. Without that, every failed connection is "error sending request".
@@ -141,5 +150,16 @@ pub(super) struct Connector(pub(super) HttpClient);
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(self.0.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_answer_of_a_store_is_shown_without_its_xml() {
+        let error = "Object at location a.db not found: Server returned non-2xx status code: 404 Not Found: <?xml version=\"1.0\"?>\n\
+            <Error><Code>XAdminUserNotFound</Code><Message>No user exists.</Message><HostId>5brz</HostId></Error>";
+        let shown = "the store answers 404 Not Found, XAdminUserNotFound: No user exists";
+        assert_eq!(super::answer(error).as_deref(), Some(shown));
     }
 }

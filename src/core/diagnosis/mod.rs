@@ -97,6 +97,9 @@ impl Finding {
             _ if self.severity == Severity::Hint => false,
             // It says what the cause costs, and has its own way out.
             (_, Reason::QuorumLost) => self.reason == Reason::ClusterUnreachable,
+            (_, Reason::MemberNotProbed) => {
+                matches!(self.reason, Reason::CertificateExpired | Reason::AuthCredentialsRejected)
+            }
             (Rank::Progress, _) => self.rank <= Rank::Refusal,
             (Rank::Symptom, _) if later.members.is_empty() => is_cause || self.rank == Rank::Symptom,
             (Rank::Symptom, _) => later.members.iter().all(|name| self.members.contains(name)),

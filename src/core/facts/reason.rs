@@ -335,8 +335,8 @@ reasons! {
     Warning DeletionNotProtected,
     /// A database takes more than 80% of its quota. At the quota, etcd accepts no writes.
     ///
-    /// Raise options.quotaBackendBytes and storage.size with `kubectl edit etcdcluster <cluster>`. Or see what fills it with
-    /// `kubectl etcd usage <cluster>`, then [compact and defragment](alerts.md#etcddatabasenearquota).
+    /// Raise options.quotaBackendBytes with `kubectl edit etcdcluster <cluster>`, and storage.size if it lacks room for twice
+    /// that. Or see what fills it with `kubectl etcd usage <cluster>`, then [compact and defragment](alerts.md#etcddatabasenearquota).
     Warning DatabaseNearQuota,
 
     // Snapshots.
@@ -381,8 +381,8 @@ reasons! {
     Warning OlderUsersRestored,
     /// The snapshot cannot be restored, and the operator keeps retrying.
     ///
-    /// Fix the cause that the message names. To use another snapshot, edit restoreInPlace, or create another EtcdCluster with
-    /// bootstrap.restore.
+    /// Fix the cause that the message names. To use another snapshot, edit restoreInPlace. bootstrap.restore cannot be edited:
+    /// delete a cluster that has never formed, and create it again.
     Warning RestoreFailed,
     /// The cluster's data is being replaced with the snapshot in restoreInPlace. The message has the [current
     /// phase](restore-in-place.md#phases) and what the operator waits for.
@@ -691,7 +691,8 @@ reasons! {
     Warning CorruptAlarm,
     /// A database is at its quota, so etcd has raised the NOSPACE alarm and accepts no writes.
     ///
-    /// Raise options.quotaBackendBytes and storage.size with `kubectl edit etcdcluster <cluster>`. Or delete keys and run
+    /// Raise options.quotaBackendBytes with `kubectl edit etcdcluster <cluster>`, and storage.size if it lacks room for twice
+    /// that. Or delete keys and run
     /// `kubectl etcd compact <cluster>`, which destroys the history of all keys. The operator then [defragments and disarms
     /// the alarm](troubleshooting.md#a-database-is-full). If no operator runs, do that with `kubectl etcd defrag <cluster>`
     /// and `kubectl etcd alarm disarm <cluster>`.
@@ -728,7 +729,8 @@ reasons! {
     /// The API server refused a write of the operator. The message has its error. The usual causes are an admission policy or
     /// webhook, a ResourceQuota, or a missing RBAC permission.
     ///
-    /// Change the rule that the message names, or make the spec meet it with `kubectl edit etcdcluster <cluster>`.
+    /// Change the rule that the message names, or make the spec meet it with `kubectl edit etcdcluster <cluster>`. A limit that
+    /// is not in spec.resources comes from a LimitRange: see `kubectl describe limitrange`.
     Warning ObjectRefused,
 
     // Joining and leaving.

@@ -32,6 +32,9 @@ pub struct RestoreArgs {
     /// Do not save the current data first. Needed without a quorum
     #[arg(long, conflicts_with = "into")]
     pub skip_snapshot: bool,
+    /// Stop the old members first, if there is no room for one more. etcd is then down for the whole restore
+    #[arg(long, conflicts_with = "into")]
+    pub stop_first: bool,
     /// Print the manifest instead of applying it
     #[arg(long)]
     pub dry_run: bool,

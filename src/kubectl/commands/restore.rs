@@ -8,8 +8,13 @@ use etcd_operator_api::EtcdCluster;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 
-use super::{Failure, Kubernetes, Screen, request, wait};
-use crate::{args::restore::RestoreArgs, backups::Backups, output::tables::wrapped};
+use super::{Failure, Kubernetes, Screen, request, suggest, wait};
+use crate::{
+    args::restore::RestoreArgs,
+    backups::Backups,
+    output::tables::wrapped,
+    retained::{self, State},
+};
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -24,12 +29,17 @@ pub(super) async fn run(
     let choice = choice::choose(&backups, &format!("{namespace}/{name}"), args, Timestamp::now())?;
     let (mut wanted, title, mut plan) = match (&args.into, &cluster) {
         (Some(new), _) => {
+            let volumes = retained::find(kubernetes, Some(&namespace), Some(new)).await?;
+            if volumes.iter().any(|volume| volume.state == State::Retained) {
+                return Err(Failure::refused(format!(
+                    "{new} has retained volumes, and a cluster of that name would continue with their data instead of the backup. That data may be newer. Choose another name, or see kubectl etcd volumes -n {namespace}"
+                )));
+            }
             let (copy, plan) = copy::cluster(new, cluster.as_ref(), &backups, choice.source);
             (copy, format!("Restore {namespace}/{name} into the new cluster {new}"), plan)
         }
         (None, Some(cluster)) => {
-            let (edited, plan) =
-                in_place::request(cluster, choice.source, choice.folder, args.skip_snapshot)?;
+            let (edited, plan) = in_place::request(cluster, choice.source, choice.folder, args)?;
             (edited, format!("Restore {namespace}/{name} in place"), plan)
         }
         (None, None) => {
@@ -40,6 +50,11 @@ pub(super) async fn run(
     };
     wanted.metadata.namespace = Some(namespace.clone());
     plan.insert(0, ("to", choice.moment));
+    let has_request = |it: &&EtcdCluster| args.dry_run && args.in_place && it.spec.restore_in_place.is_some();
+    let removal = cluster.as_ref().filter(has_request).map(|it| in_place::removal(kubernetes, it));
+    plan.extend(
+        removal.map(|it| ("first", format!("remove the last request, or an apply mixes both: {it}"))),
+    );
     let lines = plan.iter().map(|(label, text)| format!("  {label:7}{}\n", wrapped(text, 9)));
     let plan = format!("{title}\n{}", String::from_iter(lines));
     if args.dry_run {
@@ -63,7 +78,13 @@ pub(super) async fn run(
     }
     match cluster.filter(|_| args.into.is_none()) {
         Some(cluster) => in_place::run(kubernetes, &cluster, &wanted, args.wait.timeout, screen).await,
-        None => wait::run(kubernetes, &create(false).await?, args.wait.timeout, screen).await,
+        None => {
+            let new = create(false).await?;
+            wait::run(kubernetes, &new, args.wait.timeout, screen).await.map_err(|failure| {
+                let delete = suggest(kubernetes, "delete etcdcluster", &new);
+                Failure::Refused(format!("{failure}. The operator keeps trying. To give up, run {delete}"))
+            })
+        }
     }
 }
 

@@ -77,9 +77,9 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
     let stalled = find(conditions::STALLED, "True").map(|c| (c, STALLED));
     let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());
-    let unrestored =
-        find(conditions::DEGRADED, "True").filter(|c| c.reason == Reason::RestoreFailed.as_str());
-    let (cause, patience) = stalled.or(held.or(unrestored).map(|c| (c, PATIENCE)))?;
+    let refusals = [Reason::RestoreFailed, Reason::VolumeCannotGrow].map(Reason::as_str);
+    let refused = find(conditions::DEGRADED, "True").filter(|c| refusals.contains(&c.reason.as_str()));
+    let (cause, patience) = stalled.or(held.or(refused).map(|c| (c, PATIENCE)))?;
     Some(Step::Blocked(format!("{}: {}", cause.reason, cause.message), patience))
 }
 

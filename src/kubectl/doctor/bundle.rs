@@ -3,7 +3,7 @@
 
 use std::{io::Write, path::Path};
 
-use etcd_operator_api::labels;
+use etcd_operator_api::{API_VERSION, labels};
 use flate2::{Compression, write::GzEncoder};
 use k8s_openapi::api::{core::v1::Pod, events::v1::Event};
 use kube::{
@@ -23,8 +23,9 @@ use crate::{
 const REMOVED: &str = "REMOVED";
 /// Lines from the end of each log.
 const LINES: i64 = 10_000;
-/// What precedes a credential in a log or a URL. etcd logs the tokens that it refuses.
-const MARKERS: [&str; 7] = [
+/// What precedes a credential in a log or a URL. etcd logs the tokens that it refuses, and those of slow logins.
+const MARKERS: [&str; 8] = [
+    "simple_token:",
     "token\":\"",
     "password\":\"",
     "sig=",
@@ -54,8 +55,14 @@ pub(crate) async fn save(
         .unwrap_or_default();
     let events = list::<Event>(&kubernetes.api(&namespace), &ListParams::default()).await;
     let mut events = events.map_err(&mut note).unwrap_or_default();
+    // Other workloads' Events can have their commands and output.
+    let volumes = environment.volumes.iter().flatten().map(|it| it.uid());
+    let own = Vec::from_iter(observed.pods.iter().chain(&helpers).map(|it| it.uid()).chain(volumes));
     events.retain(|event| {
-        event.regarding.as_ref().and_then(|it| it.name.as_ref()).is_some_and(|it| it.contains(&name))
+        event.regarding.as_ref().is_some_and(|it| {
+            let has_name = it.name.as_ref().is_some_and(|it| it.starts_with(&name));
+            own.contains(&it.uid) || (has_name && it.api_version.as_deref() == Some(API_VERSION))
+        })
     });
 
     let objects = [
@@ -78,14 +85,10 @@ pub(crate) async fn save(
         files.push((format!("{kind}.json"), format!("{objects:#}\n")));
     }
     for pod in observed.pods.iter().chain(&helpers) {
-        files.extend(logs(kubernetes, pod, |_| true, &mut note).await);
+        files.extend(logs(kubernetes, pod, |line| !is_debug(line), &mut note).await);
     }
     for pod in &operators {
-        // Other lines are about other tenants.
-        let is_ours = |line: &str| {
-            line.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').any(|word| word == namespace)
-        };
-        files.extend(logs(kubernetes, pod, is_ours, &mut note).await);
+        files.extend(logs(kubernetes, pod, |line| is_about(&namespace, line), &mut note).await);
     }
     files.push(("missing.txt".to_owned(), missing.iter().map(|line| format!("{line}\n")).collect()));
 
@@ -133,6 +136,17 @@ async fn logs(
     files
 }
 
+/// Whether a line of the operator's log, as JSON or as text, is about this namespace. Other lines are about other tenants.
+fn is_about(namespace: &str, line: &str) -> bool {
+    let mut words = line.split([' ', '{', '}', ',']).map(|word| word.replace('"', ""));
+    words.any(|word| [':', '='].iter().any(|is| word == format!("namespace{is}{namespace}")))
+}
+
+/// At this level etcd logs whole requests, with values and password hashes.
+fn is_debug(line: &str) -> bool {
+    line.contains(r#""level":"debug""#) || line.contains("\tdebug\t")
+}
+
 fn is_ours(container: &str) -> bool {
     etcd_operator_api::names::OWN_CONTAINERS.contains(&container) || OPERATOR_CONTAINERS.contains(&container)
 }
@@ -159,6 +173,10 @@ fn strip(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(strip),
         Value::Object(fields) => {
             fields.remove("managedFields");
+            // The end of a log, at any level.
+            if fields.contains_key("exitCode") {
+                fields.remove("message");
+            }
             if fields.contains_key("image")
                 && fields.get("name").and_then(Value::as_str).is_some_and(|name| !is_ours(name))
             {
@@ -187,7 +205,10 @@ fn without_credentials(text: &str) -> String {
     for marker in MARKERS.into_iter().flat_map(|marker| [marker.to_owned(), marker.replace('"', "\\\"")]) {
         let mut parts = text.split(&marker);
         let first = parts.next().unwrap_or_default().to_owned();
-        text = parts.fold(first, |all, rest| all + &marker + REMOVED + rest.trim_start_matches(|c| !ends(c)));
+        text = parts.fold(first, |all, rest| {
+            let (quotes, value) = rest.split_at(rest.find(|c| c != '"' && c != '\\').unwrap_or(0));
+            all + &marker + quotes + REMOVED + value.trim_start_matches(|c| !ends(c))
+        });
     }
     let word = |word: &str| match word.rsplit_once('@') {
         Some((before, host)) if !host.starts_with("sha256:") => {
@@ -208,6 +229,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_operators_lines_about_other_tenants_are_left_out() {
+        let line = |namespace| {
+            format!(r#"{{"target":"etcd_operator","span":{{"cluster":"etcd","namespace":"{namespace}"}}}}"#)
+        };
+        assert!(
+            is_about("etcd", &line("etcd"))
+                && is_about("etcd", "INFO cluster{namespace=etcd cluster=a}: started")
+        );
+        assert!(!is_about("etcd", &line("etcd-2")));
+    }
+
+    #[test]
     fn no_credential_is_saved() {
         let mut pod = json!({
             "metadata": {"annotations": {"vault/token": "s3cret", labels::INITIAL_CLUSTER: "a=http://a:2380"}},
@@ -215,8 +248,12 @@ mod tests {
                 "containers": [
                     {"name": "etcd", "image": "etcd:v3@sha256:0", "args": ["--name=a"], "env": [{"name": "A", "value": "s3cret"}]},
                     {"name": "injected", "image": "x", "args": ["--key=s3cret"]}]},
-            "status": {"message": r#"{"msg":"invalid auth token","token":"s3cret.9"}"#},
+            "status": {"message": r#"{"msg":"invalid auth token","token":"s3cret.9"} name:root simple_token:s3cret simple_token:\"s3cret\""#,
+                "lastState": {"terminated": {"exitCode": 1, "message": "value:s3cret"}}},
         });
+        assert!(is_debug(
+            r#"{"level":"debug","msg":"applyEntryNormal","raftReq":"put:<key:\"k\" value:\"s3cret\" > "}"#
+        ));
         strip(&mut pod);
         let saved = without_credentials(&format!("{pod:#}\n{}", pod["status"]["message"].as_str().unwrap()));
         assert!(!saved.contains("s3cret"), "{saved}");

@@ -278,8 +278,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let mut init = status.init_container_statuses.iter().flatten();
     let failing = init.find(|&c| c.name == names::PUBLISH_CONTAINER && trouble(object, Some(c)).is_some());
     let restarts = container.into_iter().chain(failing).map(|c| c.restart_count).max();
-    // A new Pod does without the operator's image. Data in memory would go with this one.
-    let may_go = owner.spec.storage.medium == StorageMedium::Volume || resources::data_uid(owner).is_none();
+    // A new Pod does without the operator's image. A voter's data in memory would go with this one.
+    let may_go = owner.spec.storage.medium == StorageMedium::Volume
+        || !owner.status.as_ref().is_some_and(|it| it.is_voter);
     let instruction = resources::read_instruction(object.metadata.annotations.as_ref());
     let is_waiter = |c: &&ContainerStatus| c.name == names::WAIT_CONTAINER;
     let waiter = status.init_container_statuses.iter().flatten().find(is_waiter);

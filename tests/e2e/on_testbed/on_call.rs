@@ -62,7 +62,11 @@ mod slow {
         let mut scene = Scene::without_operator("unpulled").await;
         scene.start(&[("OPERATOR_IMAGE", "etcd-operator:absent")]).await;
         scene.cluster("db", 3).await;
+        let mut in_memory = crate::support::spec::cluster("memory", 3);
+        in_memory.spec.storage.medium = etcd_operator_api::StorageMedium::Memory;
+        scene.create(&in_memory).await;
         converged(&scene, "db", 3, LIMIT).await;
+        converged(&scene, "memory", 3, LIMIT).await;
         scene.finish().await;
     }
 
@@ -110,6 +114,9 @@ mod slow {
         assert!(fails(&scene, "restore db --in-place --identity-secret age").await.contains("--into db"));
         run(&scene, &format!("restore db --into copy --snapshot {manual} --identity-secret age --yes")).await;
         assert_eq!(keys(&scene, "copy").await, 1);
+        // No recorder runs any more. The newest snapshot of the schedule has no key.
+        run(&scene, "restore db --into latest --identity-secret age --yes").await;
+        assert_eq!(keys(&scene, "latest").await, 2);
         scene.finish().await;
     }
 }

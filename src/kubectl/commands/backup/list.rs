@@ -88,10 +88,12 @@ impl Listing {
             Some((place.clone(), Span { cluster: it.cluster_id.parse().ok()?, recovery: 0, from, to }))
         };
         let windows: Vec<_> = backups.windows().filter_map(window).collect();
-        let note = if windows.is_empty() {
-            ""
-        } else {
+        let note = if !windows.is_empty() {
             "While the recorder works, the last window ends up to five minutes later than shown"
+        } else if backups.schedules.iter().any(|it| it.spec.continuous.is_some()) {
+            "No recorder reports its windows now. A restore uses those in the store, which a list of the folder shows"
+        } else {
+            ""
         };
         Ok(Self {
             snapshots: backups.stored().into_iter().map(snapshot).collect(),

@@ -64,8 +64,8 @@ pub(super) async fn run(
     }
     created?;
     screen.println(format!(
-        "{namespace}/{name}: the schedule is created, and takes its first snapshot now. Follow it with {}",
-        kubernetes.flags.qualify(&namespace, &format!("kubectl get --watch etcdsnapshotschedule {name}"))
+        "{namespace}/{name}: the schedule is created, and takes its first snapshot now. Check that the store works with {}",
+        kubernetes.flags.qualify(&namespace, &format!("kubectl etcd backup now {} --schedule {name}", cluster.name_any()))
     ))?;
     warn_if_no_operator(&kubernetes, screen).await
 }

@@ -51,7 +51,7 @@ pub(super) fn choose(
     stored.retain(|it| {
         chosen.is_none_or(|chosen| is_same_folder(&chosen.spec.destination, &it.object.spec.destination))
     });
-    let recording: Vec<_> = schedules().filter(|it| !backups::windows(it).is_empty()).collect();
+    let recording: Vec<_> = schedules().filter(|it| it.spec.continuous.is_some()).collect();
     let list = format!("See kubectl etcd backup list {cluster}");
     let mut choice = match (&args.snapshot, &recording[..]) {
         (Some(name), _) => {
@@ -64,18 +64,23 @@ pub(super) fn choose(
             )
         }
         (None, []) => {
-            let found = last_before(&stored, target).ok_or_else(|| {
-                let when = if target == Target::Latest {
-                    String::new()
-                } else {
-                    format!(" from {:?} or before", args.at)
+            // A number that is no snapshot's revision may be a time.
+            let is_meant = |it: &&Stored<'_>| match target {
+                Target::Revision(revision) => it.artifact.revision == Some(revision),
+                _ => true,
+            };
+            let found = last_before(&stored, target).filter(is_meant).ok_or_else(|| {
+                let when = match target {
+                    Target::Latest => String::new(),
+                    Target::Time(_) => format!(" from {:?} or before", args.at),
+                    Target::Revision(at) => format!(" at revision {at}. For a Unix time, write @{at}"),
                 };
                 Failure::refused(format!("{cluster} has no complete EtcdSnapshot{when}. {list}"))
             })?;
             of_snapshot(found, now)
         }
         (None, [schedule]) => {
-            let (target, moment) =
+            let (wanted, moment) =
                 in_windows(backups::windows(schedule), target, cluster, now).ok_or_else(|| {
                     let before = last_before(&stored, target).map(|it| {
                         format!(
@@ -91,12 +96,33 @@ pub(super) fn choose(
                     ))
                 })?;
             let folder = schedule.spec.destination.clone();
+            // Without a recorder, the last write in the store may be months old.
+            let last = last_before(&stored, target).filter(|_| backups::windows(schedule).is_empty());
+            if let Some(other) = last.filter(|it| !is_same_folder(&it.object.spec.destination, &folder)) {
+                return Err(Failure::refused(format!(
+                    "schedule {0} records nothing now, and another store has a newer snapshot, from {1}. Choose with --schedule {0} or --snapshot {2}",
+                    schedule.name_any(),
+                    show_time(other.time),
+                    other.object.name_any()
+                )));
+            }
+            let age = last.map(|it| {
+                format!(
+                    ". It records nothing now. The last snapshot before is from {} ({})",
+                    show_time(it.time),
+                    ago(it.time, now)
+                )
+            });
             let source =
-                RestoreSource { location: folder.clone(), allow_missing_hash: false, target: Some(target) };
+                RestoreSource { location: folder.clone(), allow_missing_hash: false, target: Some(wanted) };
             Choice {
                 source,
                 folder,
-                moment: format!("{moment}, from the continuous backup of schedule {}", schedule.name_any()),
+                moment: format!(
+                    "{moment}, from the continuous backup of schedule {}{}",
+                    schedule.name_any(),
+                    age.unwrap_or_default()
+                ),
             }
         }
         (None, _) => {
@@ -151,7 +177,8 @@ fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Cho
     }
 }
 
-/// The status lags, so the last window counts as open. The restore itself refuses a moment that the store lacks.
+/// The status lags, so the last window counts as open. It lacks old windows, and all while no recorder runs. The restore
+/// itself refuses a moment that the store lacks.
 fn in_windows(
     windows: &[RestorableWindow],
     target: Target,
@@ -162,8 +189,9 @@ fn in_windows(
     let mut wanted = RestoreTarget { cluster: Some(cluster.to_owned()), ..RestoreTarget::default() };
     let (window, moment) = match target {
         Target::Latest => {
-            let end = from_api(&windows.last()?.to);
-            let moment = format!("the last recorded write: {} ({}) or later", show_time(end), ago(end, now));
+            let end = windows.last().map(|window| from_api(&window.to));
+            let known = end.map(|end| format!(": {} ({}) or later", show_time(end), ago(end, now)));
+            let moment = format!("the last recorded write{}", known.unwrap_or_default());
             return Some((RestoreTarget { latest: true, ..wanted }, moment));
         }
         Target::Time(time) => {
@@ -173,17 +201,24 @@ fn in_windows(
             let has = |it: &&RestorableWindow| {
                 from_api(&it.from) <= time && (time <= from_api(&it.to) || is_last(it))
             };
-            (windows.iter().rfind(has)?, format!("{} ({})", show_time(time), ago(time, now)))
+            (windows.iter().rfind(has), format!("{} ({})", show_time(time), ago(time, now)))
         }
         Target::Revision(revision) => {
             wanted.revision = Some(revision);
             let has = |it: &&RestorableWindow| {
                 it.from_revision <= revision && (revision <= it.to_revision || is_last(it))
             };
-            (windows.iter().rfind(has)?, format!("revision {revision}"))
+            (windows.iter().rfind(has), format!("revision {revision}"))
         }
     };
-    Some((RestoreTarget { cluster: Some(window.cluster_id.clone()), ..wanted }, moment))
+    let has_begun = |first: &RestorableWindow| match target {
+        Target::Time(time) => from_api(&first.from) <= time,
+        _ => Some(first.from_revision) <= wanted.revision,
+    };
+    if windows.first().is_some_and(has_begun) {
+        wanted.cluster = Some(window?.cluster_id.clone());
+    }
+    Some((wanted, moment))
 }
 
 /// The key or the path in the store.
@@ -229,8 +264,8 @@ mod tests {
         };
         let window = |&(from, to): &(u8, u8)| json!({"clusterID": format!("c{from}"), "from": at(from), "to": at(to), "fromRevision": from, "toRevision": to});
         let continuous = json!({"windows": Vec::from_iter(windows.iter().map(window)), "lagSeconds": 1, "observedAt": at(5)});
-        let schedule = json!({"metadata": {"name": "s"}, "spec": {"clusterRef": {"name": "db"}, "destination": store("new")},
-            "status": {"continuous": continuous}});
+        let schedule = json!({"metadata": {"name": "s"}, "spec": {"clusterRef": {"name": "db"}, "destination": store("new"),
+            "continuous": windows.first().map(|_| json!({}))}, "status": {"continuous": continuous}});
         let snapshots = [("one", 1), ("two", 2), ("db-x-before-restore", 3)].map(snapshot);
         serde_json::from_value(json!({"schedules": [schedule], "snapshots": snapshots})).unwrap()
     }
@@ -253,6 +288,20 @@ mod tests {
         assert_eq!(file("--snapshot db-x-before-restore").unwrap()["key"], "prod/db-x-before-restore.db.zst");
         assert!(file("--at 2026-01-01T00:59:59Z").unwrap_err().contains("or before"));
         assert!(file("--at 2026-01-01T07:00:00Z").unwrap_err().contains("in the future"));
+        assert_eq!(file("--at 1").unwrap()["key"], "prod/one.db.zst");
+        assert!(file("--at 1767231000").unwrap_err().contains("write @1767231000"));
+    }
+
+    #[test]
+    fn the_store_is_asked_if_no_recorder_reports_windows() {
+        let mut backups = backups(&[(1, 5)]);
+        backups.schedules[0].status = None;
+        let target = |flags| source(&backups, flags).unwrap()["target"].clone();
+        assert_eq!(target(""), json!({"latest": true, "cluster": "a/db"}));
+        assert_eq!(target("--at -1m"), json!({"time": "2026-01-01T05:59:00Z", "cluster": "a/db"}));
+        backups.snapshots[1].spec.destination.s3.as_mut().unwrap().bucket = "nightly".into();
+        assert!(source(&backups, "").unwrap_err().ends_with("--schedule s or --snapshot two"));
+        assert!(source(&backups, "--schedule s").is_ok());
     }
 
     #[test]
@@ -264,6 +313,7 @@ mod tests {
             Ok(json!({"time": "2026-01-01T01:30:00Z", "cluster": "c1"}))
         );
         assert_eq!(target("--at -1m"), Ok(json!({"time": "2026-01-01T05:59:00Z", "cluster": "c4"})));
+        assert_eq!(target("--at 2026-01-01T00:30:00Z").unwrap()["cluster"], "a/db");
         assert_eq!(target("--at 9"), Ok(json!({"revision": 9, "cluster": "c4"})));
         assert_eq!(target(""), Ok(json!({"latest": true, "cluster": "a/db"})));
         assert!(target("--at 2026-01-01T03:30:00Z").unwrap_err().ends_with("--snapshot two"));

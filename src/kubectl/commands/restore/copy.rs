@@ -22,7 +22,7 @@ pub(super) fn cluster(
         None => minimal(backups),
     };
     spec.bootstrap = Some(BootstrapSpec { restore: Some(RestoreSpec { source }) });
-    let lacks = "nothing. The new cluster lacks every later write, and has no schedule unless one names it";
+    let lacks = "the new cluster lacks every write after that, and has no schedule unless one names it. No existing data changes";
     (EtcdCluster::new(name, spec), vec![("lost", lacks.to_owned()), ("spec", how)])
 }
 
@@ -44,7 +44,10 @@ fn copy(original: &EtcdCluster, name: &str) -> (EtcdClusterSpec, String) {
     ];
     let left_out: Vec<&str> =
         left_out.into_iter().filter(|(_, was_set)| *was_set).map(|(field, _)| field).collect();
-    let mut how = format!("that of {}", original.name_any());
+    // An edit of the version may be what is wrong with the original. During an upgrade, the newer one reads both.
+    let running = original.status.as_ref().and_then(|it| it.running_version.as_ref()?.rsplit(',').next());
+    spec.version = running.map_or(spec.version, str::to_owned);
+    let mut how = format!("that of {}, with etcd {}", original.name_any(), spec.version);
     if !left_out.is_empty() {
         how += &format!(", without {}", left_out.join(", "));
     }
@@ -108,7 +111,7 @@ fn minimal(backups: &Backups) -> (EtcdClusterSpec, String) {
         spec.options.get_or_insert_default().quota_backend_bytes = Some(bytes.saturating_mul(3) / 2);
     }
     let how = format!(
-        "the EtcdCluster is deleted, so: {} members of {} with {} each, WITHOUT TLS and auth. For another spec, edit and apply the output of --dry-run",
+        "the EtcdCluster is deleted, so: {} members of {} with {} each, WITHOUT TLS and auth. A backup with auth needs spec.auth and root's old password. For another spec, edit and apply the output of --dry-run",
         spec.replicas, spec.version, spec.storage.size.0
     );
     (spec, how)
@@ -124,13 +127,13 @@ mod tests {
             json!([{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {
             "matchLabels": {CLUSTER: name, "tier": "db"}, "matchExpressions": [{"key": INSTANCE, "operator": "In", "values": [name]}]}}])
         };
-        let original = json!({"metadata": {"name": "db"}, "spec": {
-            "version": "3.6.16", "clients": [{"name": "app"}], "clientService": {"type": "LoadBalancer"},
+        let original = json!({"metadata": {"name": "db"}, "status": {"runningVersion": "3.6.16"}, "spec": {
+            "version": "3.6.61", "clients": [{"name": "app"}], "clientService": {"type": "LoadBalancer"},
             "additionalMetadata": {"labels": {"app": "db"}}, "topologySpreadConstraints": spread("db"),
             "tls": {"client": {"serverSecretRef": {"name": "s"}}, "peer": {"certManager": {"issuerRef": {"name": "i"}}}}}});
         let (spec, how) = copy(&serde_json::from_value(original).unwrap(), "db2");
         assert!(
-            how.contains("without clientService, clients, additionalMetadata.labels. selfSigned"),
+            how.contains("3.6.16, without clientService, clients, additionalMetadata.labels. selfSigned"),
             "{how}"
         );
         let spec = json!(spec);

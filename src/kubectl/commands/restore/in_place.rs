@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::Plan;
 use crate::{
+    args::restore::RestoreArgs,
     commands::{
         follow::{End, Step, changes, follow, named},
         suggest, wait,
@@ -28,7 +29,7 @@ pub(super) fn request(
     cluster: &EtcdCluster,
     source: RestoreSource,
     folder: SnapshotLocation,
-    skip_snapshot: bool,
+    &RestoreArgs { skip_snapshot, stop_first, .. }: &RestoreArgs,
 ) -> Result<(EtcdCluster, Plan), Failure> {
     let (name, status) = (cluster.name_any(), cluster.status_or_default());
     let refuse = |why: &str| Err(Failure::refused(format!("{name} {why}")));
@@ -59,13 +60,14 @@ pub(super) fn request(
     edited.metadata.labels.clone_from(&cluster.metadata.labels);
     let snapshot_before = (!skip_snapshot).then_some(SnapshotBefore { destination: folder });
     edited.spec.restore_in_place =
-        Some(RestoreInPlace { cluster_id, source, snapshot_before, skip_snapshot, stop_first: false });
+        Some(RestoreInPlace { cluster_id, source, snapshot_before, skip_snapshot, stop_first });
     let saved = match skip_snapshot {
         true => "The current data is NOT saved, and its volumes are deleted",
         false => "The current data is first saved as an EtcdSnapshot, in the same store",
     };
-    let outage = "etcd is down for half a minute or more. The members and the cluster ID are new";
-    Ok((edited, vec![("lost", format!("every write after that. {saved}")), ("outage", outage.to_owned())]))
+    let time = if stop_first { "until the restore ends" } else { "for half a minute or more" };
+    let outage = format!("etcd is down {time}. The members and the cluster ID are new");
+    Ok((edited, vec![("lost", format!("every write after that. {saved}")), ("outage", outage)]))
 }
 
 /// Sets `spec.restoreInPlace`, if the cluster is still as it was read.
@@ -82,6 +84,12 @@ async fn set(
         api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)),
     )
     .await
+}
+
+/// The command that removes the request.
+pub(super) fn removal(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> String {
+    suggest(kubernetes, "patch etcdcluster", cluster)
+        + r#" --type=merge -p '{"spec":{"restoreInPlace":null}}'"#
 }
 
 pub(super) async fn run(
@@ -101,8 +109,7 @@ pub(super) async fn run(
     }
     let request =
         set(kubernetes, &cluster, wanted.spec.restore_in_place.as_ref()).await?.spec.restore_in_place;
-    let cancel = suggest(kubernetes, "patch etcdcluster", shown)
-        + r#" --type=merge -p '{"spec":{"restoreInPlace":null}}'"#;
+    let cancel = removal(kubernetes, shown);
     screen.println(format!(
         "Requested. Ctrl-C does not stop it. Until the phase Growing, this does:\n  {cancel}"
     ))?;
@@ -180,5 +187,25 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
     }
     let phase = progress.map_or("Requested".to_owned(), |it| format!("{:?}", it.phase));
     let doing = message(conditions::PROGRESSING, None).unwrap_or_default();
-    wait::blocked(cluster).unwrap_or_else(|| Step::Waits(format!("{phase}: {doing}")))
+    // These are the scheduler's words. A node or a volume can take minutes, and a withdrawal would delete the volume.
+    let blocked = wait::blocked(cluster).filter(|_| !doing.contains("nodes are available"));
+    blocked.unwrap_or_else(|| Step::Waits(format!("{phase}: {doing}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_waits_for_a_node_but_not_for_a_missing_secret() {
+        let held = |message: &str| {
+            let condition = json!({"type": "Progressing", "status": "False", "reason": "RestoreHeldBack", "message": message,
+                "lastTransitionTime": "2026-01-01T00:00:00Z"});
+            let cluster =
+                json!({"metadata": {}, "spec": {"version": "3.6.16"}, "status": {"conditions": [condition]}});
+            step(&serde_json::from_value(cluster).unwrap(), None)
+        };
+        assert!(matches!(held("Pod db-a: 0/3 nodes are available: 3 Insufficient cpu"), Step::Waits(_)));
+        assert!(matches!(held("Pod db-a: secret age not found"), Step::Blocked(..)));
+    }
 }
