@@ -43,6 +43,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("demo", &["api"]),
     ("fleet", &["api", "testbed"]),
+    ("reconciles", &["core", "pki", "etcd", "kubernetes", "actors"]),
     // The root package: the operator, and the tests of the whole checkout.
     ("", &["core", "api", "pki", "etcd", "kubernetes", "actors", "failpoints", "kubectl", "migrate"]),
 ];
@@ -57,7 +58,7 @@ const ONLY: &[(&str, &[&str], &str)] = &[
     ("object_store", &["backup"], "the operator itself needs no HTTP client for object stores"),
     (
         "kube",
-        &["access", "api", "kubernetes", "kubectl", "migrate", "testbed", "demo", "fleet", ""],
+        &["access", "api", "kubernetes", "kubectl", "migrate", "testbed", "demo", "fleet", "reconciles", ""],
         "core, etcd and the actors know no Kubernetes",
     ),
 ];

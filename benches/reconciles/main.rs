@@ -111,6 +111,7 @@ impl Bench {
         })
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the main thread belongs to no runtime")]
     fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) -> Result<()> {
         let began = Instant::now();
         while !is_so() {

@@ -38,11 +38,12 @@ fn objects() -> BTreeMap<String, Value> {
             "tls": {"client": {"serverSecretRef": {"name": "server"}, "operatorClientSecretRef": {"name": "operator"}}},
             "auth": {"enabled": true, "rootCredentialsSecretRef": {"name": "root"}}}});
     let member = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdMember",
-        "metadata": {"name": POD, "namespace": "ns"},
+        "metadata": {"name": POD, "namespace": "ns", "uid": "m"},
         "spec": {"clusterName": "db", "version": "3.6.16", "storage": {"size": "1Gi"}, "initialCluster": "x", "clusterToken": "t"},
         "status": {"isVoter": true}});
-    let pod = json!({"metadata": {"name": POD, "namespace": "ns", "uid": "p",
-            "labels": {"etcd-operator.cozystack.io/cluster": "db"}},
+    let owner = json!({"apiVersion": member["apiVersion"], "kind": "EtcdMember", "name": POD, "uid": "m", "controller": true});
+    let pod = json!({"metadata": {"name": POD, "namespace": "ns", "uid": "p", "ownerReferences": [owner],
+            "labels": etcd_operator_api::labels::for_member("db", POD)},
         "spec": {"hostname": POD, "subdomain": "db",
             "containers": [{"name": "etcd", "args": ["--cert-file=/tls/tls.crt", "--client-cert-auth=true"],
                 "volumeMounts": [{"name": "tls", "mountPath": "/tls"}]}],
