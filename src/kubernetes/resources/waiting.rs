@@ -18,8 +18,12 @@ const DIRECTORY: &str = "/etc/etcd/join";
 /// The Pod with that mount and container, if its member waits. An emptyDir would block `kubectl drain`.
 pub(super) fn hold(mut pod: Pod, instruction: &JoinInstruction, operator_image: Option<&str>) -> Pod {
     let Some(spec) = pod.spec.as_mut().filter(|_| *instruction == JoinInstruction::Wait) else { return pod };
-    // The file is named after the only state that a waiting member gets, so that the subPath finds it.
-    let field_path = format!("metadata.annotations['{}']", labels::INITIAL_CLUSTER_STATE);
+    // The file is named after the only state that a waiting member gets, so that the subPath finds it. A subPath fails to
+    // mount while the kubelet replaces its file. So the content changes only if etcd's container waits for that change.
+    let field_path = match operator_image {
+        Some(_) => format!("metadata.annotations['{}']", labels::INITIAL_CLUSTER_STATE),
+        None => "metadata.name".to_owned(),
+    };
     let file = DownwardAPIVolumeFile {
         path: "existing".to_owned(),
         field_ref: Some(ObjectFieldSelector { api_version: None, field_path }),
