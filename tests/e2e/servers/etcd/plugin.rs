@@ -48,7 +48,9 @@ fn objects() -> BTreeMap<String, Value> {
             "containers": [{"name": "etcd", "args": ["--cert-file=/tls/tls.crt", "--client-cert-auth=true"],
                 "volumeMounts": [{"name": "tls", "mountPath": "/tls"}]}],
             "volumes": [{"name": "tls", "secret": {"secretName": "db-server-copy-a"}}]},
-        "status": {"phase": "Running", "podIP": "10.0.0.1"}});
+        "status": {"phase": "Running", "podIP": "10.0.0.1", "conditions": [{"type": "Ready", "status": "True"}],
+            "containerStatuses": [{"name": "etcd", "image": "etcd", "imageID": "", "ready": true, "restartCount": 0,
+                "state": {"running": {"startedAt": "2026-01-01T00:00:00Z"}}}]}});
     let list = |kind: &str, items: &[&Value]| json!({"apiVersion": "v1", "kind": kind, "metadata": {}, "items": items});
     BTreeMap::from([
         (format!("{ETCD}/etcdmembers"), list("EtcdMemberList", &[&member])),
@@ -76,7 +78,10 @@ impl World {
             fs::write(server.dir().join(file), text).unwrap();
         }
         server.speak_tls();
-        server.spawn("new", &server.itself());
+        // The plugin finds a member in etcd's list by this URL.
+        let peer_url = format!("http://{POD}.db.ns.svc:2380");
+        server.add_flags([format!("--initial-advertise-peer-urls={peer_url}")]);
+        server.spawn("new", &format!("{POD}={peer_url}"));
         serves(&server, &ca, &own).await;
         let (dir, url) = (server.dir().display(), format!("--endpoints=https://{}", server.client));
         let tls = [format!("--cert={dir}/tls.crt"), format!("--key={dir}/tls.key")];
