@@ -16,12 +16,17 @@ use super::{
     chains::{self, Run},
     scheduled, search,
 };
-use crate::{failure::Failure, time::show};
+use crate::{
+    failure::Failure,
+    time::{now, show},
+};
 
 /// How many windows a refusal names.
 const SHOWN: usize = 3;
 /// How much older than its target a state may be. Marks are a second apart, unless the recorder or the cluster was away.
 const PRECISION: Duration = Duration::from_secs(5);
+/// A recorder stores the marks of an idle cluster once a minute.
+const STORED_WITHIN: Duration = Duration::from_secs(65);
 
 pub(crate) struct Plan<'a> {
     /// The snapshots that lead to the target, the nearest first.
@@ -170,8 +175,10 @@ impl Catalog {
             has.push("no continuous backup with a snapshot".to_owned());
         }
         let broken = self.last_break(time);
+        let is_recent = time.is_some_and(|time| now().since(time) < STORED_WITHIN && time <= now());
+        let late = if is_recent { ". The recorder may store that time within a minute" } else { "" };
         self.refusal(&format!(
-            "does not have {target}. It has {}{broken}. See `kubectl etcd backup list`",
+            "does not have {target}. It has {}{broken}{late}. See `kubectl etcd backup list`",
             has.join(", and ")
         ))
     }

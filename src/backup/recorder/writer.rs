@@ -208,8 +208,10 @@ impl<'a> Writer<'a> {
 
     /// When the open segment is to be sealed. None while it is empty, or ends within a revision.
     pub(super) fn due(&self) -> Option<Instant> {
+        // No time after the last stored mark can be restored, and the moment before the last write matters most.
+        let is_marked = self.header.marks.last().is_none_or(|(_, revision)| *revision == self.header.last);
         let wait = match self.header.bytes {
-            0 => self.has_marks().then_some(IDLE)?,
+            0 => self.has_marks().then_some(if is_marked { IDLE } else { self.config.interval.min(IDLE) })?,
             FULL.. => Duration::ZERO,
             _ => self.config.interval,
         };
@@ -255,6 +257,29 @@ impl<'a> Writer<'a> {
                 self.discard();
                 Err(failure)
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_mark_after_the_last_write_is_stored_as_soon_as_a_write() {
+        let folder = tempfile::tempdir().unwrap();
+        let (spool, interval) = (Spool::open(folder.path().into()).unwrap(), Duration::from_secs(5));
+        let packing = Packing { compressed: true, recipients: None };
+        let config = Config { cluster: "a/db".into(), timeline: "t".into(), recovery: 0, interval, packing };
+        let at = |revision, time| Point { revision, time: Time(time) };
+        let start = Sample { at: at(1, 1_000), size: Size { member: 1, in_use: 0, file: 0 } };
+        let mut writer = Writer::begin(&config, &spool, ClusterId(1), start).unwrap();
+        writer.add(Event::default(), &KeyValue { mod_revision: 2, ..KeyValue::default() }, None).unwrap();
+        writer.complete().unwrap();
+        for (time, wait) in [(2_000, interval), (3_000, IDLE)] {
+            writer.seal().unwrap();
+            writer.mark(at(2, time));
+            assert_eq!(writer.due(), Some(writer.opened + wait));
         }
     }
 }
