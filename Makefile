@@ -72,7 +72,7 @@ crds: ## Regenerate deploy/crds and deploy/examples from the Rust types, and cop
 	hack/chart-files
 
 image: ## Build the operator's image as an archive, without a container engine. ARCH=arm64 cross-compiles
-	@PROFILE="$(or $(PROFILE),quick)" hack/image
+	@hack/image
 
 plugin: ## Build kubectl-etcd for this machine, with its krew manifest
 	@hack/plugin
@@ -81,7 +81,7 @@ bench: ## Benchmark the decision code (criterion; results in target/criterion)
 	cargo bench --locked -p etcd-operator --bench decisions
 
 bench-reconciles: ## Benchmark reconciles a second in fleets of CLUSTERS (100 1000 10000) clusters (Linux, 2 min once built)
-	cargo run --quiet --locked --profile quick -p etcd-operator-reconciles --features jemalloc -- $(CLUSTERS)
+	cargo run --quiet --locked --release -p etcd-operator-reconciles --features jemalloc -- $(CLUSTERS)
 
 bench-bringup: ## Benchmark cluster creation: time, requests, CPU, memory (root, 20 min)
 	@hack/bench bringup
