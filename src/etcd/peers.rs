@@ -20,6 +20,9 @@ use crate::{dial::Dialer, tunnel::Stream};
 /// Even with `--metrics=extensive`, etcd returns less than a tenth of this.
 const MAX_METRICS_BYTES: usize = 4 << 20;
 
+/// The least that hyper allows. Its default grows to 400 kB.
+const READ_BUFFER: usize = 8 << 10;
+
 /// A NetworkPolicy that closes the metrics port drops the packets, so the attempt must end soon.
 const METRICS_PORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -35,18 +38,20 @@ pub(crate) async fn read(dialer: &Dialer, target: &Endpoint) -> Result<PeerMetri
         metrics(dialer.http1(target).await?, target).await.map_err(|why| failed(&why))
     };
     let text = timeout(dialer.deadlines().read, read).await.map_err(|late| failed(&late))??;
-    let text = String::from_utf8_lossy(&text);
     parse(&text, target.expected.member_id).ok_or_else(|| failed(&"they are those of another member"))
 }
 
-async fn from_metrics_port(target: &Endpoint) -> Option<Bytes> {
+async fn from_metrics_port(target: &Endpoint) -> Option<String> {
     let address = SocketAddr::new(target.address.ip(), METRICS_PORT);
     let stream = timeout(METRICS_PORT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
     metrics(Box::new(stream), target).await.ok()
 }
 
-async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<Bytes, Box<dyn Error + Send + Sync>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+/// The samples of etcd's own metrics, without the buckets of histograms. Metrics are sorted by name, so the read ends at Go's
+/// first, after a quarter of the response.
+async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<String, Box<dyn Error + Send + Sync>> {
+    let (mut sender, connection) =
+        http1::Builder::new().max_buf_size(READ_BUFFER).handshake(TokioIo::new(stream)).await?;
     let request = http::Request::get("/metrics").header(http::header::HOST, &target.server_name);
     let request = request.body(Empty::<Bytes>::new())?;
     let read = async move {
@@ -54,18 +59,31 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<Bytes, Bo
         if !response.status().is_success() {
             return Err(response.status().to_string().into());
         }
-        Ok(Limited::new(response.into_body(), MAX_METRICS_BYTES).collect().await?.to_bytes())
+        let mut body = Limited::new(response.into_body(), MAX_METRICS_BYTES);
+        let (mut samples, mut line) = (String::new(), Vec::new());
+        while let Some(frame) = body.frame().await {
+            for part in frame?.data_ref().iter().flat_map(|data| data.split_inclusive(|byte| *byte == b'\n'))
+            {
+                line.extend_from_slice(part);
+                if line.starts_with(b"go_") {
+                    return Ok(samples);
+                } else if line.ends_with(b"\n") {
+                    let sample = line.starts_with(b"etcd_").then(|| str::from_utf8(&line).ok()).flatten();
+                    samples.extend(sample.filter(|sample| !sample.contains("_bucket{")));
+                    line.clear();
+                }
+            }
+        }
+        Ok(samples)
     };
-    // The connection closes when the sender is dropped.
+    // The connection closes when the sender and the body are dropped.
     futures::join!(read, connection).0
 }
 
 /// None if another member than `expected` has answered. Pod IPs are reused.
 fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
     let mut read = PeerMetrics { store: store(text), wal: wal(text), ..PeerMetrics::default() };
-    for (name, labels) in
-        text.lines().filter(|line| line.starts_with("etcd_")).filter_map(|line| line.split_once('{'))
-    {
+    for (name, labels) in text.lines().filter_map(|line| line.split_once('{')) {
         let positive = |label: &str| sample(labels, label).filter(|(_, value)| *value > 0).map(|(id, _)| id);
         match name {
             "etcd_network_active_peers" => read.active.extend(positive("Remote=\"")),
@@ -80,7 +98,7 @@ fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
 
 /// The value of a metric without labels.
 fn unlabelled<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    text.split_once(&format!("\n{name} "))?.1.lines().next()
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
 }
 
 fn wal(text: &str) -> Option<WalSyncs> {
@@ -115,7 +133,28 @@ fn sample(labels: &str, label: &str) -> Option<(MemberId, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_read_ends_after_etcds_metrics_however_the_response_is_cut() {
+        let (ours, mut theirs) = duplex(3);
+        let target = Endpoint::new("a".into(), "u".into(), [127, 0, 0, 1].into(), "a", Default::default());
+        let answer = async {
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(theirs.read_u8().await.unwrap());
+            }
+            let text = "HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n# HELP\netcd_a 1\netcd_b_bucket{le=\"1\"} 2\netcd_b_count 2\ngo_";
+            theirs.write_all(text.as_bytes()).await.unwrap();
+        };
+        let both = async { futures::join!(metrics(Box::new(ours), &target), answer).0 };
+        assert_eq!(
+            timeout(Duration::from_secs(1), both).await.unwrap().unwrap(),
+            "etcd_a 1\netcd_b_count 2\n"
+        );
+    }
 
     #[test]
     fn links_transfers_and_wal_syncs_are_read_from_the_expected_member_only() {
