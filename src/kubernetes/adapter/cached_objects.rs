@@ -1,5 +1,5 @@
 //! The cached objects that a cluster's view is built from, and the last view of each cluster. Most reconciles find every
-//! object unchanged, and building a view costs a hundred times as much as checking that.
+//! object unchanged, and building a view costs many times as much as checking that.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -125,7 +125,7 @@ impl ViewCache {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::cell::Cell;
 
     use etcd_operator_api::EtcdClusterSpec;
@@ -145,7 +145,7 @@ mod tests {
         Arc::new(serde_json::from_value(object).unwrap())
     }
 
-    fn kept() -> CacheEntry {
+    pub(crate) fn kept() -> CacheEntry {
         CacheEntry::decoded(Arc::<Pod>::default())
     }
 
@@ -154,7 +154,7 @@ mod tests {
         EtcdSnapshot::new("s", serde_json::from_value(spec).unwrap())
     }
 
-    fn cached() -> CachedObjects {
+    pub(crate) fn cached() -> CachedObjects {
         let cluster = EtcdCluster::new("c", EtcdClusterSpec::new("3.6.16"));
         let member = CachedMember { object: member(), pod: Some(kept()), pvc: None, data_unknown: false };
         CachedObjects {
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    fn again(of: &CachedObjects) -> CachedObjects {
+    pub(crate) fn again(of: &CachedObjects) -> CachedObjects {
         let members = of.members.iter().map(|m| CachedMember {
             object: m.object.clone(),
             pod: m.pod.clone(),

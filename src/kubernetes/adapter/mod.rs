@@ -1,6 +1,6 @@
 //! Implements the ports for a real Kubernetes. It converts objects and carries out actions; core decides.
 //!
-//! - Reads: [`reads`], [`cached_objects`], [`client_tls`], [`credentials`], [`nodes`], [`maintenance_window`].
+//! - Reads: [`reads`], [`cached_objects`], [`parts`], [`client_tls`], [`credentials`], [`nodes`], [`maintenance_window`].
 //! - Background requests that feed the reads: [`subscribe`], [`uncached`], [`deletion_protection`].
 //! - Writes, by the object that they change: [`cluster`], [`member`], [`owned`], [`secrets`], [`adoption`],
 //!   [`metadata_drift`], [`defrag`], [`restore_in_place`].
@@ -21,6 +21,7 @@ mod member;
 mod metadata_drift;
 mod nodes;
 mod owned;
+mod parts;
 mod reads;
 mod restore_in_place;
 mod secrets;
@@ -61,6 +62,7 @@ struct Parts {
     settings: PodSettings,
     uncached: uncached::UncachedObjects,
     views: cached_objects::ViewCache,
+    parts: parts::PartsCache,
     reservations: dry_run::Reservations,
     protection: deletion_protection::DeletionProtection,
 }
@@ -89,6 +91,7 @@ impl Kubernetes {
             settings,
             uncached,
             views,
+            parts: parts::PartsCache::default(),
             reservations,
             protection,
         };

@@ -12,7 +12,7 @@ use etcd_operator_core::{
     kinds::defrag::DefragQueue,
     login::RootView,
     nodes::NodesView,
-    observed::{Endpoint, ObservedCluster, ObservedMember},
+    observed::{Endpoint, ObservedCluster},
     reason::Reason,
     spec::SpecWarning,
     time::Time,
@@ -27,14 +27,14 @@ use super::{
     Kubernetes,
     adoption::LabelledObjects,
     cached_objects::{CachedMember, CachedObjects},
-    maintenance_window,
-    metadata_drift::{self, Repair},
+    maintenance_window, metadata_drift,
     owned::{self, OwnedObject},
+    parts::{Parts, present, view_of_member},
     subscribe::{had_data, is_unformed},
     uncached::ExpectedOwner,
 };
 use crate::{
-    access::secret_state::{GetSecret, SecretData, SecretState},
+    access::secret_state::{SecretData, SecretState},
     cache::{CacheEntry, Stored},
     client::error::ApiFailure,
     convert::{
@@ -96,7 +96,8 @@ impl KubeReads for Kubernetes {
         if cached.is_nothing() {
             self.0.secrets.unsubscribe(key);
         }
-        self.0.views.of(&key.uid, cached, |cached| view_of(cached, &self.0.settings))
+        let view = |cached: &_| view_of(cached, &self.0.parts.of(&key.uid, cached), &self.0.settings);
+        self.0.views.of(&key.uid, cached, view)
     }
 
     fn release(&self, key: &ClusterKey) {
@@ -156,7 +157,7 @@ impl KubeReads for Kubernetes {
                 }
                 of.data_unknown = false;
             }
-            Ok(Arc::new(view_of(&cached, &this.0.settings)))
+            Ok(Arc::new(view_of(&cached, &Parts::new(&cached, None), &this.0.settings)))
         }
         .boxed()
     }
@@ -232,7 +233,7 @@ impl Kubernetes {
     }
 }
 
-fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
+fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> ObservedCluster {
     let (mut objects, mut metadata_drift, mut pdb) = (BTreeMap::new(), Vec::new(), PdbState::Unknown);
     let mut pdb_refuses = false;
     let get = |name: &str| cached.secrets.get(name).cloned().unwrap_or_default();
@@ -256,7 +257,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
             let is_withheld = withholds_password(cluster, &members);
             let root = root_password::view(cluster, get).map(|root| RootView { is_withheld, ..root });
             let users = users::view(cluster, get);
-            let mut tls = tls::view(cluster, get);
+            let mut tls = tls::view_of(cluster, &parts.tls);
             tls::in_domain(&mut tls, cluster, settings);
             for (port, view) in [(Port::Client, &mut tls.client), (Port::Peer, &mut tls.peer)] {
                 if let Some(view) = view {
@@ -301,7 +302,7 @@ fn view_of(cached: &CachedObjects, settings: &PodSettings) -> ObservedCluster {
         pdb,
         pdb_refuses,
         metadata_drift,
-        members: cached.members.iter().map(|member| view_of_member(member, cluster, get)).collect(),
+        members: parts.members(),
         former: cached.former.iter().filter_map(|left| adoption::view(left, cluster?)).collect(),
     }
 }
@@ -335,38 +336,6 @@ fn unretained(cached: &CachedObjects, secrets: &[Arc<SecretData>]) -> Option<Str
     let mut all = pvcs.chain(secrets.iter().map(|secret| ("Secret", secret.metadata())));
     let (kind, meta) = all.find(|(_, meta)| owners::has_owner(meta) && meta.deletion_timestamp.is_none())?;
     Some(format!("{kind} {}", meta.name?))
-}
-
-fn view_of_member(
-    cached: &CachedMember,
-    cluster: Option<&EtcdCluster>,
-    get: impl GetSecret,
-) -> ObservedMember {
-    let object = &*cached.object;
-    let member = observed::member(object);
-    let unknown = |memory| cached.data_unknown && member.memory == memory;
-    let live_pod = cached.pod.as_ref().and_then(CacheEntry::open::<Pod>);
-    let live_pvc = cached.pvc.as_ref().and_then(CacheEntry::open::<PersistentVolumeClaim>);
-    let pvc = match &live_pvc {
-        None if unknown(false) => Presence::Unknown,
-        found => present(found.as_ref().map(|p| observed::pvc(p, object))),
-    };
-    let pod = match &live_pod {
-        None if unknown(true) => Presence::Unknown,
-        found => present(found.as_ref().map(|p| observed::pod(p, object))),
-    };
-    let of_pod = live_pod.zip(cluster).map(|(pod, cluster)| Repair::of_pod(&pod, object, cluster, get));
-    let of_pvc = live_pvc.zip(cluster).map(|(pvc, cluster)| Repair::of_pvc(&pvc.metadata, object, cluster));
-    // The PVC first: whether it outlives the cluster matters most.
-    let metadata_drift = [
-        of_pvc.unwrap_or_default().metadata_drift(Owned::Pvc),
-        of_pod.unwrap_or_default().metadata_drift(Owned::Pod),
-    ];
-    ObservedMember { pvc, pod, metadata_drift: metadata_drift.concat(), member }
-}
-
-fn present<T>(object: Option<T>) -> Presence<T> {
-    object.map_or(Presence::Absent, Presence::Present)
 }
 
 #[cfg(test)]

@@ -96,8 +96,10 @@ impl<K: Watched> Packer<K> {
         decoded.recent.truncate(RECENT - 1);
         decoded.recent.push_front(object.clone());
         decoded.by_entry.insert(entry.address(), (Arc::downgrade(&entry.0), object));
-        decoded.inserted = (decoded.inserted + 1) % RECENT;
-        if decoded.inserted == 0 {
+        decoded.inserted += 1;
+        // Less often while many are in use, so that an insertion costs the same in any fleet.
+        if decoded.inserted >= RECENT.max(decoded.by_entry.len() / 8) {
+            decoded.inserted = 0;
             decoded.by_entry.retain(|_, (_, object)| Arc::strong_count(object) > 1);
         }
     }

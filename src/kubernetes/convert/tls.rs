@@ -20,7 +20,7 @@ use crate::{
     convert::{
         peer_sans::{self, SanMatch},
         self_signed,
-        x509::{self, fingerprints},
+        x509::{self, Packed, fingerprints},
     },
     resources::{
         BuildError, PodSettings,
@@ -106,17 +106,68 @@ pub(crate) fn client_copy_names(cluster: &EtcdCluster) -> Option<[String; 2]> {
     sources(cluster).into_iter().find(|sources| sources.port == Port::Client).map(|sources| sources.copies)
 }
 
-/// The TLS state that the spec asks for, with the certificates in its Secrets.
-pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> TlsView {
-    let mutual = operator_secret(cluster).is_some();
-    let mut view = TlsView { mutual, ..TlsView::default() };
+/// The checked content of a cluster's TLS Secrets.
+#[derive(Default)]
+pub(crate) struct Checked {
+    client: Option<CheckedPort>,
+    peer: Option<CheckedPort>,
+    operator: Option<(String, CheckedSecret)>,
+}
+
+struct CheckedPort {
+    secret: String,
+    source: CheckedSecret,
+    copies: [(String, Option<Packed>); 2],
+}
+
+/// None until the Secret is read. An error says why it is unusable.
+type CheckedSecret = Result<Option<Packed>, String>;
+
+fn source(checked: &CheckedSecret) -> Source {
+    match checked {
+        Ok(None) => Source::Unknown,
+        Ok(Some(packed)) => Source::Usable(packed.unpack()),
+        Err(message) => Source::Unusable(message.clone()),
+    }
+}
+
+/// Parses the Secrets and verifies their chains.
+pub(crate) fn check(cluster: &EtcdCluster, get: impl GetSecret) -> Checked {
+    let mut checked = Checked::default();
     for sources in sources(cluster) {
         let port = Some(port(cluster, &sources, &get));
         match sources.port {
-            Port::Client => (view.client, view.operator) = (port, operator(cluster, &sources, &get)),
-            Port::Peer => view.peer = port,
+            Port::Client => (checked.client, checked.operator) = (port, operator(cluster, &sources, &get)),
+            Port::Peer => checked.peer = port,
         }
     }
+    checked
+}
+
+#[cfg(test)]
+pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> TlsView {
+    view_of(cluster, &check(cluster, get))
+}
+
+/// The TLS state that the spec asks for, with the certificates in its Secrets.
+pub(crate) fn view_of(cluster: &EtcdCluster, checked: &Checked) -> TlsView {
+    let port = |port: &CheckedPort| PortView {
+        secret: port.secret.clone(),
+        source: source(&port.source),
+        copies: port
+            .copies
+            .each_ref()
+            .map(|(name, copy)| (name.clone(), copy.as_ref().map(Packed::unpack)))
+            .into(),
+        ..PortView::default()
+    };
+    let mut view = TlsView {
+        mutual: operator_secret(cluster).is_some(),
+        client: checked.client.as_ref().map(port),
+        peer: checked.peer.as_ref().map(port),
+        operator: checked.operator.as_ref().map(|(secret, checked)| (secret.clone(), source(checked))),
+        ..TlsView::default()
+    };
     let auto = cluster.annotations().get(labels::PEER_AUTO_TLS).is_some_and(|value| value == "true");
     view.peer_auto = auto && view.peer.is_none();
     let off = cluster.annotations().get(labels::TURN_OFF_TLS).map_or("", String::as_str);
@@ -170,7 +221,11 @@ fn check_peer_sans(cluster: &EtcdCluster, read: &ParsedSecret, domain: Option<&s
 }
 
 /// The operator's client certificate. None until the CAs that members trust are known.
-fn operator(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> Option<(String, Source)> {
+fn operator(
+    cluster: &EtcdCluster,
+    sources: &Sources,
+    get: &impl GetSecret,
+) -> Option<(String, CheckedSecret)> {
     let secret = &operator_secret(cluster)?;
     let mut trusted = Vec::new();
     for name in sources.copies.iter().chain([&sources.secret]).chain(&sources.clients) {
@@ -188,8 +243,7 @@ fn operator(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> O
         })?;
         Ok(leaf)
     });
-    let source = leaf
-        .map_or_else(Source::Unusable, |leaf| Source::Usable(x509::certificates(&leaf, &trusted, &trusted)));
+    let source = leaf.map(|leaf| Some(Packed::new(&leaf, &trusted, &trusted)));
     (!trusted.is_empty()).then(|| (secret.clone(), source))
 }
 
@@ -199,12 +253,11 @@ struct ParsedSecret {
     trusts: Vec<pki::Ca>,
 }
 
-fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> PortView {
+fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> CheckedPort {
     let secret = sources.secret.clone();
     let copies = sources.copies.clone().map(|name| (get(&name), name));
     if copies.iter().any(|(copy, _)| matches!(copy, SecretState::Unknown)) {
-        let copies = copies.map(|(_, name)| (name, None)).into();
-        return PortView { secret, copies, ..PortView::default() };
+        return CheckedPort { secret, source: Ok(None), copies: copies.map(|(_, name)| (name, None)) };
     }
     // A damaged Secret, or a foreign one with this name, does not count as a copy.
     let copy = |state: SecretState| read(&*state.owned_by(cluster)?, Purpose::default(), &[]).ok();
@@ -218,14 +271,9 @@ fn port(cluster: &EtcdCluster, sources: &Sources, get: &impl GetSecret) -> PortV
     let all: BTreeMap<&String, &pki::Ca> =
         present.flat_map(|read| &read.trusts).map(|ca| (&ca.id, ca)).collect();
     let all: Vec<pki::Ca> = all.into_values().cloned().collect();
-    let certificates = |read: &ParsedSecret| x509::certificates(&read.leaf, &all, &read.trusts);
-    let copies = copies.iter().map(|(name, copy)| (name.clone(), copy.as_ref().map(certificates))).collect();
-    let source = match &source {
-        Ok(None) => Source::Unknown,
-        Ok(Some(read)) => Source::Usable(certificates(read)),
-        Err(message) => Source::Unusable(message.clone()),
-    };
-    PortView { secret, source, copies, ..PortView::default() }
+    let pack = |read: ParsedSecret| Packed::new(&read.leaf, &all, &read.trusts);
+    let copies = copies.map(|(name, copy)| (name, copy.map(pack)));
+    CheckedPort { secret, source: source.map(|read| read.map(pack)), copies }
 }
 
 /// A Secret's data. None until it is read.

@@ -31,15 +31,43 @@ pub(crate) fn fingerprints(cluster: &EtcdCluster, annotation: &str) -> Vec<Strin
 
 /// A certificate with the CAs that its holder trusts. Any of `known` may have signed it.
 pub(crate) fn certificates(leaf: &Leaf, known: &[pki::Ca], trusts: &[pki::Ca]) -> Certificates {
-    let by = leaf.signed_by(known);
-    Certificates {
-        id: leaf.id.clone(),
-        names: leaf.names.iter().cloned().collect(),
-        client_auth: leaf.allows_client_auth(),
-        from: seconds(leaf.valid.start),
-        until: seconds(leaf.valid.end),
-        signed_by: known.iter().filter(|known| by.contains(&known.id)).map(ca).collect(),
-        trusts: trusts.iter().map(ca).collect(),
+    Packed::new(leaf, known, trusts).unpack()
+}
+
+/// [`Certificates`] in a third of the memory: a set has room for eleven entries.
+pub(crate) struct Packed {
+    id: String,
+    names: Box<[String]>,
+    client_auth: bool,
+    valid: pki::Validity,
+    signed_by: Box<[Ca]>,
+    trusts: Box<[Ca]>,
+}
+
+impl Packed {
+    /// See [`certificates`].
+    pub(crate) fn new(leaf: &Leaf, known: &[pki::Ca], trusts: &[pki::Ca]) -> Self {
+        let by = leaf.signed_by(known);
+        Self {
+            id: leaf.id.clone(),
+            names: leaf.names.as_slice().into(),
+            client_auth: leaf.allows_client_auth(),
+            valid: leaf.valid.clone(),
+            signed_by: known.iter().filter(|known| by.contains(&known.id)).map(ca).collect(),
+            trusts: trusts.iter().map(ca).collect(),
+        }
+    }
+
+    pub(crate) fn unpack(&self) -> Certificates {
+        Certificates {
+            id: self.id.clone(),
+            names: self.names.iter().cloned().collect(),
+            client_auth: self.client_auth,
+            from: seconds(self.valid.start),
+            until: seconds(self.valid.end),
+            signed_by: self.signed_by.iter().cloned().collect(),
+            trusts: self.trusts.iter().cloned().collect(),
+        }
     }
 }
 

@@ -18,6 +18,7 @@ use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
     member,
     memory::ClusterMemory,
+    observed::ObservedMember,
     situation::{MemberSituation, ObservedList},
     status::report,
     time::Time,
@@ -151,7 +152,8 @@ impl World {
 
     /// Every member was looked at: it is a voter that serves.
     fn observe(&mut self) {
-        let observed = view_of(&self.cached_objects(), &PodSettings::default());
+        let cached = self.cached_objects();
+        let observed = view_of(&cached, &Parts::new(&cached, None), &PodSettings::default());
         let cluster_id = observed.cluster.present().unwrap().recorded.cluster_id.unwrap();
         let id = |m: &ObservedMember| m.member.recorded.member_id.unwrap();
         let listed = |m: &ObservedMember| ListedMember {
@@ -203,7 +205,7 @@ impl World {
 
     fn turn(&mut self) -> Vec<&'static str> {
         let cached = self.cached_objects();
-        let observed = Arc::new(view_of(&cached, &PodSettings::default()));
+        let observed = Arc::new(view_of(&cached, &Parts::new(&cached, None), &PodSettings::default()));
         self.memory.situation(&observed, NOW);
         for m in &observed.members {
             self.memory.probed_after(&m.member.uid, self.memory.signals());

@@ -1,0 +1,206 @@
+//! The parts of a cluster's view that cost most to build: its checked certificates, and each member with its Pod and PVC. A
+//! part is built again only when one of its inputs has changed. An idle cluster keeps them, in about 10 kB.
+
+use std::{
+    cell::LazyCell,
+    collections::HashMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash},
+    sync::{Arc, Mutex},
+};
+
+use etcd_operator_api::EtcdCluster;
+use etcd_operator_core::{
+    ids::Uid,
+    observed::ObservedMember,
+    view::{Owned, Presence},
+};
+use k8s_openapi::{
+    api::core::v1::{PersistentVolumeClaim, Pod},
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
+
+use super::{
+    cached_objects::{CachedMember, CachedObjects},
+    metadata_drift::Repair,
+};
+use crate::{
+    access::secret_state::{GetSecret, SecretState},
+    cache::CacheEntry,
+    convert::{observed, tls},
+    util::lock,
+};
+
+/// The last parts of each cluster.
+#[derive(Default)]
+pub(super) struct PartsCache(Mutex<HashMap<Uid, Arc<Parts>>>);
+
+impl PartsCache {
+    pub(super) fn of(&self, cluster: &Uid, cached: &CachedObjects) -> Arc<Parts> {
+        let last = lock(&self.0).get(cluster).cloned();
+        let parts = Arc::new(Parts::new(cached, last.as_deref()));
+        if cached.is_nothing() {
+            lock(&self.0).remove(cluster);
+        } else {
+            lock(&self.0).insert(cluster.clone(), parts.clone());
+        }
+        parts
+    }
+}
+
+pub(super) struct Parts {
+    /// A hash of [`essence`] and of the names of `secrets`. Every part depends on both fields.
+    basis: Option<u64>,
+    secrets: Box<[SecretState]>,
+    pub(super) tls: Arc<tls::Checked>,
+    members: Box<[Arc<(MemberInputs, ObservedMember)>]>,
+}
+
+#[derive(PartialEq)]
+struct MemberInputs {
+    /// A hash of the EtcdMember's UID and resourceVersion.
+    version: Option<u64>,
+    pod: Option<CacheEntry>,
+    pvc: Option<CacheEntry>,
+    data_unknown: bool,
+}
+
+impl Parts {
+    /// Takes from `last` what was built from the same inputs.
+    pub(super) fn new(cached: &CachedObjects, last: Option<&Self>) -> Self {
+        let cluster = cached.cluster.as_deref();
+        let json = cluster.and_then(|it| serde_json::to_vec(&(identity(it), &it.spec, &it.status)).ok());
+        let basis = json.map(|json| hash((json, Vec::from_iter(cached.secrets.keys()))));
+        let secrets: Box<[_]> = cached.secrets.values().cloned().collect();
+        let last = last.filter(|last| {
+            basis.is_some() && last.basis == basis && last.secrets.iter().zip(&secrets).all(|(a, b)| a.is(b))
+        });
+        let cluster = LazyCell::new(|| cluster.map(essence));
+        let get = |name: &str| cached.secrets.get(name).cloned().unwrap_or_default();
+        let member = |member: &CachedMember| {
+            let ObjectMeta { uid, resource_version, .. } = &member.object.metadata;
+            let inputs = MemberInputs {
+                version: resource_version.as_ref().map(|version| hash((uid, version))),
+                pod: member.pod.clone(),
+                pvc: member.pvc.clone(),
+                data_unknown: member.data_unknown,
+            };
+            let mut known = last.iter().filter(|_| inputs.version.is_some()).flat_map(|last| &last.members);
+            let known = known.find(|known| known.0 == inputs).cloned();
+            known.unwrap_or_else(|| Arc::new((inputs, view_of_member(member, cluster.as_ref(), get))))
+        };
+        let check = || Arc::new(cluster.as_ref().map(|cluster| tls::check(cluster, get)).unwrap_or_default());
+        let tls = last.map_or_else(check, |last| last.tls.clone());
+        Self { basis, secrets, tls, members: cached.members.iter().map(member).collect() }
+    }
+
+    pub(super) fn members(&self) -> Vec<ObservedMember> {
+        self.members.iter().map(|member| member.1.clone()).collect()
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+/// All that a part may read of the EtcdCluster.
+fn essence(cluster: &EtcdCluster) -> EtcdCluster {
+    EtcdCluster { metadata: identity(cluster), ..cluster.clone() }
+}
+
+fn identity(cluster: &EtcdCluster) -> ObjectMeta {
+    let ObjectMeta { name, namespace, uid, deletion_timestamp, .. } = &cluster.metadata;
+    ObjectMeta {
+        name: name.clone(),
+        namespace: namespace.clone(),
+        uid: uid.clone(),
+        deletion_timestamp: deletion_timestamp.clone(),
+        ..ObjectMeta::default()
+    }
+}
+
+pub(super) fn view_of_member(
+    cached: &CachedMember,
+    cluster: Option<&EtcdCluster>,
+    get: impl GetSecret,
+) -> ObservedMember {
+    let object = &*cached.object;
+    let member = observed::member(object);
+    let unknown = |memory| cached.data_unknown && member.memory == memory;
+    let live_pod = cached.pod.as_ref().and_then(CacheEntry::open::<Pod>);
+    let live_pvc = cached.pvc.as_ref().and_then(CacheEntry::open::<PersistentVolumeClaim>);
+    let pvc = match &live_pvc {
+        None if unknown(false) => Presence::Unknown,
+        found => present(found.as_ref().map(|p| observed::pvc(p, object))),
+    };
+    let pod = match &live_pod {
+        None if unknown(true) => Presence::Unknown,
+        found => present(found.as_ref().map(|p| observed::pod(p, object))),
+    };
+    let of_pod = live_pod.zip(cluster).map(|(pod, cluster)| Repair::of_pod(&pod, object, cluster, get));
+    let of_pvc = live_pvc.zip(cluster).map(|(pvc, cluster)| Repair::of_pvc(&pvc.metadata, object, cluster));
+    // The PVC first: whether it outlives the cluster matters most.
+    let metadata_drift = [
+        of_pvc.unwrap_or_default().metadata_drift(Owned::Pvc),
+        of_pod.unwrap_or_default().metadata_drift(Owned::Pod),
+    ];
+    ObservedMember { pvc, pod, metadata_drift: metadata_drift.concat(), member }
+}
+
+pub(super) fn present<T>(object: Option<T>) -> Presence<T> {
+    object.map_or(Presence::Absent, Presence::Present)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::cached_objects::tests::{again, cached, kept},
+        *,
+    };
+
+    fn cluster(cached: &mut CachedObjects) -> &mut EtcdCluster {
+        Arc::make_mut(cached.cluster.as_mut().unwrap())
+    }
+
+    fn set_version(cached: &mut CachedObjects, version: Option<&str>) {
+        Arc::make_mut(&mut cached.members[0].object).metadata.resource_version = version.map(Into::into);
+    }
+
+    /// Whether the certificates, and whether the member, are built again after this change.
+    fn rebuilt(change: fn(&mut CachedObjects)) -> (bool, bool) {
+        let (cache, mut now) = (PartsCache::default(), cached());
+        set_version(&mut now, Some("1"));
+        let mut then = again(&now);
+        change(&mut then);
+        let [now, then] = [now, then].map(|cached| cache.of(&"uid".into(), &cached));
+        (!Arc::ptr_eq(&now.tls, &then.tls), !Arc::ptr_eq(&now.members[0], &then.members[0]))
+    }
+
+    #[test]
+    fn a_part_is_built_again_exactly_when_one_of_its_inputs_has_changed() {
+        let (none, member, both) = ((false, false), (false, true), (true, true));
+        assert_eq!(rebuilt(|s| cluster(s).metadata.resource_version = Some("2".into())), none);
+        assert_eq!(rebuilt(|s| s.own.clear()), none);
+        assert_eq!(rebuilt(|s| set_version(s, Some("2"))), member);
+        assert_eq!(rebuilt(|s| set_version(s, None)), member);
+        assert_eq!(rebuilt(|s| s.members[0].pod = Some(kept())), member);
+        assert_eq!(rebuilt(|s| s.members[0].pod = None), member);
+        assert_eq!(rebuilt(|s| s.members[0].data_unknown = true), member);
+        let pvc = |s: &mut CachedObjects| {
+            s.members[0].pvc = Some(CacheEntry::decoded(Arc::<PersistentVolumeClaim>::default()))
+        };
+        assert_eq!(rebuilt(pvc), member);
+        assert_eq!(rebuilt(|s| cluster(s).spec.replicas += 1), both);
+        assert_eq!(rebuilt(|s| cluster(s).status = Some(Default::default())), both);
+        assert_eq!(rebuilt(|s| s.cluster = None), both);
+        assert_eq!(rebuilt(|s| s.secrets = [("s".into(), SecretState::Unknown)].into()), both);
+        assert_eq!(rebuilt(|s| s.secrets = [("t".into(), SecretState::Absent)].into()), both);
+    }
+
+    #[test]
+    fn a_cluster_that_is_gone_is_forgotten() {
+        let cache = PartsCache::default();
+        cache.of(&"uid".into(), &cached());
+        cache.of(&"uid".into(), &CachedObjects { cluster: None, members: vec![], ..cached() });
+        assert!(lock(&cache.0).is_empty());
+    }
+}
