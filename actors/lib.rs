@@ -10,6 +10,7 @@
 //! A reconcile reads the cache, lets core decide and starts one action. Only the guard awaits in its handler. Mailboxes hold
 //! wakes, which coalesce, and results.
 
+mod backlog;
 mod children;
 mod clock;
 mod cluster_supervisor;

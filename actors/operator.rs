@@ -11,6 +11,7 @@ use etcd_operator_kubernetes::ports::ClusterKey;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::{
+    backlog::Backlog,
     children::Exit,
     cluster_supervisor::{ClusterSupervisor, SupervisorArgs},
     context::Context,
@@ -41,6 +42,7 @@ pub struct OperatorState {
     supervisors: BTreeMap<Uid, Slot>,
     by_name: BTreeSet<(ClusterName, Uid)>,
     by_actor: BTreeMap<ActorId, Uid>,
+    backlog: Backlog,
 }
 
 struct Slot {
@@ -74,6 +76,7 @@ impl Actor for Operator {
             supervisors: BTreeMap::new(),
             by_name: BTreeSet::new(),
             by_actor: BTreeMap::new(),
+            backlog: Backlog::default(),
         })
     }
 
@@ -91,6 +94,15 @@ impl Actor for Operator {
                 clusters.sort_by_cached_key(|(namespace, name)| state.can_wait(namespace, name));
                 for (namespace, name) in clusters {
                     state.reconcile(&myself, namespace, name).await?;
+                }
+                let batch = state.backlog.next_batch();
+                batch
+                    .iter()
+                    .filter_map(|uid| state.supervisors.get(uid)?.child.as_ref())
+                    .for_each(Waker::wake);
+                if !state.backlog.is_empty() {
+                    tokio::task::yield_now().await;
+                    state.me.wake();
                 }
             }
             OperatorMsg::Respawn(uid) => match state.supervisors.get_mut(&uid) {
@@ -173,8 +185,13 @@ impl OperatorState {
         // Also wake supervisors whose objects have left the cache, so that they notice the deletion.
         let first = ((namespace, name), Uid::from(""));
         for (_, uid) in self.by_name.range(&first..).take_while(|(name, _)| *name == first.0) {
-            if let Some(Slot { child: Some(waker), .. }) = self.supervisors.get(uid) {
-                waker.wake();
+            if self
+                .supervisors
+                .get(uid)
+                .and_then(|slot| slot.child.as_ref())
+                .is_some_and(|it| !it.is_pending())
+            {
+                self.backlog.push(uid.clone());
             }
         }
         Ok(())

@@ -90,8 +90,8 @@ impl Bench {
         self.fleet.0.iter().for_each(|etcd| etcd.progress.is_reconciled.store(false, Relaxed));
         let (cpu, began) = (cpu_seconds()?, Instant::now());
         events.iter().for_each(|cluster| self.api.notify("etcdclusters", "MODIFIED", cluster));
-        let tenth = &self.fleet.0[clusters - clusters.div_ceil(10)].progress;
-        self.until("a tenth of the clusters is reconciled", || tenth.is_reconciled.load(Relaxed))?;
+        let done = || self.fleet.0.iter().filter(|etcd| etcd.progress.is_reconciled.load(Relaxed)).count();
+        self.until("a tenth of the clusters is reconciled", || done() * 10 >= clusters)?;
         let deleted = Instant::now();
         self.api.notify("poddisruptionbudgets", "DELETED", &pdb);
         self.all("reconciled", |it| it.is_reconciled.load(Relaxed))?;
