@@ -94,7 +94,8 @@ mod slow {
         let manifest: EtcdCluster =
             serde_yaml_ng::from_str(&run(&scene, &format!("{restore} age --dry-run")).await).unwrap();
         assert_eq!(json!(manifest.spec.restore_in_place)["source"]["target"]["time"], json!(time));
-        assert!(fails(&scene, &format!("{restore} absent --yes")).await.contains("The request is withdrawn"));
+        let failure = fails(&scene, &format!("{restore} absent --yes --timeout 29s")).await;
+        assert!(failure.contains("--timeout") && failure.contains("The request is withdrawn"), "{failure}");
         assert_eq!(scene.get("db").await.spec.restore_in_place, None);
         assert!(run(&scene, &format!("{restore} age --yes")).await.contains("-before-restore"));
         converged(&scene, "db", 1, LIMIT).await;

@@ -95,12 +95,18 @@ pub(super) fn choose(
                         before.unwrap_or_default()
                     ))
                 })?;
+            if args.stop_first && !is_confirmed(backups::windows(schedule), target) {
+                return Err(Failure::refused(format!(
+                    "the recorder has not confirmed {:?}, and --stop-first stops etcd before the store is asked. {list}",
+                    args.at
+                )));
+            }
             let folder = schedule.spec.destination.clone();
             // Without a recorder, the last write in the store may be months old.
             let last = last_before(&stored, target).filter(|_| backups::windows(schedule).is_empty());
             if let Some(other) = last.filter(|it| !is_same_folder(&it.object.spec.destination, &folder)) {
                 return Err(Failure::refused(format!(
-                    "schedule {0} records nothing now, and another store has a newer snapshot, from {1}. Choose with --schedule {0} or --snapshot {2}",
+                    "schedule {0} records nothing now, and the end of its recording is not known. Another store has a snapshot from {1}, which may be older. Choose with --schedule {0} or --snapshot {2}",
                     schedule.name_any(),
                     show_time(other.time),
                     other.object.name_any()
@@ -174,6 +180,16 @@ fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Cho
             show_time(*time),
             ago(*time, now)
         ),
+    }
+}
+
+fn is_confirmed(windows: &[RestorableWindow], target: Target) -> bool {
+    match target {
+        Target::Latest => true,
+        Target::Time(time) => {
+            windows.iter().any(|it| (from_api(&it.from)..=from_api(&it.to)).contains(&time))
+        }
+        Target::Revision(at) => windows.iter().any(|it| (it.from_revision..=it.to_revision).contains(&at)),
     }
 }
 
@@ -317,6 +333,17 @@ mod tests {
         assert_eq!(target("--at 9"), Ok(json!({"revision": 9, "cluster": "c4"})));
         assert_eq!(target(""), Ok(json!({"latest": true, "cluster": "a/db"})));
         assert!(target("--at 2026-01-01T03:30:00Z").unwrap_err().ends_with("--snapshot two"));
+    }
+
+    #[test]
+    fn etcd_is_stopped_first_only_for_a_target_that_the_store_is_known_to_have() {
+        let stops = |at| source(&backups(&[(1, 2), (4, 5)]), &format!("--stop-first --at {at}"));
+        for at in ["latest", "2", "2026-01-01T04:30:00Z"] {
+            stops(at).unwrap();
+        }
+        for at in ["1767231000", "-1m", "2026-01-01T00:30:00Z"] {
+            assert!(stops(at).unwrap_err().contains("has not confirmed"), "{at}");
+        }
     }
 
     #[test]

@@ -119,10 +119,15 @@ pub(super) async fn run(
         &shown.namespace().unwrap_or_default(),
         named(&shown.name_any()),
     )];
+    let is_blocked = async || {
+        wait::current(kubernetes, shown).await.is_ok_and(|cluster| wait::blocked(&cluster).is_some())
+    };
     let why = match follow(changes, timeout, screen, step).await? {
         End::Done => return Ok(()),
-        End::TimedOut(why) => return Err(Failure::refused(format!("{why}. The restore continues"))),
-        End::Blocked(why) => why,
+        End::TimedOut(why) if !is_blocked().await => {
+            return Err(Failure::refused(format!("{why}. The restore continues")));
+        }
+        End::TimedOut(why) | End::Blocked(why) => why,
     };
     let withdrawn = async {
         let cluster = wait::current(kubernetes, shown).await?;
