@@ -175,7 +175,10 @@ impl Catalog {
             has.push("no continuous backup with a snapshot".to_owned());
         }
         let broken = self.last_break(time);
-        let is_recent = time.is_some_and(|time| now().since(time) < STORED_WITHIN && time <= now());
+        let is_recording =
+            self.windows().iter().any(|(_, window)| now().since(window.to.time) < STORED_WITHIN);
+        let is_recent =
+            is_recording && time.is_some_and(|time| now().since(time) < STORED_WITHIN && time <= now());
         let late = if is_recent { ". The recorder may store that time within a minute" } else { "" };
         self.refusal(&format!(
             "does not have {target}. It has {}{broken}{late}. See `kubectl etcd backup list`",
