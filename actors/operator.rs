@@ -95,11 +95,11 @@ impl Actor for Operator {
                 for (namespace, name) in clusters {
                     state.reconcile(&myself, namespace, name).await?;
                 }
-                let batch = state.backlog.next_batch();
-                batch
-                    .iter()
-                    .filter_map(|uid| state.supervisors.get(uid)?.child.as_ref())
-                    .for_each(Waker::wake);
+                for (uid, since) in state.backlog.next_batch() {
+                    if let Some(Slot { child: Some(waker), .. }) = state.supervisors.get(&uid) {
+                        waker.wake_for(since);
+                    }
+                }
                 if !state.backlog.is_empty() {
                     tokio::task::yield_now().await;
                     state.me.wake();

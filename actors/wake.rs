@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub struct Waker<M: Message> {
     actor: ActorRef<M>,
     wake: fn() -> M,
-    /// When the pending wake was sent.
+    /// Since when the pending wake has been waiting.
     pending: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -38,10 +38,15 @@ impl<M: Message> Waker<M> {
 
     /// Wakes the actor, unless a wake is already pending.
     pub fn wake(&self) {
+        self.wake_for(Instant::now());
+    }
+
+    /// The same for an event that has been waiting since then.
+    pub(crate) fn wake_for(&self, since: Instant) {
         let mut pending = self.pending();
         // If the actor has exited, its supervisor handles that.
         if pending.is_none() && self.actor.cast((self.wake)()).is_ok() {
-            *pending = Some(Instant::now());
+            *pending = Some(since);
         }
     }
 

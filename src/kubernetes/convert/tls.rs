@@ -131,7 +131,7 @@ fn source(checked: &CheckedSecret) -> Source {
     }
 }
 
-/// Parses the Secrets and verifies their chains.
+/// Parses the Secrets and verifies their chains. The cluster comes without its labels and annotations.
 pub(crate) fn check(cluster: &EtcdCluster, get: impl GetSecret) -> Checked {
     let mut checked = Checked::default();
     for sources in sources(cluster) {
@@ -146,7 +146,8 @@ pub(crate) fn check(cluster: &EtcdCluster, get: impl GetSecret) -> Checked {
 
 #[cfg(test)]
 pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> TlsView {
-    view_of(cluster, &check(cluster, get))
+    let metadata = ObjectMeta { labels: None, annotations: None, ..cluster.metadata.clone() };
+    view_of(cluster, &check(&EtcdCluster { metadata, ..cluster.clone() }, get))
 }
 
 /// The TLS state that the spec asks for, with the certificates in its Secrets.
