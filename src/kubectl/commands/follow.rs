@@ -31,6 +31,7 @@ pub(super) enum Step {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum End {
     Done,
+    /// Also at the timeout, if the last answer showed it blocked.
     Blocked(String),
     TimedOut(String),
 }
@@ -63,24 +64,28 @@ pub(super) async fn follow(
 ) -> Result<End, Failure> {
     let mut changes = futures::stream::select_all(changes).ready_chunks(100);
     let start = Instant::now();
-    let (mut shown, mut shown_at, mut blocked_since) = (String::new(), start, None);
+    let (mut shown, mut shown_at, mut blocked, mut was_blocked) = (String::new(), start, None, false);
     loop {
-        let step = match step().await {
+        let step = match step().await.inspect(|step| was_blocked = matches!(step, Step::Blocked(..))) {
             Err(failure @ Failure::Api { .. }) => Step::Waits(failure.to_string()),
             step => step?,
         };
         let now = Instant::now();
         let (Step::Done(text) | Step::Waits(text) | Step::Blocked(text, _)) = &step;
-        let gives_up = match step {
+        blocked = match step {
             Step::Done(_) => return screen.println(text).map(|()| End::Done),
-            Step::Blocked(_, patience) => Some(*blocked_since.get_or_insert(now) + patience),
-            Step::Waits(_) => blocked_since.take().and(None),
+            Step::Blocked(_, patience) => {
+                blocked.filter(|(_, was)| *was == patience).or(Some((now, patience)))
+            }
+            Step::Waits(_) => None,
         };
+        let gives_up = blocked.and_then(|(since, patience)| since.checked_add(patience));
         if gives_up.is_some_and(|at| at <= now) {
             return Ok(End::Blocked(text.clone()));
         }
         if now >= start + timeout {
-            return Ok(End::TimedOut(format!("not finished within --timeout: {text}")));
+            let why = format!("not finished within --timeout: {text}");
+            return Ok(if was_blocked { End::Blocked(why) } else { End::TimedOut(why) });
         }
         if *text != shown || now >= shown_at + HEARTBEAT {
             screen.println(format!("{:>4}  {text}", age((now - start).as_secs().cast_signed())))?;
@@ -97,14 +102,19 @@ mod tests {
 
     use super::*;
 
-    /// One step a second, and the last one for ever.
+    /// One step a second, and the last one for ever. An empty text stands for no answer.
     async fn run(mut steps: Vec<Step>) -> (End, String) {
         steps.reverse();
         let (steps, mut out) = (RefCell::new(steps), Vec::new());
         let ticks = futures::stream::repeat(()).then(|()| tokio::time::sleep(Duration::from_secs(1))).boxed();
         let next = async || {
             let mut steps = steps.borrow_mut();
-            Ok(if steps.len() > 1 { steps.pop().unwrap() } else { steps[0].clone() })
+            match if steps.len() > 1 { steps.pop().unwrap() } else { steps[0].clone() } {
+                Step::Waits(text) if text.is_empty() => {
+                    Err(Failure::Api { doing: text, why: "no answer".into() })
+                }
+                step => Ok(step),
+            }
         };
         let end =
             follow(vec![ticks], Duration::from_secs(70), &mut Screen::plain(&mut out), next).await.unwrap();
@@ -120,5 +130,14 @@ mod tests {
         assert_eq!(run(vec![waits.clone(), blocked]).await.0, End::Blocked("b".into()));
         let timed_out = End::TimedOut("not finished within --timeout: a".into());
         assert_eq!(run(vec![waits]).await, (timed_out, "  0s  a\n 30s  a\n 60s  a\n".into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_that_was_last_seen_blocked_ends_as_blocked_at_the_timeout() {
+        let (blocked, silence) = (Step::Blocked("b".into(), Duration::MAX), Step::Waits(String::new()));
+        let why = "not finished within --timeout: b";
+        assert_eq!(run(vec![blocked.clone()]).await.0, End::Blocked(why.into()));
+        assert!(matches!(run(vec![blocked.clone(), silence.clone()]).await.0, End::Blocked(_)));
+        assert!(matches!(run(vec![blocked, Step::Waits("a".into()), silence]).await.0, End::TimedOut(_)));
     }
 }

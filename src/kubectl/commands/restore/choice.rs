@@ -1,7 +1,9 @@
 //! Turns `--at` or `--snapshot` into the source of a restore. It never chooses an earlier moment where the one that was asked
 //! for should exist.
 
-use etcd_operator_api::{RestorableWindow, RestoreSource, RestoreTarget, SnapshotLocation};
+use etcd_operator_api::{
+    EtcdSnapshotSchedule, RestorableWindow, RestoreSource, RestoreTarget, SnapshotLocation,
+};
 use etcd_operator_backup::show_time;
 use etcd_operator_core::{kinds::windows::Target, time::Time};
 use etcd_operator_kubernetes::{
@@ -52,7 +54,7 @@ pub(super) fn choose(
         chosen.is_none_or(|chosen| is_same_folder(&chosen.spec.destination, &it.object.spec.destination))
     });
     let recording: Vec<_> = schedules().filter(|it| it.spec.continuous.is_some()).collect();
-    let list = format!("See kubectl etcd backup list {cluster}");
+    let list = see_list(cluster);
     let mut choice = match (&args.snapshot, &recording[..]) {
         (Some(name), _) => {
             let found = stored.iter().find(|it| it.object.name_any() == *name);
@@ -79,58 +81,7 @@ pub(super) fn choose(
             })?;
             of_snapshot(found, now)
         }
-        (None, [schedule]) => {
-            let (wanted, moment) =
-                in_windows(backups::windows(schedule), target, cluster, now).ok_or_else(|| {
-                    let before = last_before(&stored, target).map(|it| {
-                        format!(
-                            ". The last state before it is from {}: --snapshot {}",
-                            show_time(it.time),
-                            it.object.name_any()
-                        )
-                    });
-                    Failure::refused(format!(
-                        "the continuous backup does not have {:?}. {list}{}",
-                        args.at,
-                        before.unwrap_or_default()
-                    ))
-                })?;
-            if args.stop_first && !is_confirmed(backups::windows(schedule), target) {
-                return Err(Failure::refused(format!(
-                    "the recorder has not confirmed {:?}, and --stop-first stops etcd before the store is asked. {list}",
-                    args.at
-                )));
-            }
-            let folder = schedule.spec.destination.clone();
-            // Without a recorder, the last write in the store may be months old.
-            let last = last_before(&stored, target).filter(|_| backups::windows(schedule).is_empty());
-            if let Some(other) = last.filter(|it| !is_same_folder(&it.object.spec.destination, &folder)) {
-                return Err(Failure::refused(format!(
-                    "schedule {0} records nothing now, and the end of its recording is not known. Another store has a snapshot from {1}, which may be older. Choose with --schedule {0} or --snapshot {2}",
-                    schedule.name_any(),
-                    show_time(other.time),
-                    other.object.name_any()
-                )));
-            }
-            let age = last.map(|it| {
-                format!(
-                    ". It records nothing now. The last snapshot before is from {} ({})",
-                    show_time(it.time),
-                    ago(it.time, now)
-                )
-            });
-            let source =
-                RestoreSource { location: folder.clone(), allow_missing_hash: false, target: Some(wanted) };
-            Choice {
-                source,
-                folder,
-                moment: format!(
-                    "{moment}, from the continuous backup of schedule {}{}",
-                    schedule.name_any(),
-                    age.unwrap_or_default()
-                ),
-            }
-        }
+        (None, [schedule]) => of_recording(schedule, &stored, target, cluster, args, now)?,
         (None, _) => {
             let names = Vec::from_iter(recording.iter().map(|it| it.name_any())).join(", ");
             return Err(Failure::refused(format!("choose a continuous backup with --schedule: {names}")));
@@ -181,6 +132,69 @@ fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Cho
             ago(*time, now)
         ),
     }
+}
+
+fn of_recording(
+    schedule: &EtcdSnapshotSchedule,
+    stored: &[Stored<'_>],
+    target: Target,
+    cluster: &str,
+    args: &RestoreArgs,
+    now: Time,
+) -> Result<Choice, Failure> {
+    let list = see_list(cluster);
+    let (wanted, moment) = in_windows(backups::windows(schedule), target, cluster, now).ok_or_else(|| {
+        let before = last_before(stored, target).map(|it| {
+            format!(
+                ". The last state before it is from {}: --snapshot {}",
+                show_time(it.time),
+                it.object.name_any()
+            )
+        });
+        Failure::refused(format!(
+            "the continuous backup does not have {:?}. {list}{}",
+            args.at,
+            before.unwrap_or_default()
+        ))
+    })?;
+    if args.stop_first && !is_confirmed(backups::windows(schedule), target) {
+        return Err(Failure::refused(format!(
+            "the recorder has not confirmed {:?}, and --stop-first stops etcd before the store is asked. {list}",
+            args.at
+        )));
+    }
+    let folder = schedule.spec.destination.clone();
+    // Without a recorder, the last write in the store may be months old.
+    let last = last_before(stored, target).filter(|_| backups::windows(schedule).is_empty());
+    if let Some(other) = last.filter(|it| !is_same_folder(&it.object.spec.destination, &folder)) {
+        return Err(Failure::refused(format!(
+            "schedule {0} records nothing now, and the end of its recording is not known. Another store has a snapshot from {1}, which may be older. Choose with --schedule {0} or --snapshot {2}",
+            schedule.name_any(),
+            show_time(other.time),
+            other.object.name_any()
+        )));
+    }
+    let age = last.map(|it| {
+        format!(
+            ". It records nothing now. The last snapshot before is from {} ({})",
+            show_time(it.time),
+            ago(it.time, now)
+        )
+    });
+    let source = RestoreSource { location: folder.clone(), allow_missing_hash: false, target: Some(wanted) };
+    Ok(Choice {
+        source,
+        folder,
+        moment: format!(
+            "{moment}, from the continuous backup of schedule {}{}",
+            schedule.name_any(),
+            age.unwrap_or_default()
+        ),
+    })
+}
+
+fn see_list(cluster: &str) -> String {
+    format!("See kubectl etcd backup list {cluster}")
 }
 
 fn is_confirmed(windows: &[RestorableWindow], target: Target) -> bool {

@@ -119,15 +119,10 @@ pub(super) async fn run(
         &shown.namespace().unwrap_or_default(),
         named(&shown.name_any()),
     )];
-    let is_blocked = async || {
-        wait::current(kubernetes, shown).await.is_ok_and(|cluster| wait::blocked(&cluster).is_some())
-    };
     let why = match follow(changes, timeout, screen, step).await? {
         End::Done => return Ok(()),
-        End::TimedOut(why) if !is_blocked().await => {
-            return Err(Failure::refused(format!("{why}. The restore continues")));
-        }
-        End::TimedOut(why) | End::Blocked(why) => why,
+        End::TimedOut(why) => return Err(Failure::refused(format!("{why}. The restore continues"))),
+        End::Blocked(why) => why,
     };
     let withdrawn = async {
         let cluster = wait::current(kubernetes, shown).await?;
@@ -192,9 +187,12 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
     }
     let phase = progress.map_or("Requested".to_owned(), |it| format!("{:?}", it.phase));
     let doing = message(conditions::PROGRESSING, None).unwrap_or_default();
-    // These are the scheduler's words. A node or a volume can take minutes, and a withdrawal would delete the volume.
-    let blocked = wait::blocked(cluster).filter(|_| !doing.contains("nodes are available"));
-    blocked.unwrap_or_else(|| Step::Waits(format!("{phase}: {doing}")))
+    let text = format!("{phase}: {doing}");
+    match wait::blocked(cluster) {
+        // These are the scheduler's words. A node or a volume can take minutes, and a withdrawal would delete the volume.
+        Some(_) if doing.contains("nodes are available") => Step::Blocked(text, Duration::MAX),
+        blocked => blocked.unwrap_or(Step::Waits(text)),
+    }
 }
 
 #[cfg(test)]
@@ -210,7 +208,13 @@ mod tests {
                 json!({"metadata": {}, "spec": {"version": "3.6.16"}, "status": {"conditions": [condition]}});
             step(&serde_json::from_value(cluster).unwrap(), None)
         };
-        assert!(matches!(held("Pod db-a: 0/3 nodes are available: 3 Insufficient cpu"), Step::Waits(_)));
-        assert!(matches!(held("Pod db-a: secret age not found"), Step::Blocked(..)));
+        assert!(matches!(
+            held("Pod db-a: 0/3 nodes are available: 3 Insufficient cpu"),
+            Step::Blocked(_, Duration::MAX)
+        ));
+        assert!(matches!(
+            held("Pod db-a: secret age not found"),
+            Step::Blocked(_, crate::commands::follow::PATIENCE)
+        ));
     }
 }
