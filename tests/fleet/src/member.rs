@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use etcd_client::proto::*;
@@ -184,12 +184,25 @@ impl Members {
     }
 }
 
+/// As many as etcd 3.6 serves: 40 kB of its own, mostly buckets, and then 120 kB of Go and gRPC.
+static OTHER_METRICS: LazyLock<String> = LazyLock::new(|| {
+    [
+        ("# HELP etcd_server_other The number of something else that etcd has seen.\n", 160),
+        ("etcd_server_other_duration_seconds_bucket{type=\"other\",le=\"0.016\"} 0\n", 340),
+        ("etcd_server_other_duration_seconds_count 0\n", 110),
+        ("go_goroutines 100\n", 1),
+        ("grpc_server_handled_total{grpc_code=\"Unavailable\",grpc_method=\"MemberList\",grpc_service=\"etcdserverpb.Cluster\"} 0\n", 1_050),
+    ]
+    .map(|(line, times)| line.repeat(times))
+    .concat()
+});
+
 async fn respond(stream: TcpStream, body: &str) -> std::io::Result<()> {
     let mut request = BufReader::new(stream).lines();
     while request.next_line().await?.is_some_and(|header| !header.is_empty()) {}
-    let response =
-        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
-    request.get_mut().write_all(response.as_bytes()).await
+    let length = body.len() + OTHER_METRICS.len();
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}");
+    request.get_mut().write_all((response + &OTHER_METRICS).as_bytes()).await
 }
 
 /// In the words and with the code of etcd 3.6.
