@@ -23,6 +23,9 @@ use crate::error::Error;
 use crate::login::{Identity, basic};
 use crate::proxy::{Protocol, Proxy};
 
+/// Each connection keeps the buffer of its largest response, by default up to 400 kB. The response's headers must fit.
+const READ_BUFFER: usize = 64 << 10;
+
 type Pool = Client<TimeoutConnector<BoxCloneSyncService<Uri, TokioIo<Socket>, BoxError>>, Body>;
 
 pub(crate) struct Transport {
@@ -94,7 +97,7 @@ impl Transport {
         connector.set_read_timeout(self.config.read_timeout);
         connector.set_write_timeout(self.config.write_timeout);
         connector.set_reset_reader_on_write(self.config.reset_reader_on_write);
-        Client::builder(TokioExecutor::new()).build(connector)
+        Client::builder(TokioExecutor::new()).http1_max_buf_size(READ_BUFFER).build(connector)
     }
 }
 
