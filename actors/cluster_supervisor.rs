@@ -26,7 +26,7 @@ use etcd_operator_core::{
     observed::ObservedCluster,
     reason::Reason,
     situation::ClusterSituation,
-    status::{Report, stuck_in},
+    status::{Report, report_and_metrics, stuck_in},
     time::Time,
     topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
     view::Presence,
@@ -429,8 +429,9 @@ impl SupervisorState {
                 }
                 let next = self.reconcile_monitor(myself, &situation, &observed);
                 let users_wait = self.reconcile_users(myself, &situation);
+                let (report, gauges) = report_and_metrics(&situation);
                 let again = match self.status_is_due(&situation, now) {
-                    true => self.write_status(myself, &situation, now),
+                    true => self.write_status(myself, &situation, report.clone(), gauges),
                     false => LABEL_WAIT,
                 };
                 let next = next.min(again).min(self.act(myself, &situation, now));
@@ -446,7 +447,7 @@ impl SupervisorState {
                 let waits = next < RESYNC_INTERVAL || self.in_flight.is_some() || self.writing_status;
                 let has_work = defrags != DefragQueue::default() || !observed.metadata_drift.is_empty();
                 let is_busy = waits || users_wait || has_work;
-                self.set_idle(!is_busy && self.monitor.is_running() && idle::is_idle(&situation));
+                self.set_idle(!is_busy && self.monitor.is_running() && idle::is_idle(&situation, &report));
                 self.monitor_links(myself, &situation, &observed);
                 self.refresh_list(&situation, now);
                 self.children.wake_members();

@@ -8,7 +8,7 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     reason::Reason,
     situation::ClusterSituation,
-    status::{Report, is_provisional, report_and_metrics},
+    status::{ClusterGauges, Report, is_provisional},
     time::Time,
     topics::{
         recovery::{quorum_loss, restore_in_place},
@@ -54,13 +54,14 @@ impl SupervisorState {
         &mut self,
         myself: &ActorRef<SupervisorMsg>,
         s: &ClusterSituation,
-        now: Time,
+        report: Report,
+        gauges: ClusterGauges,
     ) -> Duration {
+        let now = s.now;
         if s.cluster.deleting {
             self.context.metrics.cluster_gone(&self.key);
             return RESYNC_INTERVAL;
         }
-        let (report, gauges) = report_and_metrics(s);
         let report = Report { users: self.users.condition(s), ..report };
         self.context.metrics.reported(&self.key, &report, gauges, now);
         self.provisional_until.take_if(|until| now >= *until || !is_provisional(s, &report));

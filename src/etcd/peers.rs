@@ -1,6 +1,6 @@
 //! Reads a member's links to its peers, its WAL syncs and its last compaction from its metrics. etcd's gRPC API does not report them.
 
-use std::{error::Error, net::SocketAddr, time::Duration};
+use std::{error::Error, io::BufRead as _, net::SocketAddr, time::Duration};
 
 use etcd_operator_core::{
     etcd::EtcdFailure,
@@ -62,9 +62,9 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<String, B
         let mut body = Limited::new(response.into_body(), MAX_METRICS_BYTES);
         let (mut samples, mut line) = (String::new(), Vec::new());
         while let Some(frame) = body.frame().await {
-            for part in frame?.data_ref().iter().flat_map(|data| data.split_inclusive(|byte| *byte == b'\n'))
-            {
-                line.extend_from_slice(part);
+            let data = frame?.into_data().unwrap_or_default();
+            let mut rest = &data[..];
+            while rest.read_until(b'\n', &mut line)? > 0 {
                 if line.starts_with(b"go_") {
                     return Ok(samples);
                 } else if line.ends_with(b"\n") {

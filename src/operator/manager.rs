@@ -18,16 +18,7 @@ use etcd_operator_kubernetes::{
     access::{reader::Reader, scope::Scope, secrets::Secrets, writer::Writer},
     cache::{Caches, Stores, WatchEvent},
     client::{events::Events, limit::CallLimiter},
-    controllers::{
-        defrag::DefragReconciler,
-        defrag_policy::DefragPolicyReconciler,
-        pre_upgrade_snapshot::PreUpgradeSnapshotReconciler,
-        prefix_restore::PrefixRestoreReconciler,
-        runtime::{Controller, ControllerContext, Reconciler},
-        shard_label::ShardLabeller,
-        snapshot::SnapshotReconciler,
-        snapshot_schedule::ScheduleReconciler,
-    },
+    controllers::{self, EventHandler, runtime::ControllerContext, shard_label::ShardLabeller},
     leader::{lease::Ownership, shards::Shards},
     resources::PodSettings,
 };
@@ -83,14 +74,6 @@ pub(super) struct ShardWorkers {
     actors: WorkSender,
     controllers: Vec<EventHandler>,
     labeller: Option<ShardLabeller>,
-}
-
-/// A controller of any kind.
-type EventHandler = Box<dyn FnMut(&WatchEvent) + Send>;
-
-fn controller(reconciler: impl Reconciler, scope: &Scope) -> EventHandler {
-    let mut controller = Controller::new(reconciler, scope.clone());
-    Box::new(move |event| controller.on_event(event))
 }
 
 impl Manager {
@@ -224,14 +207,7 @@ impl Manager {
         let mut workers = ShardWorkers {
             labeller: ShardLabeller::start(scope.clone(), controller_context.writer.clone()),
             actors: running.sender(),
-            controllers: vec![
-                controller(SnapshotReconciler(controller_context.clone()), &scope),
-                controller(PrefixRestoreReconciler(controller_context.clone()), &scope),
-                controller(ScheduleReconciler(controller_context.clone(), settings.clone()), &scope),
-                controller(DefragReconciler(controller_context.clone()), &scope),
-                controller(DefragPolicyReconciler(controller_context.clone()), &scope),
-                controller(PreUpgradeSnapshotReconciler(controller_context), &scope),
-            ],
+            controllers: controllers::all(controller_context, settings.clone(), &scope),
         };
         // Lock first, so that every change after this replay arrives as a watch event.
         let mut all = self.workers();

@@ -10,7 +10,7 @@ use crate::{
     health,
     links::Peers,
     situation::{ClusterSituation, MemberFacts},
-    status::report,
+    status::{Report, report},
     topics::{
         rollout::{downgrade, drift, rollback},
         target,
@@ -34,8 +34,8 @@ pub fn intervals(cluster: &ClusterView) -> (Duration, Duration) {
 }
 
 /// Whether the cluster is healthy, has nothing to do, and would stay so past its next resync if only time passed. So no
-/// certificate expires and no renewal becomes due unnoticed.
-pub fn is_idle(s: &ClusterSituation) -> bool {
+/// certificate expires and no renewal becomes due unnoticed. `status` is the [`report`] of `s`.
+pub fn is_idle(s: &ClusterSituation, status: &Report) -> bool {
     // No Pod event would report the end of a member whose Pod is not Ready already.
     let is_up = |m: &MemberFacts| m.probe.serves() && m.pod.present().is_some_and(|p| p.ready && !p.deleting);
     let serves =
@@ -49,11 +49,10 @@ pub fn is_idle(s: &ClusterSituation) -> bool {
     }
     // Longer than the interval with its jitter.
     let later = ClusterSituation { now: s.now + RESYNC_INTERVAL * 3 / 2, ..s.clone() };
-    let status = report(s);
     status.available.status == ConditionStatus::True
         && status.degraded.status == ConditionStatus::False
         && decide(&later) == ClusterDecision::Settled
-        && report(&later) == status
+        && report(&later) == *status
 }
 
 /// Whether a decision waits for this member's next probe or metrics. No event reports those.

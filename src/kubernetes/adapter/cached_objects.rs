@@ -49,6 +49,10 @@ impl CachedObjects {
         self.cluster.is_none() && self.members.is_empty()
     }
 
+    pub(super) fn secret(&self, name: &str) -> SecretState {
+        self.secrets.get(name).cloned().unwrap_or_default()
+    }
+
     /// Whether both have the very same objects, and so give the same view.
     fn is(&self, other: &Self) -> bool {
         let same_member = |a: &CachedMember, b: &CachedMember| {

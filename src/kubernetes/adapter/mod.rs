@@ -51,9 +51,9 @@ pub use client_tls::PreparedTls;
 
 /// Implements [`crate::ports::KubeReads`] and [`crate::ports::KubeWrites`]. Clones share everything.
 #[derive(Clone)]
-pub struct Kubernetes(Arc<Parts>);
+pub struct Kubernetes(Arc<Inner>);
 
-struct Parts {
+struct Inner {
     stores: Stores,
     secrets: Secrets,
     reader: Reader,
@@ -82,7 +82,7 @@ impl Kubernetes {
         let (uncached, views) = (uncached::UncachedObjects::default(), cached_objects::ViewCache::default());
         let protection = deletion_protection::DeletionProtection::default();
         let reservations = dry_run::Reservations::default();
-        let parts = Parts {
+        let inner = Inner {
             stores,
             secrets,
             reader,
@@ -95,7 +95,7 @@ impl Kubernetes {
             reservations,
             protection,
         };
-        Self(Arc::new(parts))
+        Self(Arc::new(inner))
     }
 
     /// The cached EtcdCluster with that name and UID.

@@ -35,9 +35,12 @@ use crate::{
 pub(super) struct PartsCache(Mutex<HashMap<Uid, Arc<Parts>>>);
 
 impl PartsCache {
+    pub(super) fn last(&self, cluster: &Uid) -> Option<Arc<Parts>> {
+        lock(&self.0).get(cluster).cloned()
+    }
+
     pub(super) fn of(&self, cluster: &Uid, cached: &CachedObjects) -> Arc<Parts> {
-        let last = lock(&self.0).get(cluster).cloned();
-        let parts = Arc::new(Parts::new(cached, last.as_deref()));
+        let parts = Arc::new(Parts::new(cached, self.last(cluster).as_deref()));
         if cached.is_nothing() {
             lock(&self.0).remove(cluster);
         } else {
@@ -75,7 +78,7 @@ impl Parts {
             basis.is_some() && last.basis == basis && last.secrets.iter().zip(&secrets).all(|(a, b)| a.is(b))
         });
         let cluster = LazyCell::new(|| cluster.map(essence));
-        let get = |name: &str| cached.secrets.get(name).cloned().unwrap_or_default();
+        let get = |name: &str| cached.secret(name);
         let member = |member: &CachedMember| {
             let ObjectMeta { uid, resource_version, .. } = &member.object.metadata;
             let inputs = MemberInputs {

@@ -157,7 +157,8 @@ impl KubeReads for Kubernetes {
                 }
                 of.data_unknown = false;
             }
-            Ok(Arc::new(view_of(&cached, &Parts::new(&cached, None), &this.0.settings)))
+            let parts = Parts::new(&cached, this.0.parts.last(&key.uid).as_deref());
+            Ok(Arc::new(view_of(&cached, &parts, &this.0.settings)))
         }
         .boxed()
     }
@@ -236,7 +237,7 @@ impl Kubernetes {
 fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> ObservedCluster {
     let (mut objects, mut metadata_drift, mut pdb) = (BTreeMap::new(), Vec::new(), PdbState::Unknown);
     let mut pdb_refuses = false;
-    let get = |name: &str| cached.secrets.get(name).cloned().unwrap_or_default();
+    let get = |name: &str| cached.secret(name);
     let cluster = cached.cluster.as_deref();
     let secrets = cluster.map(|cluster| metadata_drift::written_secrets(cluster, get)).unwrap_or_default();
     if let Some(cluster) = cluster {
@@ -309,7 +310,7 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
 
 /// What writes the Secret with the certificates of a port.
 fn issuer(cached: &CachedObjects, cluster: &EtcdCluster, port: Port, settings: &PodSettings) -> Issuer {
-    let get = |name: &str| cached.secrets.get(name).cloned().unwrap_or_default();
+    let get = |name: &str| cached.secret(name);
     if let Some(signing) = self_signed::view(cluster, port, settings, get) {
         return Issuer::Operator(signing);
     }

@@ -111,21 +111,21 @@ impl Kubernetes {
         if lock(&self.0.uncached).insert(at.clone(), found).is_some() {
             return;
         }
-        let parts = Arc::downgrade(&self.0);
+        let inner = Arc::downgrade(&self.0);
         let task = format!("poll of {:?} {}/{}", at.0, at.1, at.2);
         let start = move || {
-            let (expected, at, parts) = (expected.clone(), at.clone(), parts.clone());
+            let (expected, at, inner) = (expected.clone(), at.clone(), inner.clone());
             async move {
                 let mut delay = first;
                 loop {
                     tokio::time::sleep(delay).await;
                     delay = POLL_FOUND;
-                    let Some(parts) = parts.upgrade() else { return };
-                    if !expected.is_still_needed::<K>(&parts.stores, &at) {
-                        lock(&parts.uncached).remove(&at);
+                    let Some(inner) = inner.upgrade() else { return };
+                    if !expected.is_still_needed::<K>(&inner.stores, &at) {
+                        lock(&inner.uncached).remove(&at);
                         return;
                     }
-                    let found = match parts.reader.get::<K>(&at.1, &at.2).await {
+                    let found = match inner.reader.get::<K>(&at.1, &at.2).await {
                         Ok(Some(live)) => Lookup::Object(CacheEntry::decoded(Arc::new(live))),
                         Ok(None) => {
                             delay = POLL_MISSING;
@@ -134,9 +134,9 @@ impl Kubernetes {
                         // Keep the last result.
                         Err(_) => continue,
                     };
-                    let before = lock(&parts.uncached).insert(at.clone(), found);
+                    let before = lock(&inner.uncached).insert(at.clone(), found);
                     if matches!(before, Some(Lookup::Pending)) {
-                        parts.stores.queue().push(expected.watch_event(&parts.stores, &at));
+                        inner.stores.queue().push(expected.watch_event(&inner.stores, &at));
                     }
                 }
             }

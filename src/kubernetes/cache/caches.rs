@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use kube::Client;
 use tokio::{sync::watch::Sender, task::JoinSet};
 
@@ -85,10 +85,10 @@ impl Caches {
     }
 
     /// The watch of Nodes for all caches. It never ends.
-    pub fn watch_nodes(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn watch_nodes(&self) -> BoxFuture<'static, ()> {
         let (stores, client) = (self.process.clone(), self.client.clone());
         let start = move || stores.clone().watch_nodes(client.clone());
-        self.process.supervisor().run(TaskSupervisor::CACHE, "watch of nodes".to_owned(), start)
+        self.process.supervisor().run(TaskSupervisor::CACHE, "watch of nodes".to_owned(), start).boxed()
     }
 
     /// The process's cache. Its queue has the events of all caches.

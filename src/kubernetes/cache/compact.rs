@@ -61,7 +61,7 @@ impl<K: Watched> Packer<K> {
     pub(super) fn pack(self: &Arc<Self>, object: &K) -> CacheEntry {
         // The cache must return exactly what it was given.
         let Some((json, copy)) = serde_json::to_vec(object).ok().and_then(|json| {
-            let copy = serde_json::from_slice::<K>(&json).ok().filter(|copy| copy == object)?;
+            let copy = from_json::<K>(&json).filter(|copy| copy == object)?;
             Some((json, copy))
         }) else {
             return CacheEntry::decoded(Arc::new(object.clone()));
@@ -105,6 +105,12 @@ impl<K: Watched> Packer<K> {
     }
 }
 
+/// From a `str`, as kube decodes responses, so that both share their code.
+#[inline(never)]
+fn from_json<K: Watched>(json: &[u8]) -> Option<K> {
+    serde_json::from_str(str::from_utf8(json).ok()?).ok()
+}
+
 impl CacheEntry {
     fn address(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
@@ -129,7 +135,7 @@ impl CacheEntry {
 
     fn unpack<K: Watched>(&self, packed: &Packed<K>) -> Option<Object> {
         let json = decompress_size_prepended_with_dict(&packed.bytes, &packed.dictionary).ok()?;
-        let object = Arc::new(serde_json::from_slice::<K>(&json).ok()?);
+        let object = Arc::new(from_json::<K>(&json)?);
         packed.packer.remember(self, object.clone(), json.len());
         Some(object)
     }

@@ -64,7 +64,7 @@ impl<'de, K: DeserializeOwned> Deserialize<'de> for Decoded<K> {
             let error = format!("the object is larger than {} KiB", MAX_BYTES >> 10);
             return Ok(Self(Err(Undecodable { metadata, error })));
         }
-        match K::deserialize(object) {
+        match from_value(object) {
             Ok(decoded) => Ok(Self(Ok(decoded))),
             Err(error) => {
                 let metadata = ObjectMeta::deserialize(metadata).map_err(D::Error::custom)?;
@@ -74,6 +74,12 @@ impl<'de, K: DeserializeOwned> Deserialize<'de> for Decoded<K> {
             }
         }
     }
+}
+
+/// Not inlined, so that other crates share its code, which is over a megabyte for a Pod.
+#[inline(never)]
+fn from_value<K: DeserializeOwned>(object: Value) -> serde_json::Result<K> {
+    K::deserialize(object)
 }
 
 /// The part of the metadata that identifies the object and its controller.

@@ -23,7 +23,7 @@ fn without_leader(n: u64) -> MemberFacts {
 
 #[test]
 fn only_a_healthy_cluster_with_nothing_to_do_is_idle() {
-    assert!(is_idle(&three()));
+    assert!(is_idle(&three(), &report(&three())));
     let changes: [fn(&mut ClusterSituation); 6] = [
         |s| s.members[1] = dead(1),
         |s| s.members[1] = cut_off(1),
@@ -35,7 +35,7 @@ fn only_a_healthy_cluster_with_nothing_to_do_is_idle() {
     for (n, change) in changes.into_iter().enumerate() {
         let mut s = three();
         change(&mut s);
-        assert!(!is_idle(&s), "change {n}");
+        assert!(!is_idle(&s, &report(&s)), "change {n}");
     }
 }
 

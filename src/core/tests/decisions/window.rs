@@ -32,10 +32,10 @@ fn settings_versions_and_volumes_wait_without_polling_or_a_deadline() {
         (edited(|b| b.version = Some(EtcdVersion::new(3, 6, 40))), "etcd 3.6.40"),
         (edited(|b| b.class = Some("ssd".into())), "a new volume for m1"),
     ] {
-        assert_eq!((step(&mut s), is_lifted(&s), is_idle(&s)), (None, false, true), "{pending}");
+        assert_eq!((step(&mut s), is_lifted(&s), is_idle(&s, &report(&s))), (None, false, true), "{pending}");
         pass(&mut s, DAY - 1);
         let progressing = report(&s).progressing;
-        assert_eq!((progressing.reason, is_idle(&s)), (Reason::OutsideMaintenanceWindow, false));
+        assert_eq!((progressing.reason, is_idle(&s, &report(&s))), (Reason::OutsideMaintenanceWindow, false));
         assert_has(&progressing.message, &["opens at noon", pending]);
         pass(&mut s, 1);
         assert!(step(&mut s).is_some());
