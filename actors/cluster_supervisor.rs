@@ -321,7 +321,7 @@ impl SupervisorState {
                 // Metadata repairs and non-blocking actions have their own backoff and delay nothing else.
                 if let ClusterAction::RepairMetadata(object) = action {
                     self.metadata_refusal.failed(&failure);
-                    if failure.is_contention() {
+                    if failure.is_transient() {
                         self.shared.with(|memory| memory.drift_repairs(None).missed(object));
                     }
                 } else if !action.is_non_blocking() {

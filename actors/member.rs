@@ -233,7 +233,7 @@ impl MemberState {
                 // Metadata repairs have their own backoff and delay nothing else.
                 if let Some(MemberAction::RepairMetadata(object)) = action {
                     self.metadata_refusal.failed(&failure);
-                    if failure.is_contention() {
+                    if failure.is_transient() {
                         shared.with(|memory| memory.drift_repairs(Some(uid)).missed(object));
                     }
                 } else {

@@ -1,8 +1,9 @@
 //! Additional labels and annotations that another controller keeps rewriting.
 
 use etcd_operator_core::view::{Owned, ServiceKind};
+use etcd_operator_kubernetes::client::error::ApiFailure;
 
-use crate::world::{World, secs};
+use crate::world::{Fault, World, secs};
 
 #[tokio::test(start_paused = true)]
 async fn metadata_that_somebody_keeps_rewriting_is_reported_once_and_keeps_nothing_waiting() {
@@ -29,4 +30,21 @@ async fn metadata_that_somebody_keeps_rewriting_is_reported_once_and_keeps_nothi
     let told: Vec<_> = told.iter().filter(|t| t.contains("something else keeps changing it")).collect();
     assert_eq!(told.len(), 3, "{told:?}");
     assert!(told.iter().any(|t| t.contains("Service c-client")), "{told:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn repairs_that_were_never_sent_blame_no_other_controller() {
+    for failure in [ApiFailure::NotOwner, ApiFailure::Unreachable("no route".into())] {
+        let world = World::with_formed(1).await;
+        world.fault(&["Tidy"], u32::MAX, Fault::Api(failure));
+        let objects = [
+            (world.members("c").remove(0), Owned::Pod),
+            ("c".to_owned(), Owned::Service(ServiceKind::Client)),
+        ];
+        world.at(|s| s.rewritten.extend(objects));
+        world.touch("c");
+        world.run_for(secs(300)).await;
+        let told = world.at(|s| s.journal.told.clone());
+        assert!(!told.iter().any(|t| t.contains("keeps changing it")), "{told:?}");
+    }
 }

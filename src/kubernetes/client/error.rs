@@ -65,9 +65,16 @@ pub enum ApiFailure {
 }
 
 impl ApiFailure {
-    /// Whether only other calls were in the way.
-    pub fn is_contention(&self) -> bool {
-        matches!(self, Self::Conflict(_) | Self::TooManyCalls | Self::Throttled { .. })
+    /// Whether the call had no effect, for a cause that has nothing to do with its content.
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::Conflict(_)
+                | Self::TooManyCalls
+                | Self::Throttled { .. }
+                | Self::NotOwner
+                | Self::Unreachable(_)
+        )
     }
 
     /// Classifies kube's error. A write may have landed if the response was a 5xx, unreadable or missing.
