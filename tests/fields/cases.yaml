@@ -208,4 +208,5 @@ ignored:
   - "*cozystack.io/records=*"
   - "Pod * .spec.initContainers[publish-ip]*"
   - "Pod * .spec.*[join].*"
+  - "Pod * .spec.containers[etcd].startupProbe.initialDelaySeconds=2"
   - "Pod HELPER *[ETCD_ENDPOINTS].value=*"

@@ -75,7 +75,12 @@ async fn a_pod_that_a_policy_refuses_is_told_in_its_words_and_made_as_soon_as_it
     forbid_pods(&scene, "no more Pods today").await;
     scene.scale("db", 2).await;
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "ObjectRefused", "no more Pods today"]).await;
-    wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumAvailable", "1 of 2"]).await;
+    wait_condition(
+        &scene,
+        "db",
+        [conditions::AVAILABLE, "True", "QuorumAvailable", "1 voter serves, 2 wanted"],
+    )
+    .await;
     allow(&scene).await;
     converged(&scene, "db", 2, LIMIT).await;
     writer.finish(&scene).await;
