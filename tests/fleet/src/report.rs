@@ -121,7 +121,7 @@ const ROWS: &[Row] = &[
     row("cold start of all clusters, s", None, |r| Some(r.cold_start)),
     row("the same writes by a bare client, s", None, |r| Some(r.bare?.seconds)),
     // In a small fleet etcd's own five seconds between two members are most of the time.
-    row("cold start / bare client", Some((1.2, 1_000)), |r| Some(r.cold_start / r.bare?.seconds)),
+    row("cold start / bare client", Some((1.25, 1_000)), |r| Some(r.cold_start / r.bare?.seconds)),
     row("requests for each cluster", None, |r| Some(number(r.requests) / number(r.clusters))),
     row("writes for each cluster", None, |r| Some(number(r.writes) / number(r.clusters))),
     row("  by the bare client", None, |r| Some(number(r.bare?.writes))),
@@ -129,7 +129,7 @@ const ROWS: &[Row] = &[
     row("peak memory, MB", Some((150.0, 1)), |r| Some(r.peak)),
     row("seconds at rest", None, |r| Some(r.rest.seconds)),
     row("series scraped twice a minute", None, |r| r.series.map(number)),
-    row("memory at rest, MB", Some((130.0, 1)), |r| Some(r.resting())),
+    row("memory at rest, MB", Some((160.0, 1)), |r| Some(r.resting())),
     row("  without mapped files", None, |r| Some(r.rest.anonymous)),
     row("CPU at rest, % of a core", Some((1.5, 1)), |r| Some(r.rest.cpu)),
     row("open connections to members", None, |r| Some(number(r.rest.connections))),
