@@ -184,6 +184,7 @@ ignored:
   # What Kubernetes assigns.
   - "PersistentVolumeClaim * .spec.volumeName=*"
   - "PersistentVolumeClaim *volume.kubernetes.io/selected-node=*"
+  - "PersistentVolumeClaim *.kubernetes.io/storage-provisioner=*"
   - "EtcdMember * .status.nodeName=*"
   - "Pod * .spec.nodeName=*"
   - "Pod * .metadata.labels.topology.kubernetes.io/*"
