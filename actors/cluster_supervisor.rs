@@ -309,7 +309,7 @@ impl SupervisorState {
         match result {
             Ok(Outcome::Done) => {
                 if matches!(action, ClusterAction::RepairMetadata(_)) {
-                    self.metadata_refusal.clear();
+                    self.on_metadata_repaired();
                 }
                 self.last_action.record((!is_next).then_some(action), now);
                 self.requeue.succeeded();
@@ -319,10 +319,10 @@ impl SupervisorState {
             Err(failure) => {
                 tracing::debug!(?action, %failure, "an action failed");
                 // Metadata repairs and non-blocking actions have their own backoff and delay nothing else.
-                if let ClusterAction::RepairMetadata(object) = action {
+                if let ClusterAction::RepairMetadata(_) = action {
                     self.metadata_refusal.failed(&failure);
                     if failure.is_transient() {
-                        self.shared.with(|memory| memory.drift_repairs(None).missed(object));
+                        self.shared.with(|memory| memory.drift_repairs(None).missed());
                     }
                 } else if !action.is_non_blocking() {
                     self.requeue.failed(now, &failure);
@@ -566,7 +566,7 @@ impl SupervisorState {
             self.context.metrics.replaced(why);
         }
         if let ClusterAction::RepairMetadata(object) = action {
-            self.record_drift_repair(object, s, now);
+            self.shared.with(|memory| memory.drift_repairs(None).begin(object, &s.metadata_drift, now));
         }
         // A create whose response was lost may have been applied.
         self.pending_name = self

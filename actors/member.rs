@@ -223,7 +223,7 @@ impl MemberState {
                     shared.with(|memory| memory.pod_created(&self.args.key.uid, now));
                 }
                 if matches!(action, Some(MemberAction::RepairMetadata(_))) {
-                    self.metadata_refusal.clear();
+                    self.on_metadata_repaired();
                 }
                 self.last_action.record(action, now);
                 self.requeue.succeeded();
@@ -231,10 +231,10 @@ impl MemberState {
             Ok(Outcome::Outdated) => self.requeue.outdated(now),
             Err(failure) => {
                 // Metadata repairs have their own backoff and delay nothing else.
-                if let Some(MemberAction::RepairMetadata(object)) = action {
+                if let Some(MemberAction::RepairMetadata(_)) = action {
                     self.metadata_refusal.failed(&failure);
                     if failure.is_transient() {
-                        shared.with(|memory| memory.drift_repairs(Some(uid)).missed(object));
+                        shared.with(|memory| memory.drift_repairs(Some(uid)).missed());
                     }
                 } else {
                     self.requeue.failed(now, &failure);
@@ -242,6 +242,22 @@ impl MemberState {
                 }
                 tracing::debug!(%failure, "an action failed");
             }
+        }
+    }
+
+    /// Publishes one Event if the drift keeps coming back.
+    fn on_metadata_repaired(&mut self) {
+        self.metadata_refusal.clear();
+        let key = &self.args.key;
+        if let Some(drift) = self.args.shared.with(|memory| memory.drift_repairs(Some(&key.uid)).applied()) {
+            let message = drift.contested(key.name.as_str());
+            tracing::warn!(words = message, "another controller or a webhook keeps changing metadata");
+            self.args.context.writes.publish_event(
+                &key.cluster,
+                Reason::DriftRepaired,
+                Some(&key.name),
+                message,
+            );
         }
     }
 
@@ -391,19 +407,8 @@ impl MemberState {
         let key = self.args.key.clone();
         self.args.context.metrics.acted(action.name(), action.why());
         if let MemberAction::RepairMetadata(object) = action {
-            let repaired = |memory: &mut ClusterMemory| {
-                memory.repaired(Some(&key.uid), object, &s.facts.metadata_drift, s.now)
-            };
-            if let Some(metadata_drift) = self.args.shared.with(repaired) {
-                let message = metadata_drift.contested(key.name.as_str());
-                tracing::warn!(words = message, "another controller or a webhook keeps changing metadata");
-                self.args.context.writes.publish_event(
-                    &key.cluster,
-                    Reason::DriftRepaired,
-                    Some(&key.name),
-                    message,
-                );
-            }
+            let due = &s.facts.metadata_drift;
+            self.args.shared.with(|memory| memory.drift_repairs(Some(&key.uid)).begin(object, due, s.now));
         }
         let effect = self.args.context.writes.act_member(&key, action.clone());
         self.start(myself, effect, Some(action));

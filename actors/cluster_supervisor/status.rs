@@ -14,7 +14,6 @@ use etcd_operator_core::{
         recovery::{quorum_loss, restore_in_place},
         resources::owned_objects::voter_label_pending,
     },
-    view::Owned,
 };
 use ractor::ActorRef;
 
@@ -101,11 +100,10 @@ impl SupervisorState {
         }
     }
 
-    /// Records a repair of an object's metadata. Publishes one Event if the drift keeps coming back.
-    pub(super) fn record_drift_repair(&mut self, object: Owned, s: &ClusterSituation, now: Time) {
-        if let Some(metadata_drift) =
-            self.shared.with(|memory| memory.repaired(None, object, &s.metadata_drift, now))
-        {
+    /// Publishes one Event if the drift keeps coming back.
+    pub(super) fn on_metadata_repaired(&mut self) {
+        self.metadata_refusal.clear();
+        if let Some(metadata_drift) = self.shared.with(|memory| memory.drift_repairs(None).applied()) {
             let message = metadata_drift.contested(&self.key.name);
             tracing::warn!(target: LOG_TARGET, words = message, "another controller or a webhook keeps changing metadata");
             self.context.writes.publish_event(&self.key, Reason::DriftRepaired, None, message);

@@ -33,8 +33,9 @@ async fn metadata_that_somebody_keeps_rewriting_is_reported_once_and_keeps_nothi
 }
 
 #[tokio::test(start_paused = true)]
-async fn repairs_that_were_never_sent_blame_no_other_controller() {
-    for failure in [ApiFailure::NotOwner, ApiFailure::Unreachable("no route".into())] {
+async fn only_repairs_that_were_applied_blame_another_controller() {
+    let denied = ApiFailure::Forbidden("a webhook denied the request".into());
+    for failure in [ApiFailure::NotOwner, ApiFailure::Unreachable("no route".into()), denied] {
         let world = World::with_formed(1).await;
         world.fault(&["Tidy"], u32::MAX, Fault::Api(failure));
         let objects = [
@@ -44,7 +45,14 @@ async fn repairs_that_were_never_sent_blame_no_other_controller() {
         world.at(|s| s.rewritten.extend(objects));
         world.touch("c");
         world.run_for(secs(300)).await;
+        let tried = world.at(|s| s.journal.begun.iter().filter(|call| call.verb == "Tidy").count());
+        assert!(tried >= 8, "{tried} repairs");
         let told = world.at(|s| s.journal.told.clone());
         assert!(!told.iter().any(|t| t.contains("keeps changing it")), "{told:?}");
+
+        world.clear_faults();
+        world.run_for(secs(3_600)).await;
+        let told = world.at(|s| s.journal.told.clone());
+        assert_eq!(told.iter().filter(|t| t.contains("keeps changing it")).count(), 2, "{told:?}");
     }
 }

@@ -37,7 +37,7 @@ use crate::{
         tls::repair,
         window,
     },
-    view::{MetadataDrift, Owned, Presence},
+    view::Presence,
     window::MaintenanceWindow,
 };
 
@@ -400,18 +400,6 @@ impl ClusterMemory {
     /// Whether the expansion of a member's PVC was refused, and is therefore retried.
     pub fn retries_growth(&self, member: &Uid) -> bool {
         self.members.get(member).is_some_and(|m| m.cannot_grow.is_some())
-    }
-
-    /// Records a metadata repair that is about to run, on an object of the cluster or of a member. Returns an entry that
-    /// something else keeps changing, once, when that is first detected.
-    pub fn repaired(
-        &mut self,
-        member: Option<&Uid>,
-        object: Owned,
-        metadata_drift: &[MetadataDrift],
-        now: Time,
-    ) -> Option<MetadataDrift> {
-        self.drift_repairs(member).repaired(object, metadata_drift, now).cloned()
     }
 
     /// The metadata repairs of this member, or of the cluster itself.

@@ -289,7 +289,7 @@ impl Operator {
             }
         }
         if let ClusterAction::RepairMetadata(object) = action {
-            self.memory.repaired(None, object, &s.metadata_drift, w.now);
+            self.memory.drift_repairs(None).begin(object, &s.metadata_drift, w.now);
         }
         if let (ClusterAction::PadLog { .. }, Some(index)) = (&action, w.main_instance())
             && w.etcd.has_quorum(index)
@@ -529,7 +529,7 @@ impl Operator {
         };
         w.coverage.hit("member", action.name());
         if let MemberAction::RepairMetadata(object) = action {
-            self.memory.repaired(Some(uid), object, &s.facts.metadata_drift, w.now);
+            self.memory.drift_repairs(Some(uid)).begin(object, &s.facts.metadata_drift, w.now);
         }
         let (basis, intent) = (action.basis(&s), Intent::new(action, &s));
         if basis == Basis::Cached {

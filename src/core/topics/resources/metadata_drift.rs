@@ -14,47 +14,58 @@ const FIRST_DELAY: Duration = Duration::from_secs(10);
 /// An entry that stays right for longer than this is forgotten.
 const MAX_DELAY: Duration = Duration::from_secs(3_600);
 
-/// After this many repairs of one entry, another controller is assumed to keep changing it.
+/// After this many applied repairs of one entry, another controller is assumed to keep changing it.
 const CONTESTED_AFTER: u32 = 3;
 
-/// The entries that were repaired, how often, and when each may be repaired again. Not a map, because every member has
-/// one entry, and a map has room for eleven.
+/// The entries whose repair was tried. Not a map, because every member has one entry, and a map has room for eleven.
 #[derive(Debug, Clone, Default)]
-pub struct DriftRepairs(Vec<(MetadataDrift, Backoff, Time)>);
+pub struct DriftRepairs(Vec<Repairs>);
+
+#[derive(Debug, Clone)]
+struct Repairs {
+    entry: MetadataDrift,
+    backoff: Backoff,
+    not_before: Time,
+    applied: u32,
+    /// Whether the entry was part of the last repair that began.
+    is_last: bool,
+}
 
 impl DriftRepairs {
     /// Whether this entry may be repaired now.
     pub fn is_due(&self, entry: &MetadataDrift, now: Time) -> bool {
-        self.0.iter().all(|(known, _, not_before)| known != entry || now >= *not_before)
+        self.0.iter().all(|known| known.entry != *entry || now >= known.not_before)
     }
 
-    /// Records the repair of these entries of `object`. Returns an entry that another controller keeps changing, but only
-    /// the first time.
-    pub fn repaired<'a>(
-        &mut self,
-        object: Owned,
-        due: &'a [MetadataDrift],
-        now: Time,
-    ) -> Option<&'a MetadataDrift> {
-        self.0.retain(|(_, _, not_before)| now.since(*not_before) < MAX_DELAY);
-        let mut contested = None;
+    /// Records that the repair of these entries of `object` begins.
+    pub fn begin(&mut self, object: Owned, due: &[MetadataDrift], now: Time) {
+        self.0.retain_mut(|known| {
+            known.is_last = false;
+            now.since(known.not_before) < MAX_DELAY
+        });
         for entry in due.iter().filter(|entry| entry.object == object) {
-            let known = self.0.extract_if(.., |(known, ..)| known == entry).next();
-            let mut backoff = known.map_or(Backoff::new(FIRST_DELAY, MAX_DELAY), |(_, backoff, _)| backoff);
+            let known = self.0.extract_if(.., |known| known.entry == *entry).next();
+            let (mut backoff, applied) = known
+                .map_or((Backoff::new(FIRST_DELAY, MAX_DELAY), 0), |known| (known.backoff, known.applied));
             let not_before = now + backoff.next_delay();
-            contested = contested.or((backoff.failures() == CONTESTED_AFTER).then_some(entry));
-            self.0.push((entry.clone(), backoff, not_before));
+            self.0.push(Repairs { entry: entry.clone(), backoff, not_before, applied, is_last: true });
         }
-        contested
     }
 
-    /// Takes back the count of the last repair of `object`, which an unrelated write or overload has kept from being applied.
-    pub fn missed(&mut self, object: Owned) {
-        for (entry, backoff, _) in &mut self.0 {
-            if entry.object == object && backoff.failures() < CONTESTED_AFTER {
-                backoff.take_back();
-            }
-        }
+    /// Records that the last repair was applied. Returns an entry that another controller keeps changing, but only the
+    /// first time.
+    pub fn applied(&mut self) -> Option<MetadataDrift> {
+        self.last().for_each(|known| known.applied = known.applied.saturating_add(1));
+        self.last().find(|known| known.applied == CONTESTED_AFTER).map(|known| known.entry.clone())
+    }
+
+    /// Keeps the delay from growing after the last repair, which an unrelated write or overload has kept from being applied.
+    pub fn missed(&mut self) {
+        self.last().for_each(|known| known.backoff.take_back());
+    }
+
+    fn last(&mut self) -> impl Iterator<Item = &mut Repairs> {
+        self.0.iter_mut().filter(|known| known.is_last)
     }
 }
 
@@ -73,7 +84,8 @@ mod tests {
         for now in (0..86_400).map(|s| Time(s * 1_000)).filter(|now| now.0 % 5_000 == 0) {
             if drift_repairs.is_due(&all[0], now) {
                 repairs += 1;
-                reported += usize::from(drift_repairs.repaired(Owned::Pod, &all, now).is_some());
+                drift_repairs.begin(Owned::Pod, &all, now);
+                reported += usize::from(drift_repairs.applied().is_some());
             }
         }
         (repairs, reported)
@@ -90,7 +102,7 @@ mod tests {
     fn another_value_another_key_and_another_object_are_repaired_at_once() {
         let mut drift_repairs = DriftRepairs::default();
         let team = entry(Owned::Pod, "label team=a");
-        assert_eq!(drift_repairs.repaired(Owned::Pod, std::slice::from_ref(&team), Time(0)), None);
+        drift_repairs.begin(Owned::Pod, std::slice::from_ref(&team), Time(0));
         assert!(!drift_repairs.is_due(&team, Time(9_999)) && drift_repairs.is_due(&team, Time(10_000)));
         for other in [
             entry(Owned::Pod, "label team=b"),
@@ -102,12 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn repairs_that_lose_a_conflict_blame_nobody_and_do_not_lengthen_the_delay() {
+    fn repairs_that_lose_a_conflict_do_not_lengthen_the_delay() {
         let (mut drift_repairs, all) = (DriftRepairs::default(), [entry(Owned::Pvc, "another record")]);
         for now in (0..9).map(|n| Time(n * 10_000)) {
             assert!(drift_repairs.is_due(&all[0], now));
-            assert_eq!(drift_repairs.repaired(Owned::Pvc, &all, now), None);
-            drift_repairs.missed(Owned::Pvc);
+            drift_repairs.begin(Owned::Pvc, &all, now);
+            drift_repairs.missed();
         }
     }
 
@@ -117,7 +129,8 @@ mod tests {
         for edit in 0..9 {
             let now = Time(edit * 4_000_000);
             assert!(drift_repairs.is_due(&all[0], now));
-            assert_eq!(drift_repairs.repaired(Owned::Pdb, &all, now), None);
+            drift_repairs.begin(Owned::Pdb, &all, now);
+            assert_eq!(drift_repairs.applied(), None);
         }
         assert_eq!(drift_repairs.0.len(), 1);
     }
