@@ -31,7 +31,6 @@ pub(super) enum Step {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum End {
     Done,
-    /// Also at the timeout, if the last answer showed it blocked.
     Blocked(String),
     TimedOut(String),
 }
@@ -64,9 +63,9 @@ pub(super) async fn follow(
 ) -> Result<End, Failure> {
     let mut changes = futures::stream::select_all(changes).ready_chunks(100);
     let start = Instant::now();
-    let (mut shown, mut shown_at, mut blocked, mut was_blocked) = (String::new(), start, None, false);
+    let (mut shown, mut shown_at, mut blocked) = (String::new(), start, None);
     loop {
-        let step = match step().await.inspect(|step| was_blocked = matches!(step, Step::Blocked(..))) {
+        let step = match step().await {
             Err(failure @ Failure::Api { .. }) => Step::Waits(failure.to_string()),
             step => step?,
         };
@@ -84,8 +83,7 @@ pub(super) async fn follow(
             return Ok(End::Blocked(text.clone()));
         }
         if now >= start + timeout {
-            let why = format!("not finished within --timeout: {text}");
-            return Ok(if was_blocked { End::Blocked(why) } else { End::TimedOut(why) });
+            return Ok(End::TimedOut(format!("not finished within --timeout: {text}")));
         }
         if *text != shown || now >= shown_at + HEARTBEAT {
             screen.println(format!("{:>4}  {text}", age((now - start).as_secs().cast_signed())))?;
@@ -127,17 +125,18 @@ mod tests {
         let passing =
             vec![blocked.clone(), waits.clone(), blocked.clone(), blocked.clone(), Step::Done("c".into())];
         assert_eq!(run(passing).await, (End::Done, "  0s  b\n  1s  a\n  2s  b\nc\n".into()));
-        assert_eq!(run(vec![waits.clone(), blocked]).await.0, End::Blocked("b".into()));
+        assert_eq!(run(vec![waits.clone(), blocked.clone()]).await.0, End::Blocked("b".into()));
+        let mut other_patience = vec![Step::Blocked("b".into(), Duration::MAX); 5];
+        other_patience.extend([blocked, Step::Done("c".into())]);
+        assert_eq!(run(other_patience).await.0, End::Done);
         let timed_out = End::TimedOut("not finished within --timeout: a".into());
         assert_eq!(run(vec![waits]).await, (timed_out, "  0s  a\n 30s  a\n 60s  a\n".into()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_that_was_last_seen_blocked_ends_as_blocked_at_the_timeout() {
-        let (blocked, silence) = (Step::Blocked("b".into(), Duration::MAX), Step::Waits(String::new()));
-        let why = "not finished within --timeout: b";
-        assert_eq!(run(vec![blocked.clone()]).await.0, End::Blocked(why.into()));
-        assert!(matches!(run(vec![blocked.clone(), silence.clone()]).await.0, End::Blocked(_)));
-        assert!(matches!(run(vec![blocked, Step::Waits("a".into()), silence]).await.0, End::TimedOut(_)));
+    async fn neither_silence_nor_a_problem_with_endless_patience_ends_the_wait_before_the_timeout() {
+        for step in [Step::Blocked("b".into(), Duration::MAX), Step::Waits(String::new())] {
+            assert!(matches!(run(vec![step]).await.0, End::TimedOut(_)));
+        }
     }
 }

@@ -119,28 +119,52 @@ pub(super) async fn run(
         &shown.namespace().unwrap_or_default(),
         named(&shown.name_any()),
     )];
-    let why = match follow(changes, timeout, screen, step).await? {
+    let (why, timed_out) = match follow(changes, timeout, screen, step).await? {
         End::Done => return Ok(()),
-        End::TimedOut(why) => return Err(Failure::refused(format!("{why}. The restore continues"))),
-        End::Blocked(why) => why,
+        End::TimedOut(why) => (why, true),
+        End::Blocked(why) => (why, false),
     };
-    let withdrawn = async {
-        let cluster = wait::current(kubernetes, shown).await?;
-        let has_stopped = progress(&cluster, request.as_ref())
-            .is_some_and(|it| !matches!(it.phase, Phase::Preparing | Phase::Saving | Phase::Cancelled));
-        if cluster.spec.restore_in_place != request {
-            return Ok("");
-        } else if has_stopped {
-            return Ok(". The restore continues when that is mended");
+    // The last answer may be old, so a new read decides.
+    let may_be_set = |failure: Failure| {
+        Failure::refused(format!(
+            "{why}. The request may STILL BE SET, and act later ({failure}). Run {cancel}"
+        ))
+    };
+    let cluster = wait::current(kubernetes, shown).await.map_err(may_be_set)?;
+    let text = match ending(&cluster, request.as_ref(), timed_out) {
+        Ending::Restored(text) => return screen.println(text),
+        Ending::Leave(text) => text,
+        Ending::Withdraw(text) => {
+            set(kubernetes, &cluster, None).await.map_err(may_be_set)?;
+            text + ". The request is withdrawn, and the cluster keeps its data"
         }
-        set(kubernetes, &cluster, None)
-            .await
-            .map(|_| ". The request is withdrawn, and the cluster keeps its data")
     };
-    let still_set = |failure: Failure| {
-        format!(". The request is STILL SET, and acts once that is mended ({failure}). Run {cancel}")
-    };
-    Err(Failure::Refused(why + &withdrawn.await.map_or_else(still_set, str::to_owned)))
+    Err(Failure::Refused(if timed_out { format!("not finished within --timeout: {text}") } else { text }))
+}
+
+/// What becomes of the request when the command stops waiting, with the text for the user.
+#[derive(Debug)]
+enum Ending {
+    Restored(String),
+    Leave(String),
+    Withdraw(String),
+}
+
+fn ending(cluster: &EtcdCluster, request: Option<&RestoreInPlace>, timed_out: bool) -> Ending {
+    // A short timeout may end before the operator has had a chance.
+    let is_early =
+        timed_out && cluster.status_or_default().observed_generation != cluster.metadata.generation;
+    let has_stopped = progress(cluster, request)
+        .is_some_and(|it| !matches!(it.phase, Phase::Preparing | Phase::Saving | Phase::Cancelled));
+    match step(cluster, request) {
+        Step::Done(text) => Ending::Restored(text),
+        Step::Blocked(text, _) if cluster.spec.restore_in_place.as_ref() != request => Ending::Leave(text),
+        Step::Blocked(text, _) if has_stopped => {
+            Ending::Leave(text + ". The restore continues when that is mended")
+        }
+        Step::Blocked(text, _) if !is_early => Ending::Withdraw(text),
+        Step::Blocked(text, _) | Step::Waits(text) => Ending::Leave(text + ". The restore continues"),
+    }
 }
 
 /// The status of this request.
@@ -198,6 +222,28 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_request_that_is_blocked_now_and_has_stopped_no_member_is_withdrawn() {
+        let end = |observed: i64, phase: &str, progressing: &str, timed_out| {
+            let condition = json!({"type": "Progressing", "status": progressing, "reason": "RestoreHeldBack", "message": "m",
+                "lastTransitionTime": "2026-01-01T00:00:00Z"});
+            let cluster: EtcdCluster = serde_json::from_value(json!({"metadata": {"generation": 2},
+                "spec": {"version": "3.6.16", "restoreInPlace": {"clusterID": "a", "source": {}}},
+                "status": {"observedGeneration": observed, "conditions": [condition],
+                    "restoreInPlace": {"clusterID": "a", "phase": phase, "sourceHash": "", "revision": 1, "member": "", "since": "2026-01-01T00:00:00Z"}}}))
+            .unwrap();
+            ending(&cluster, cluster.spec.restore_in_place.as_ref(), timed_out)
+        };
+        for timed_out in [false, true] {
+            assert!(matches!(end(2, "Preparing", "False", timed_out), Ending::Withdraw(_)));
+            assert!(matches!(end(2, "Preparing", "True", timed_out), Ending::Leave(_)));
+            assert!(matches!(end(2, "Growing", "False", timed_out), Ending::Leave(_)));
+            assert!(matches!(end(2, "Restored", "False", timed_out), Ending::Restored(_)));
+        }
+        assert!(matches!(end(1, "Preparing", "True", true), Ending::Leave(_)), "--timeout 0");
+        assert!(matches!(end(1, "Preparing", "True", false), Ending::Withdraw(_)), "no operator");
+    }
 
     #[test]
     fn a_restore_waits_for_a_node_but_not_for_a_missing_secret() {
