@@ -1,5 +1,6 @@
 //! The three clusters with their clients and operators, and the invariants that must hold between faults.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_operator_api::EtcdMember;
@@ -20,9 +21,10 @@ use crate::spec::Spec;
 use crate::support::converged::check;
 use crate::support::{Scene, etcd, membership_log, propagation, spec};
 
-/// Five members that come and go one by one, Pods whose kubelet starts them again after longer and longer pauses,
-/// and a machine that has other things to do: whatever is not whole after this long does not become so by itself.
-const HEALED_WITHIN: Duration = Duration::from_secs(420);
+/// Healing is stuck after this long without a new Pod. A kubelet waits up to five minutes before it restarts a container.
+const STUCK_AFTER: Duration = Duration::from_secs(420);
+/// Healing is in a loop after more new Pods than this for each wanted member: a CA rotation takes three, and a replacement one.
+const PODS_PER_MEMBER: usize = 4;
 /// For so long everything must be right: it takes a moment until what was done shows.
 const STEADY: Duration = Duration::from_secs(6);
 /// Between two looks.
@@ -178,9 +180,16 @@ impl World {
 /// The time from now to the first of several looks in a row that find everything right.
 async fn healed(scene: &Scene, wanted: &[Spec; 3]) -> Result<Duration, String> {
     let begin = Instant::now();
-    let mut right_since = None;
+    let (mut right_since, mut progressed) = (None, begin);
+    let mut pods = member_pods(scene).await;
+    let most = pods.len() + PODS_PER_MEMBER * replicas(wanted);
     loop {
         let looked = Instant::now();
+        for pod in member_pods(scene).await {
+            if pods.insert(pod) {
+                progressed = looked;
+            }
+        }
         match look(scene, wanted).await {
             Ok(()) => {
                 let since = *right_since.get_or_insert(looked);
@@ -188,13 +197,25 @@ async fn healed(scene: &Scene, wanted: &[Spec; 3]) -> Result<Duration, String> {
                     return Ok(since - begin);
                 }
             }
-            Err(error) if begin.elapsed() > HEALED_WITHIN => {
-                return Err(format!("not within {} s: {error}", HEALED_WITHIN.as_secs()));
+            Err(error) if progressed.elapsed() > STUCK_AFTER => {
+                return Err(format!("no new Pod in {} s: {error}", STUCK_AFTER.as_secs()));
+            }
+            Err(error) if pods.len() > most => {
+                return Err(format!("over {PODS_PER_MEMBER} new Pods for each member: {error}"));
             }
             Err(_) => right_since = None,
         }
         sleep(LOOK).await;
     }
+}
+
+/// Their UIDs.
+async fn member_pods(scene: &Scene) -> BTreeSet<String> {
+    scene.pods().await.iter().filter(|pod| !is_agent(pod)).filter_map(Pod::uid).collect()
+}
+
+fn replicas(wanted: &[Spec; 3]) -> usize {
+    usize::try_from(wanted.iter().map(|w| w.replicas).sum::<i32>()).unwrap_or_default()
 }
 
 /// Whether the spec is what the edits have made of it: nobody else writes it.
@@ -241,7 +262,7 @@ async fn look(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
     if !going.is_empty() {
         return Err(format!("on the way out: {going:?}"));
     }
-    let total = usize::try_from(wanted.iter().map(|w| w.replicas).sum::<i32>()).unwrap_or_default();
+    let total = replicas(wanted);
     let mut count = scene.count().await;
     count[1] = pods.len();
     let right = [total, total, total, 2 * CLUSTERS.len()];
