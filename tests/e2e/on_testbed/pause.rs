@@ -29,7 +29,14 @@ async fn paused(scene: &Scene) -> (String, Identity) {
     })
     .await;
     assert_eq!(scene.count().await, [1, 0, 1, 2], "members, Pods, PVCs, Services");
-    let member = scene.members().await.remove(0);
+    // The member's status is a write of its own, which may come after the cluster's.
+    let member = eventually("the member is paused", LIMIT, async || {
+        let member = scene.members().await.remove(0);
+        let ready = member.status.as_ref().and_then(|s| conditions::find(&s.conditions, conditions::READY));
+        if ready.is_some_and(|c| c.reason == "Paused") { Ok(member) } else { Err(format!("{ready:?}")) }
+    })
+    .await
+    .unwrap();
     assert!(member.spec.dormant && member.metadata.deletion_timestamp.is_none(), "{member:?}");
     let said = conditions::find(&status.conditions, conditions::AVAILABLE).map(|c| c.message.clone());
     let volume = names::pvc(&member.name_any());
