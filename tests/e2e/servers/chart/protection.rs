@@ -270,7 +270,7 @@ async fn the_plugin_lists_retained_volumes_also_without_the_cluster_and_the_crds
     assert_eq!(listed("b/db").await, json!([retained("b")]));
     assert_eq!(listed("other -n a").await, json!([]));
     let doctor = plugin(&server, "doctor db -n a").await;
-    assert!(doctor.contains("retained volumes: data-db-left\n"), "{doctor}");
+    assert!(doctor.contains("(VolumesRetained)\n  why PVC data-db-left\n"), "{doctor}");
 
     clusters.delete("db", &Default::default()).await.unwrap();
     assert_eq!(listed("db -n a").await, json!([left, retained("a")]));
