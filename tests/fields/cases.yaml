@@ -189,12 +189,14 @@ ignored:
   - "Pod * .spec.nodeName=*"
   - "Pod * .metadata.labels.topology.kubernetes.io/*"
   - "Service * .spec.clusterIP*=10.*"
-  # No recorder runs here. So a schedule takes its first snapshot after a minute, which only some runs last.
+  # No recorder runs here. So a schedule takes its first snapshot after a minute, and later fails. Only some runs last that long.
   - "EtcdSnapshot db-2*"
   - "EtcdSnapshotSchedule * .status.lastScheduleTime=*"
   - "EtcdSnapshotSchedule * .status.continuous.*"
   - "EtcdSnapshotSchedule *.reason=RecorderStarting"
   - "EtcdSnapshotSchedule *.reason=BackupLagging"
+  - "EtcdCluster * .status.conditions[BackupsFailing].*"
+  - "EtcdCluster * .status.problem=*"
   # A digest of what is compared anyway, and of which copy of a certificate is in turn.
   - "*cozystack.io/member-spec=*"
   # The same as absent.
@@ -208,6 +210,7 @@ ignored:
   - "*cozystack.io/certificate-versions=*"
   - "*cozystack.io/records=*"
   - "Pod * .spec.initContainers[publish-ip]*"
+  - "Pod * .spec.initContainers[wait-to-join]*"
   - "Pod * .spec.*[join].*"
   - "Pod * .spec.containers[etcd].startupProbe.initialDelaySeconds=2"
   - "Pod HELPER *[ETCD_ENDPOINTS].value=*"

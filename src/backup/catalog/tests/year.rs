@@ -189,7 +189,7 @@ impl World {
         let archived = Vec::from_iter((base + 1..=tick + 1).chain(end).filter(|tick| !is_readable(*tick)));
         archived.iter().for_each(|tick| self.archive(*tick, false));
         if !of.is_empty() {
-            refused("", "ran at the same time").await;
+            refused("", "may have run at the same time").await;
         }
         if self.past[tick + 1].1 {
             refused(of, "has no times").await;
@@ -269,7 +269,7 @@ async fn at_any_moment_of_a_year_a_restore_is_exact_or_refused_with_the_true_cau
                 .for_each(|outcome| *outcomes.entry(outcome).or_default() += 1);
             match world.restore(Target::Latest, "").await {
                 Err(why) if (drill.start..=drill.end).contains(&tick) => {
-                    assert!(why.contains("ran at the same time"), "{why}")
+                    assert!(why.contains("may have run at the same time"), "{why}")
                 }
                 latest => assert_eq!(latest.as_ref(), Ok(&production.keys), "latest at tick {tick}"),
             }

@@ -27,7 +27,10 @@ const INVENTORY: &[(&str, &str)] = &[
     ("/autoCompactionRetention", "args"),
     ("/watchProgressNotifyInterval", "args"),
     ("/jwt/signMethod", "args"),
+    ("/cipherSuites/0", "args"),
     ("EtcdCluster/spec/version", "image"),
+    ("/imageRepository", "image"),
+    ("/imageTagSuffix", "image"),
     // The agent checks or escapes these: `src/backup/location/s3/address.rs`, `credentials.rs`, `proxy.rs`, and `src/backup/location/volume.rs`.
     ("/s3/endpoint", "env"),
     ("/s3/bucket", "env"),
