@@ -9,7 +9,7 @@ use std::{
 use etcd_operator_actors::{
     Clock, Context, Metrics, Queues, ReplacementLimit, Running, Series, StartRateLimit,
 };
-use etcd_operator_api::{API_VERSION, names::suffix};
+use etcd_operator_api::{API_VERSION, labels, names::suffix};
 use etcd_operator_kubernetes::{
     Kubernetes,
     access::{reader::Reader, scope::Scope, secrets::Secrets, writer::Writer},
@@ -40,6 +40,8 @@ use super::{
 const REST: Duration = Duration::from_secs(45);
 /// Any other cluster may wait longer than that: two minutes for the kubelet to update a mounted Secret.
 const STUCK: Duration = Duration::from_secs(150);
+/// No recorder reports here. So one that is replaced stays for ten minutes beside its successor, and goes at the next requeue.
+const DRAIN: Duration = Duration::from_secs(720);
 /// Far more than the longest change, which is a rotation of both CAs.
 const LIMIT: Duration = Duration::from_secs(3_600);
 
@@ -112,10 +114,22 @@ impl World {
         if !outcome.is_ready() {
             outcome = quiet_for(STUCK).await;
         }
+        if outcome.is_ready() && self.recorders() > 1 {
+            tokio::time::sleep(DRAIN).await;
+            outcome = quiet_for(REST).await;
+        }
         let faults =
             [self.api.state().crashes.clone(), self.shared.lock().journal.violations.clone()].concat();
         assert!(faults.is_empty(), "{faults:#?}");
         outcome
+    }
+
+    fn recorders(&self) -> usize {
+        let objects = &self.api.state().objects;
+        objects
+            .values()
+            .filter(|object| object["metadata"]["annotations"].get(labels::RECORDS).is_some())
+            .count()
     }
 
     /// The Kubernetes objects, and etcd's members, users and roles in the same form.
