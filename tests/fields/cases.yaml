@@ -131,6 +131,10 @@ intended:
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md
     says: a derived quota rises once a database exceeds 80% of it
+  - edits: [EtcdCluster.storage*, "*.maxRequestBytes=*", "*.maxWals=*", "*.quotaBackendBytes=*"]
+    lines: ["*napshotCount=*", "*--snapshot-count=*"]
+    page: docs/concepts.md
+    says: never rises above `derivedSnapshotCount`
   - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
     lines: ["+*.conditions[SpecWarnings].*"]
     page: docs/concepts.md
@@ -189,6 +193,8 @@ ignored:
   - "Pod * .spec.nodeName=*"
   - "Pod * .metadata.labels.topology.kubernetes.io/*"
   - "Service * .spec.clusterIP*=10.*"
+  # The fake API server's webhook sets it, but only in the dry run before an edit.
+  - "Service * .spec.loadBalancerClass=service.k8s.aws/nlb"
   # No recorder runs here. So a schedule takes its first snapshot after a minute, and later fails. Only some runs last that long.
   - "EtcdSnapshot db-2*"
   - "EtcdSnapshotSchedule * .status.lastScheduleTime=*"
