@@ -127,6 +127,10 @@ intended:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=topology.kubernetes.io/zone"
     page: docs/concepts.md
     says: A successor prefers the zone of the member that it replaces
+  - edits: [EtcdCluster.topologySpreadConstraints*]
+    lines: ["+Pod MEMBER *.podAntiAffinity.preferred*"]
+    page: docs/concepts.md
+    says: A successor prefers the zone of the member that it replaces
   - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md
