@@ -127,8 +127,11 @@ intended:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=topology.kubernetes.io/zone"
     page: docs/concepts.md
     says: A successor prefers the zone of the member that it replaces
-  - edits: [EtcdCluster.topologySpreadConstraints*]
-    lines: ["+Pod MEMBER *.podAntiAffinity.preferred*"]
+  - edits: [EtcdCluster.topologySpreadConstraints*, EtcdCluster.affinity.podAntiAffinity*]
+    lines:
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.matchLabels.etcd-operator.cozystack.io/cluster=db"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=kubernetes.io/hostname"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.weight=100"
     page: docs/concepts.md
     says: A successor prefers the zone of the member that it replaces
   - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
