@@ -75,10 +75,17 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
         return Some(Step::Blocked("the operator has not read this spec yet".to_owned(), PATIENCE * 2));
     }
     let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
-    let stalled = find(conditions::STALLED, "True").map(|c| (c, STALLED));
+    // A restore in place gives up the old members, so their problems do not block it.
+    let restores =
+        [Reason::RestoringInPlace, Reason::RestoreHeldBack, Reason::RestoreCancelled].map(Reason::as_str);
+    let progressing = conditions::find(&status.conditions, conditions::PROGRESSING);
+    let problem = |kind| {
+        find(kind, "True").filter(|_| progressing.is_none_or(|c| !restores.contains(&c.reason.as_str())))
+    };
+    let stalled = problem(conditions::STALLED).map(|c| (c, STALLED));
     let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());
     let refusals = [Reason::RestoreFailed, Reason::VolumeCannotGrow].map(Reason::as_str);
-    let refused = find(conditions::DEGRADED, "True").filter(|c| refusals.contains(&c.reason.as_str()));
+    let refused = problem(conditions::DEGRADED).filter(|c| refusals.contains(&c.reason.as_str()));
     let (cause, patience) = stalled.or(held.or(refused).map(|c| (c, PATIENCE)))?;
     Some(Step::Blocked(format!("{}: {}", cause.reason, cause.message), patience))
 }
@@ -133,5 +140,18 @@ mod tests {
         assert_eq!(step(&cluster(2, &slow), 2), Step::Waits("2 of 3 updated: m".into()));
         let back = [("Progressing", "False", "RolledBack"), ("Stalled", "True", "RolledBack")];
         assert_eq!(step(&cluster(2, &back), 0), Step::Blocked("RolledBack: m".into(), STALLED));
+    }
+
+    #[test]
+    fn only_its_own_problems_block_a_restore_in_place() {
+        for old in [("Stalled", "True", "AllMembersLost"), ("Degraded", "True", "VolumeCannotGrow")] {
+            let with = |status, reason| blocked(&cluster(2, &[old, ("Progressing", status, reason)]));
+            assert!(with("True", "SpecChanged").is_some());
+            assert_eq!(with("True", "RestoringInPlace"), None);
+            assert_eq!(
+                with("False", "RestoreHeldBack"),
+                Some(Step::Blocked("RestoreHeldBack: m".into(), PATIENCE))
+            );
+        }
     }
 }

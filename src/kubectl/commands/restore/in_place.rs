@@ -131,12 +131,12 @@ pub(super) async fn run(
         ))
     };
     let cluster = wait::current(kubernetes, shown).await.map_err(may_be_set)?;
-    let text = match ending(&cluster, request.as_ref(), timed_out) {
+    let text = match ending(&cluster, request.as_ref(), timeout) {
         Ending::Restored(text) => return screen.println(text),
         Ending::Leave(text) => text,
         Ending::Withdraw(text) => {
             set(kubernetes, &cluster, None).await.map_err(may_be_set)?;
-            text + ". The request is withdrawn, and the cluster keeps its data"
+            text + ". The request is withdrawn, and the cluster is unchanged"
         }
     };
     Err(Failure::Refused(if timed_out { format!("not finished within --timeout: {text}") } else { text }))
@@ -150,10 +150,10 @@ enum Ending {
     Withdraw(String),
 }
 
-fn ending(cluster: &EtcdCluster, request: Option<&RestoreInPlace>, timed_out: bool) -> Ending {
-    // A short timeout may end before the operator has had a chance.
+fn ending(cluster: &EtcdCluster, request: Option<&RestoreInPlace>, timeout: Duration) -> Ending {
+    // With `--timeout 0` the user asks not to wait for the operator.
     let is_early =
-        timed_out && cluster.status_or_default().observed_generation != cluster.metadata.generation;
+        timeout.is_zero() && cluster.status_or_default().observed_generation != cluster.metadata.generation;
     let has_stopped = progress(cluster, request)
         .is_some_and(|it| !matches!(it.phase, Phase::Preparing | Phase::Saving | Phase::Cancelled));
     match step(cluster, request) {
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn only_a_request_that_is_blocked_now_and_has_stopped_no_member_is_withdrawn() {
-        let end = |observed: i64, phase: &str, progressing: &str, timed_out| {
+        let end = |observed: i64, phase: &str, progressing: &str, timeout| {
             let condition = json!({"type": "Progressing", "status": progressing, "reason": "RestoreHeldBack", "message": "m",
                 "lastTransitionTime": "2026-01-01T00:00:00Z"});
             let cluster: EtcdCluster = serde_json::from_value(json!({"metadata": {"generation": 2},
@@ -233,16 +233,16 @@ mod tests {
                 "status": {"observedGeneration": observed, "conditions": [condition],
                     "restoreInPlace": {"clusterID": "a", "phase": phase, "sourceHash": "", "revision": 1, "member": "", "since": "2026-01-01T00:00:00Z"}}}))
             .unwrap();
-            ending(&cluster, cluster.spec.restore_in_place.as_ref(), timed_out)
+            ending(&cluster, cluster.spec.restore_in_place.as_ref(), Duration::from_secs(timeout))
         };
-        for timed_out in [false, true] {
-            assert!(matches!(end(2, "Preparing", "False", timed_out), Ending::Withdraw(_)));
-            assert!(matches!(end(2, "Preparing", "True", timed_out), Ending::Leave(_)));
-            assert!(matches!(end(2, "Growing", "False", timed_out), Ending::Leave(_)));
-            assert!(matches!(end(2, "Restored", "False", timed_out), Ending::Restored(_)));
+        for timeout in [0, 1] {
+            assert!(matches!(end(2, "Preparing", "False", timeout), Ending::Withdraw(_)));
+            assert!(matches!(end(2, "Preparing", "True", timeout), Ending::Leave(_)));
+            assert!(matches!(end(2, "Growing", "False", timeout), Ending::Leave(_)));
+            assert!(matches!(end(2, "Restored", "False", timeout), Ending::Restored(_)));
         }
-        assert!(matches!(end(1, "Preparing", "True", true), Ending::Leave(_)), "--timeout 0");
-        assert!(matches!(end(1, "Preparing", "True", false), Ending::Withdraw(_)), "no operator");
+        assert!(matches!(end(1, "Preparing", "True", 0), Ending::Leave(_)), "--timeout 0");
+        assert!(matches!(end(1, "Preparing", "True", 1), Ending::Withdraw(_)), "no operator");
     }
 
     #[test]
