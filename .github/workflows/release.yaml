@@ -34,7 +34,6 @@ jobs:
     defaults:
       run: {shell: bash}
     steps:
-      - run: git config --global core.autocrlf false
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
@@ -72,4 +71,5 @@ jobs:
           # buildah, helm and cosign all read Docker's credentials.
           docker login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
           .ci/release push "ghcr.io/${GITHUB_REPOSITORY,,}" "$GITHUB_REF_NAME"
-          gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes target/published/*
+          prerelease=$([[ $GITHUB_REF_NAME == *-* ]] && echo true || echo false)
+          gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$prerelease" --generate-notes target/published/*
