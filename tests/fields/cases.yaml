@@ -131,6 +131,7 @@ intended:
     lines:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.matchLabels.etcd-operator.cozystack.io/cluster=db"
       - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=kubernetes.io/hostname"
+      - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=a"
       - "+Pod MEMBER *.podAntiAffinity.preferred*.weight=100"
     page: docs/concepts.md
     says: A successor prefers the zone of the member that it replaces
