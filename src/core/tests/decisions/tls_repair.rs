@@ -161,6 +161,9 @@ fn a_member_whose_new_pod_cannot_start_is_named_and_no_other_pod_goes() {
     (s.members[0].probe, s.members[0].no_progress_since) = (silent(), Some(NOW));
     assert!(restarting(&s).is_empty());
     assert!(report(&s).available.message.contains("waits for member m0"));
+
+    s.members[0].member.deleting = Some(NOW);
+    assert_eq!(restarting(&s), ["m1"], "a member that leaves holds up no other");
 }
 
 #[test]

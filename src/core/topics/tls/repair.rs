@@ -248,7 +248,8 @@ fn awaited<'a>(s: &'a ClusterSituation, own: &StalePod) -> Option<&'a MemberFact
         _ if m.stranded.is_some() || lost_volume(m).is_some() || !s.is_voter(m) => true,
         Presence::Present(pod) => {
             let overdue = m.no_progress_since.is_some_and(|since| s.now.since(since) >= timeout);
-            pod.uid != stale.uid && (pod.ready || (pod.started && overdue))
+            // etcd may have removed a leaving member already, which then never starts.
+            pod.uid != stale.uid && (pod.ready || (pod.started && overdue) || !m.member.stays())
         }
         Presence::Absent => !m.member.stays() || m.member.dormant,
         Presence::Unknown => false,
