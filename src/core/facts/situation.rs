@@ -359,9 +359,12 @@ impl ClusterSituation {
 
     /// Whether the cluster must scale up before any member restarts. With one or two voters a restart loses the quorum, and
     /// loses it for good if etcd does not start with the new spec. And the PDB allows no eviction until there are more
-    /// voters than a quorum of the wanted number.
+    /// voters than a quorum of the wanted number. With a broken link Pods are deleted instead, and the growth may wait for the
+    /// restart that mends it.
     pub fn grows_first(&self) -> bool {
-        self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(quorum(wanted) + 1))
+        let enough =
+            |wanted| if self.cluster.recorded.broken_links.is_empty() { quorum(wanted) + 1 } else { 3 };
+        self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(enough(wanted)))
     }
 
     /// Whether rollouts wait for the maintenance window.

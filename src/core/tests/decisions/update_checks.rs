@@ -122,6 +122,17 @@ fn one_working_member_restarts_at_a_time() {
 }
 
 #[test]
+fn a_restart_waits_for_the_fourth_voter_unless_a_link_is_broken() {
+    let mut s = edited(healthy(3));
+    permit(&mut s, 1);
+    s.cluster.replicas = 5;
+    s.cluster.recorded.target.as_mut().unwrap().replicas = 5;
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Later);
+    s.cluster.recorded.broken_links = vec![BrokenLink { from: "m1".into(), to: "m2".into() }];
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Delete);
+}
+
+#[test]
 fn one_member_that_is_down_tries_a_spec_and_the_others_follow_when_it_is_healthy() {
     let mut s = edited(healthy(5));
     stop(&mut s, 3, None);
@@ -213,6 +224,17 @@ fn a_larger_quota_against_nospace_does_not_wait_for_an_absent_member() {
         }
         serve(&mut s, n);
     }
+}
+
+#[test]
+fn a_restart_against_nospace_waits_for_that_of_a_voter_which_is_down_unless_it_has_stalled() {
+    let mut s = full_without_one();
+    permit(&mut s, 1);
+    permit(&mut s, 4);
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Evict);
+    stop(&mut s, 2, None);
+    permit(&mut s, 2);
+    assert_eq!(member_in(&s, 1).restart, RestartMethod::Later);
 }
 
 #[test]

@@ -8,7 +8,10 @@ use crate::{
     running::{is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
     state::MemberState::BackOff,
-    topics::resources::{dry_run, pdb},
+    topics::{
+        resources::{dry_run, pdb},
+        rollout::checks::awaits_restarted,
+    },
 };
 
 /// How this member's Pod is replaced.
@@ -49,7 +52,9 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
             && other.member.name != m.member.name
             && s.unschedulable_since.contains_key(&other.member.uid)
     };
-    if m.probe.serves() && (could_not_start || s.voters().any(is_released) || (s.grows_first() && !cures)) {
+    // The guard does not know that a member which is down restarts without asking, and during NOSPACE waits for no member.
+    let another_goes = s.voters().any(is_released) || awaits_restarted(s);
+    if m.probe.serves() && (could_not_start || another_goes || (s.grows_first() && !cures)) {
         RestartMethod::Later
     } else if pdb::blocks_every_eviction(voters) || !s.cluster.recorded.broken_links.is_empty() {
         RestartMethod::Delete
