@@ -516,8 +516,11 @@ impl World {
             let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
             // The operator needs a minute to see that this member fails with the last good spec too.
             let is_cursed = |name| self.server.pvcs.iter().any(|v| v.cursed && name_of(v.m) == name);
+            // It needs three to blame a certificate. A person who tried again every few seconds would keep it from that.
+            let is_refused = |p: &PodObj| !p.view.ready && self.cannot_join(&p.view.uid);
             // With three voters the operator tries again by itself.
             c.view.replicas < 3
+                && !self.server.pods.iter().any(|p| is_refused(p))
                 && rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
         };
         if self.server.cluster.as_deref().is_some_and(rollback) {
