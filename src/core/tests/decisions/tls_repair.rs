@@ -214,6 +214,26 @@ fn a_repair_in_place_leaves_no_broken_copy_to_roll_back_to() {
 }
 
 #[test]
+fn a_dormant_member_must_trust_a_certificate_that_is_written_in_place_until_its_pod_is_gone() {
+    let (mut s, source) = (secured(by("o", "o")), by("n", "n"));
+    s.cluster.tls.peer_in_dns = vec![source.id.clone()];
+    let peer = s.cluster.tls.peer.as_mut().unwrap();
+    peer.copies = [("a".into(), Some(by("o", "o"))), ("b".into(), Some(by("o", "on")))].into();
+    peer.source = Source::Usable(source);
+    s.cluster.recorded.target.as_mut().unwrap().blueprint.tls.peer = Some("b".into());
+    s.members[1..].iter_mut().for_each(|m| m.member.blueprint.tls.peer = Some("b".into()));
+    s.members[0].member.dormant = true;
+    let pod = Presence::Present(PodView { started: true, ..idle_pod(2) });
+    let m = &mut s.members[2];
+    (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
+    let writes =
+        |s: &ClusterSituation| matches!(decide(s), ClusterDecision::Act(ClusterAction::PutCertificates(_)));
+    assert!(!writes(&s));
+    s.members[0].pod = Presence::Absent;
+    assert!(writes(&s));
+}
+
+#[test]
 fn a_stuck_member_does_not_bring_back_a_certificate_that_peers_have_rejected() {
     let (mut s, mut source) = (secured(by("o", "o")), renewed(by("o", "o")));
     source.names.insert("*.c.ns.svc.wrong".into());

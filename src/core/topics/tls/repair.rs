@@ -37,8 +37,8 @@ fn in_use<'a>(
     };
     let is_named = move |name: &String| {
         let target = s.cluster.recorded.target.iter().map(|target| &target.blueprint);
-        let runs =
-            |m: &&MemberFacts| !m.member.dormant && !s.is_left_behind(&m.member.name) && s.is_listed(m);
+        let is_parked = |m: &MemberFacts| m.member.dormant && m.pod.present().is_none();
+        let runs = |m: &&MemberFacts| !is_parked(m) && !s.is_left_behind(&m.member.name) && s.is_listed(m);
         let members = s.members.iter().filter(runs).map(|m| &m.member.blueprint);
         target.chain(members).any(|blueprint| blueprint.tls.port(port) == Some(name))
     };
