@@ -161,9 +161,22 @@ fn a_member_whose_new_pod_cannot_start_is_named_and_no_other_pod_goes() {
     (s.members[0].probe, s.members[0].no_progress_since) = (silent(), Some(NOW));
     assert!(restarting(&s).is_empty());
     assert!(report(&s).available.message.contains("waits for member m0"));
+}
 
-    s.members[0].member.deleting = Some(NOW);
-    assert_eq!(restarting(&s), ["m1"], "a member that leaves holds up no other");
+#[test]
+fn a_leaving_voter_holds_up_the_next_restart_until_its_new_pod_has_run() {
+    let mut s = on_day(41, by("n", "n"));
+    settle(&mut s);
+    let m = &mut s.members[0];
+    (m.member.deleting, m.probe, m.no_progress_since) = (Some(NOW), silent(), Some(NOW));
+    s.members[1..].iter_mut().for_each(|m| m.probe = silent());
+    let pending = PodView { uid: "new".into(), started: false, ..idle_pod(0) };
+    for pod in [Presence::Absent, Presence::Present(pending.clone())] {
+        s.members[0].pod = pod;
+        assert!(restarting(&s).is_empty());
+    }
+    s.members[0].pod = Presence::Present(PodView { restarts: 1, ..pending });
+    assert_eq!(restarting(&s), ["m1"], "etcd may have removed it");
 }
 
 #[test]
@@ -228,6 +241,8 @@ fn a_dormant_member_must_trust_a_certificate_that_is_written_in_place_until_its_
     (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
     let writes =
         |s: &ClusterSituation| matches!(decide(s), ClusterDecision::Act(ClusterAction::PutCertificates(_)));
+    assert!(!writes(&s));
+    s.members[0].pod = Presence::Unknown;
     assert!(!writes(&s));
     s.members[0].pod = Presence::Absent;
     assert!(writes(&s));

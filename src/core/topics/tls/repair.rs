@@ -15,8 +15,8 @@ use crate::{
     lost::lost_volume,
     reason::Reason,
     running::{STUCK, is_up_to_date},
-    situation::{ClusterSituation, MemberFacts, MemberSituation},
-    topics::resources::dry_run,
+    situation::{ClusterSituation, MemberFacts, MemberSituation, RemovalCheck},
+    topics::{membership::removal_check::departure, resources::dry_run},
     view::Presence,
 };
 
@@ -37,7 +37,7 @@ fn in_use<'a>(
     };
     let is_named = move |name: &String| {
         let target = s.cluster.recorded.target.iter().map(|target| &target.blueprint);
-        let is_parked = |m: &MemberFacts| m.member.dormant && m.pod.present().is_none();
+        let is_parked = |m: &MemberFacts| m.member.dormant && m.pod == Presence::Absent;
         let runs = |m: &&MemberFacts| !is_parked(m) && !s.is_left_behind(&m.member.name) && s.is_listed(m);
         let members = s.members.iter().filter(runs).map(|m| &m.member.blueprint);
         target.chain(members).any(|blueprint| blueprint.tls.port(port) == Some(name))
@@ -248,10 +248,13 @@ fn awaited<'a>(s: &'a ClusterSituation, own: &StalePod) -> Option<&'a MemberFact
         _ if m.stranded.is_some() || lost_volume(m).is_some() || !s.is_voter(m) => true,
         Presence::Present(pod) => {
             let overdue = m.no_progress_since.is_some_and(|since| s.now.since(since) >= timeout);
-            // etcd may have removed a leaving member already, which then never starts.
-            pod.uid != stale.uid && (pod.ready || (pod.started && overdue) || !m.member.stays())
+            // etcd may have removed a leaving member already, which then exits at each start.
+            let is_removed =
+                !m.member.stays() && s.list.list().is_none() && (pod.crashes() || pod.restarts > 0);
+            pod.uid != stale.uid && (pod.ready || (pod.started && overdue) || is_removed)
         }
-        Presence::Absent => !m.member.stays() || m.member.dormant,
+        // A leaving member that must stay for now gets a new Pod.
+        Presence::Absent => m.member.dormant || departure(s, &m.member.name) == RemovalCheck::Go,
         Presence::Unknown => false,
     };
     let mut before =
