@@ -230,7 +230,7 @@ pub struct ViewArgs {
 /// The arguments of a command that waits.
 #[derive(Args, Debug, Clone)]
 pub struct WaitArgs {
-    /// Stop waiting after this time, such as 90s or 2h. The operator continues
+    /// Stop waiting after this time, such as 90s or 2h. What is under way continues
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
     pub timeout: Duration,
 }

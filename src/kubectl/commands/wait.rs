@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, conditions, labels};
+use etcd_operator_api::{EtcdCluster, EtcdMember, Reason, RestoreInPlacePhase, conditions, labels};
 use etcd_operator_core::{memory::observe_once, status::updated_members};
 use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_timestamp};
 use k8s_openapi::{api::core::v1::Pod, jiff::Timestamp};
@@ -75,13 +75,13 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
         return Some(Step::Blocked("the operator has not read this spec yet".to_owned(), PATIENCE * 2));
     }
     let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
-    // A restore in place gives up the old members, so their problems do not block it.
+    // A restore in place gives up the old members, so their problems do not block it. Once it grows, all members are new.
+    let grows = status.restore_in_place.as_ref().is_some_and(|it| it.phase == RestoreInPlacePhase::Growing);
     let restores =
         [Reason::RestoringInPlace, Reason::RestoreHeldBack, Reason::RestoreCancelled].map(Reason::as_str);
     let progressing = conditions::find(&status.conditions, conditions::PROGRESSING);
-    let problem = |kind| {
-        find(kind, "True").filter(|_| progressing.is_none_or(|c| !restores.contains(&c.reason.as_str())))
-    };
+    let gives_up = !grows && progressing.is_some_and(|c| restores.contains(&c.reason.as_str()));
+    let problem = |kind| find(kind, "True").filter(|_| !gives_up);
     let stalled = problem(conditions::STALLED).map(|c| (c, STALLED));
     let held = find(conditions::PROGRESSING, "False").filter(|c| c.reason != Reason::Reconciled.as_str());
     let refusals = [Reason::RestoreFailed, Reason::VolumeCannotGrow].map(Reason::as_str);
@@ -152,6 +152,10 @@ mod tests {
                 with("False", "RestoreHeldBack"),
                 Some(Step::Blocked("RestoreHeldBack: m".into(), PATIENCE))
             );
+            let mut growing = cluster(2, &[old, ("Progressing", "True", "RestoringInPlace")]);
+            let restore = json!({"clusterID": "a", "phase": "Growing", "sourceHash": "", "revision": 1, "member": "", "since": "2026-01-01T00:00:00Z"});
+            growing.status.as_mut().unwrap().restore_in_place = serde_json::from_value(restore).unwrap();
+            assert_eq!(blocked(&growing), with("True", "SpecChanged"));
         }
     }
 }
