@@ -133,9 +133,8 @@ impl Actor for Operator {
         myself: ActorRef<OperatorMsg>,
         state: &mut OperatorState,
     ) -> Result<(), ActorProcessingErr> {
-        // Longer than a supervisor waits for its guard.
-        let limit = std::time::Duration::from_secs(25);
-        myself.stop_children_and_wait(Some("the operator ends".into()), Some(limit)).await;
+        // No timeout: when the root actor has exited, the manager releases the Lease. The manager has `ACTORS_STOP`.
+        myself.stop_children_and_wait(Some("the operator ends".into()), None).await;
         state.supervisors.values().for_each(|slot| state.context.metrics.cluster_removed(&slot.key));
         Ok(())
     }

@@ -12,6 +12,7 @@ use etcd_operator_actors::{
     Clock, Context, LaunchError, Metrics, Queues, ReplacementLimit, Running, StartRateLimit, WorkSender,
 };
 use etcd_operator_api::names;
+use etcd_operator_core::time::timeouts::ACTORS_STOP;
 use etcd_operator_etcd::Channels;
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -29,9 +30,6 @@ use super::etcd::ProcessEtcd;
 
 // Released: users filter by it.
 const LOG_TARGET: &str = "etcd_operator::operator::work";
-
-/// How long the actors may take to stop: enough for one reconcile of the guard, and less than the Pod's grace period.
-const STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// What all shards of the process share.
 pub(super) struct Manager {
@@ -139,7 +137,7 @@ impl Manager {
                 () = shutdown.clone() => {}
                 () = shard.revoked() => tracing::info!(target: LOG_TARGET, shard = index, "handing this shard to another replica"),
             }
-            if !running.stop(STOP_TIMEOUT).await {
+            if !running.stop(ACTORS_STOP).await {
                 return Err(ManagerError::Stuck);
             }
             self.workers().remove(&index);
@@ -260,7 +258,17 @@ async fn all_or_first_error<F: Future<Output = Result<(), ManagerError>>>(
 
 #[cfg(test)]
 mod tests {
+    use etcd_operator_kubernetes::leader::settings::LEASE_CALL;
+
     use super::*;
+
+    #[test]
+    fn the_pods_grace_period_is_longer_than_stopping_the_actors_and_releasing_the_lease() {
+        let manifest = include_str!("../../deploy/kustomize/base/operator.yaml");
+        let seconds =
+            manifest.lines().find_map(|line| line.trim().strip_prefix("terminationGracePeriodSeconds: "));
+        assert!(ACTORS_STOP + LEASE_CALL < Duration::from_secs(seconds.unwrap().parse().unwrap()));
+    }
 
     #[tokio::test]
     async fn the_last_of_32_shards_stops_the_manager_while_the_others_still_run() {
@@ -270,7 +278,7 @@ mod tests {
             }
             Err(ManagerError::Stuck)
         });
-        let result = tokio::time::timeout(STOP_TIMEOUT, all_or_first_error(shards)).await;
+        let result = tokio::time::timeout(ACTORS_STOP, all_or_first_error(shards)).await;
         assert!(matches!(result, Ok(Err(ManagerError::Stuck))));
     }
 }

@@ -48,6 +48,11 @@ pub mod timeouts {
     pub const GUARD_RECONCILE: Duration = Duration::from_secs(20);
     /// How long an actor waits for the guard's answer before it repeats its request.
     pub const GUARD_REQUEST: Duration = Duration::from_secs(45);
+    /// How long a stopping supervisor waits for its guard to finish a reconcile.
+    pub const GUARD_STOP: Duration = Duration::from_secs(21);
+    /// How long the process waits for a shard's actors to stop. It then exits without releasing the Lease. The Pod's
+    /// `terminationGracePeriodSeconds` must leave time for this and for the release.
+    pub const ACTORS_STOP: Duration = Duration::from_secs(25);
     /// How long a helper Pod may take to start before the status warns. The kubelet waits as long for a volume.
     pub const HELPER_SLOW: Duration = Duration::from_secs(120);
     /// How long a helper Pod may take to start before it is created again: enough for a new node and two images.
@@ -70,6 +75,8 @@ mod tests {
         assert!(ETCD_READ < MEMBERSHIP_CALL);
         assert!(MEMBERSHIP_CALL < GUARD_RECONCILE);
         assert!(GUARD_RECONCILE < GUARD_REQUEST);
+        assert!(GUARD_RECONCILE < GUARD_STOP);
+        assert!(GUARD_STOP < ACTORS_STOP);
     }
 
     #[test]
