@@ -7,6 +7,11 @@
 //!
 //! - `before` and `after` abort the process, as a kill at that moment would.
 //! - `lost` lets the effect happen, and tells the caller that no reply came.
+//!
+//! `ETCD_OPERATOR_SLOW_WRITES` holds a seed, from which every effect gets a random [`delay`].
+
+#[cfg(any(debug_assertions, feature = "enabled"))]
+mod slow;
 
 macro_rules! failpoints {
     ($($(#[$doc:meta])* $effect:ident: $name:literal,)+) => {
@@ -124,10 +129,18 @@ impl Moment {
 /// before its reply arrives, and the test could not tell which operator process did what.
 #[inline]
 pub async fn before(effect: Failpoint) -> InFlight {
+    delay(effect.name()).await;
     if armed::hit(effect, Moment::Before) {
         armed::abort(effect, Moment::Before);
     }
     armed::begin(effect).await
+}
+
+/// Waits for up to three seconds if a test asked for a slow operator. [`before`] calls this, so only a write without a
+/// [`Failpoint`] needs to.
+#[inline]
+pub async fn delay(write: &'static str) {
+    armed::delay(write).await;
 }
 
 /// An effect that was sent. See [`before`].
@@ -157,11 +170,11 @@ pub fn after(effect: Failpoint) -> bool {
     armed::hit(effect, Moment::Lost)
 }
 
-/// Checks the variable's text, so that a typing error in a test ends the process at its start
+/// Checks the variables' text, so that a typing error in a test ends the process at its start
 /// instead of making the test pass without the fault.
 ///
 /// # Errors
-/// The first entry that is not `effect:moment` or `effect:moment@n`.
+/// The first entry that is not `effect:moment` or `effect:moment@n`, or a seed that is no number.
 pub fn check_environment() -> Result<(), String> {
     armed::check()
 }
@@ -180,6 +193,8 @@ mod armed {
     }
     pub(crate) const fn ended() {}
     #[inline]
+    pub(crate) async fn delay(_: &str) {}
+    #[inline]
     pub(crate) const fn abort(_: Failpoint, _: Moment) {}
     pub(crate) const fn check() -> Result<(), String> {
         Ok(())
@@ -188,6 +203,7 @@ mod armed {
 
 #[cfg(any(debug_assertions, feature = "enabled"))]
 mod armed {
+    pub(crate) use super::slow::delay;
     use super::{Failpoint, InFlight, Moment};
     use std::{
         collections::HashMap,
@@ -226,7 +242,7 @@ mod armed {
     }
 
     pub(crate) fn check() -> Result<(), String> {
-        plan().as_ref().map(|_| ()).map_err(Clone::clone)
+        plan().as_ref().map(|_| ()).map_err(Clone::clone).and(super::slow::check())
     }
 
     pub(crate) fn hit(effect: Failpoint, moment: Moment) -> bool {

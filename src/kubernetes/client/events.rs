@@ -71,6 +71,7 @@ impl Events {
                 let recorder = Recorder::new(client.clone(), reporter.clone());
                 for _ in 0..PER_RECORDER {
                     let Some((event, object)) = queued.recv().await else { return };
+                    etcd_operator_failpoints::delay("event").await;
                     let outcome = timeout(WRITE_TIMEOUT, recorder.publish(&event, &object)).await;
                     if !matches!(outcome, Ok(Ok(()))) {
                         failed();
