@@ -38,6 +38,7 @@ pub mod tls;
 pub mod tls_client;
 pub mod tools;
 pub mod velero;
+pub mod wait;
 pub mod writer;
 
 use std::path::{Path, PathBuf};
@@ -160,6 +161,9 @@ impl Scene {
             "--log=info,etcd_operator=debug",
         ];
         let operator = OperatorProcess::start(&self.testbed, binary, &args, env).unwrap();
+        if let Ok(seed) = std::env::var("ETCD_OPERATOR_SLOW_WRITES") {
+            println!("this operator is slow: ETCD_OPERATOR_SLOW_WRITES={seed}");
+        }
         self.operator_logs.paths.push(operator.log_path().to_owned());
         operator
     }
