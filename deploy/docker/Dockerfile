@@ -1,10 +1,18 @@
-# The operator's image: docker build -f deploy/docker/Dockerfile -t etcd-operator .
+# The operator's image: docker build --platform linux/amd64 -f deploy/docker/Dockerfile -t etcd-operator .
 #
 # hack/image builds the files, here and in `make image`. `make image` needs no container engine: it runs that script on the
 # host and reads USER and ENTRYPOINT from the last stage. It ignores other instructions.
-FROM docker.io/library/rust:1.95-bookworm AS build
+#
+# The compiler runs on the builder's own processor, and cross-compiles. Docker without BuildKit sets neither variable.
+FROM --platform=${BUILDPLATFORM:-linux} docker.io/library/rust:1.95-bookworm AS build
+ARG TARGETARCH
+ENV ARCH=$TARGETARCH
 RUN apt-get update \
  && apt-get install -y --no-install-recommends jq protobuf-compiler libprotobuf-dev \
+ && if [ -n "$ARCH" ] && [ "$ARCH" != "$(dpkg --print-architecture)" ]; then \
+      apt-get install -y --no-install-recommends "crossbuild-essential-$ARCH" qemu-user-static \
+      && rustup target add "$(echo "$ARCH" | sed 's/amd64/x86_64/; s/arm64/aarch64/')-unknown-linux-gnu"; \
+    fi \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
