@@ -34,12 +34,14 @@ jobs:
     defaults:
       run: {shell: bash}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - run: ${{ matrix.prepare }}
       - run: hack/plugin --with-migrate
-      - uses: actions/upload-artifact@v4
+      - if: matrix.runner == 'ubuntu-24.04'
+        run: hack/tools other-glibc && sudo env "HOME=$HOME" hack/test-static target/plugin/{kubectl-etcd,etcd-migrate}
+      - uses: actions/upload-artifact@v7
         with: {name: "tools-${{ matrix.runner }}", path: target/plugin/*.tar.gz, if-no-files-found: error}
 
   publish:
@@ -51,7 +53,7 @@ jobs:
       # cosign signs with the identity of this workflow. docs/verify.md has this file's name.
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
       - run: |
@@ -60,7 +62,7 @@ jobs:
           sudo tests/testbed/prerequisites --build
           hack/tools helm cosign
           hack/tools --print-dir >>"$GITHUB_PATH"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {pattern: tools-*, merge-multiple: true, path: "${{ runner.temp }}/tools"}
       - run: |
           export ARCHIVES=$RUNNER_TEMP/tools HOMEPAGE=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY

@@ -1,4 +1,4 @@
-# `make test` for each pull request and for main. The nightly and release workflows call this one.
+# `.ci/run` for each pull request and for main. The nightly and release workflows call this one.
 name: test
 
 on:
@@ -24,18 +24,18 @@ jobs:
     timeout-minutes: 90
     steps:
       # The upgrade tests build earlier releases.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with: {go-version: "1.26", cache: false}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - id: cache
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v6
         with:
           path: |
             ~/.cargo/registry
             ~/.cache/etcd-operator
-          key: test-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.*', 'hack/tools', 'tests/testbed/versions.env', 'tests/testbed/go/**') }}
+          key: test-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.*', 'hack/tools', 'hack/pins/**', 'tests/testbed/versions.env', 'tests/testbed/go/**') }}
           restore-keys: test-${{ env.RUSTUP_TOOLCHAIN }}-
       # The testbed needs root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
@@ -46,14 +46,14 @@ jobs:
       - if: always()
         run: sudo sh -c 'tar --ignore-failed-read -czf logs.tar.gz target/logs /var/tmp/etcd-operator-test*/kept'
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with: {name: "logs-${{ inputs.shard || 'test' }}-${{ github.run_attempt }}", path: logs.tar.gz, retention-days: 14}
       # The image stores keep their files' owners, which a cache does not. The testbed makes them again.
       - id: tidy
         if: github.event_name == 'push' && github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'
         run: sudo rm -rf ~/.cache/etcd-operator/testbed-*/store-* && sudo chown -R "$USER" ~/.cargo/registry ~/.cache/etcd-operator
       - if: steps.tidy.outcome == 'success'
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v6
         with:
           path: |
             ~/.cargo/registry
