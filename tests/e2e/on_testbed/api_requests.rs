@@ -1,9 +1,14 @@
 //! API requests for a new cluster, counted in the audit log. The benchmarks measure the time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use etcd_operator_api::{VolumeRecord, labels};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt as _;
+
 use crate::support::converged::converged;
+use crate::support::history::History;
 use crate::support::{LIMIT, Scene};
 
 /// Whatever still follows from a bring-up by itself has happened by then.
@@ -12,6 +17,8 @@ const AFTER: Duration = Duration::from_secs(5);
 #[tokio::test]
 async fn three_members_come_up_with_one_write_for_each_transition() {
     let scene = Scene::new("cost").await;
+    let pods = History::<Pod>::start(scene.api()).await;
+    let volumes = History::<PersistentVolumeClaim>::start(scene.api()).await;
     scene.cluster("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
     tokio::time::sleep(AFTER).await;
@@ -19,6 +26,17 @@ async fn three_members_come_up_with_one_write_for_each_transition() {
     // A write that meets somebody else's (a kubelet's, to a Pod) is refused and made again; how often that happens
     // is not ours to say. What was written is.
     let written = ours.filter(|r| r.code < 300 && !["get", "list", "watch"].contains(&r.verb.as_str()));
+    // The two that join are prepared while the seed starts, so the seed may overtake their volumes and Pods.
+    let early = volumes.all().into_iter().filter(|seen| VolumeRecord::of(&seen.object.metadata).is_none());
+    let early = BTreeSet::from_iter(early.map(|seen| seen.object.name_any())).len();
+    let waits =
+        |pod: &Pod| pod.annotations().get(labels::INITIAL_CLUSTER_STATE).is_some_and(String::is_empty);
+    let waited = pods.all().into_iter().filter(|seen| waits(&seen.object));
+    let waited = BTreeSet::from_iter(waited.map(|seen| seen.object.name_any())).len();
+    assert!(
+        early <= 2 && (1..=2).contains(&waited),
+        "{early} volumes without a record, {waited} Pods waited"
+    );
     let expected = [
         ("create services", 2),
         // Its floor is that of the three that are wanted, so it is not touched again.
@@ -28,12 +46,13 @@ async fn three_members_come_up_with_one_write_for_each_transition() {
         ("create pods", 3),
         // Each of the two that join is admitted, and records what etcd said when it took it.
         ("patch etcdmembers", 4),
-        // Their volumes are older than the cluster ID.
-        ("patch persistentvolumeclaims", 2),
-        // Each is told once that it has data; the two that join are released before and get the voter's label after that.
-        ("patch pods", 7),
+        // Each volume that is older than the cluster ID gets its record.
+        ("patch persistentvolumeclaims", early),
+        // Each is told once that it has data. The two that join then get the voter's label. A Pod that waits is released.
+        ("patch pods", 5 + waited),
     ];
-    let expected: BTreeMap<String, usize> = expected.map(|(what, n)| (what.to_owned(), n)).into();
+    let expected = expected.into_iter().filter(|(_, n)| *n > 0);
+    let expected: BTreeMap<String, usize> = expected.map(|(what, n)| (what.to_owned(), n)).collect();
     let mut counts = written.counts();
     let mut status = |what: &str| counts.remove(what).unwrap_or_default();
     // The target, the cluster ID, two voters, three voters.

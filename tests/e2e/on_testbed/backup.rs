@@ -1,8 +1,10 @@
 //! Snapshots of a running cluster, and new clusters that are restored from them.
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase, conditions};
+use etcd_operator_api::{
+    EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase, conditions,
+};
 use etcd_operator_testbed::{ObjectStore, object};
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod, Secret};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
@@ -126,13 +128,13 @@ async fn snapshots_in_a_bucket_and_on_a_volume_become_clusters_with_every_key_an
         .unwrap();
     std::fs::copy(store.file("prod/in-bucket.db"), store.file("late.db")).unwrap();
     for (name, voters) in [("from-volume", 1), ("from-bucket", 3)] {
-        converged(&scene, name, voters, LIMIT).await;
+        let status = converged(&scene, name, voters, LIMIT).await.status_or_default();
         assert_eq!(content(&scene, name).await, before, "{name}");
-        assert_eq!(scene.get(name).await.status_or_default().derived_quota_bytes, Some(204 << 20), "{name}");
+        assert_eq!(status.derived_quota_bytes, Some(204 << 20), "{name}");
     }
-    // Nothing depends on the snapshots any more, and no Pod of theirs is left.
-    assert!(scene.members().await.iter().all(|member| member.spec.restore.is_none()));
-    let pods = scene.pods().await;
-    assert_eq!(pods.len(), 7, "{:?}", pods.iter().map(|pod| &pod.metadata.name).collect::<Vec<_>>());
+    // A restore is recorded before its member starts.
+    let are_free = |all: &[EtcdMember]| all.iter().all(|member| member.spec.restore.is_none());
+    scene.already_all("no member depends on a snapshot", are_free).await;
+    scene.wait_all::<Pod>("no helper Pod is left", |pods| pods.len() == 7).await;
     scene.finish().await;
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};
-use etcd_operator_testbed::{eventually, object};
+use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::DeleteParams;
 
-use crate::support::converged::{converged, message};
+use crate::support::converged::{converged, has, message, wait_status};
 use crate::support::history::{History, Observed};
 use crate::support::learners::{LearnerWatch, is_voter};
 use crate::support::writer::Writer;
@@ -78,7 +78,7 @@ async fn grows_to(n: i32) {
     let states = history.of("db");
     every_status_was_true(&states);
     the_seed_was_hidden_until_the_cluster_could_be_recognised(&states, learners.check());
-    assert_eq!(scene.count().await, [voters, voters, voters, 2], "members, Pods, PVCs, Services");
+    scene.already_count([voters, voters, voters, 2]).await;
     assert_eq!(learners.check().objects(), voters, "each Pod was made once");
     let counts = membership_log::check(&scene, &[]);
     for change in ["member-add", "member-promote"] {
@@ -131,21 +131,13 @@ mod slow {
             .id
             .clone();
 
-        let what = "a condition that names the stranger";
-        object(scene.api::<EtcdCluster>(), "db", what, LIMIT, |cluster| {
-            let cluster = cluster.ok_or("it is gone")?;
-            let status = cluster.status_or_default();
-            let found = conditions::find(&status.conditions, conditions::DEGRADED).filter(|c| {
-                c.status == "True"
-                    && c.reason == "UnexplainedMember"
-                    && c.message.contains(stranger)
-                    && c.message.contains(&id)
-            });
-            found.map(drop).ok_or_else(|| message(cluster))
+        let status = wait_status(&scene, "db", "a condition that names the stranger", LIMIT, |status| {
+            [stranger, id.as_str()]
+                .iter()
+                .all(|text| has(status, [conditions::DEGRADED, "True", "UnexplainedMember", text]))
         })
-        .await
-        .unwrap();
-        assert!(is(&scene.get("db").await, conditions::AVAILABLE), "{}", message(&scene.get("db").await));
+        .await;
+        assert!(conditions::is_true(&status.conditions, conditions::AVAILABLE), "{status:?}");
         etcd::ask(&scene, "db", &["member", "remove", &id]).await.unwrap();
 
         converged(&scene, "db", 5, LIMIT).await;
@@ -166,7 +158,7 @@ mod slow {
         tokio::time::sleep(Duration::from_millis(300)).await;
         scene.scale("db", 3).await;
         converged(&scene, "db", 3, LIMIT).await;
-        assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        scene.wait_count([3, 3, 3, 2]).await;
 
         // And once more when the fourth has come as far as etcd's list.
         scene.scale("db", 4).await;
@@ -180,7 +172,7 @@ mod slow {
         converged(&scene, "db", 3, LIMIT).await;
         writer.finish(&scene).await;
         membership_log::check(&scene, &[]);
-        assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        scene.already_count([3, 3, 3, 2]).await;
         scene.finish().await;
     }
 
@@ -204,8 +196,8 @@ mod slow {
         scene.api::<Pod>().delete(&first, &DeleteParams::default()).await.unwrap();
         converged(&scene, "db", 3, LIMIT).await;
         writer.finish(&scene).await;
-        let back = scene.api::<EtcdMember>().get(&first).await.unwrap();
-        assert_eq!(back.status.unwrap().pvc_uid, volume, "on the volume that it had");
+        let has_it = |back: &EtcdMember| back.status.as_ref().is_some_and(|status| status.pvc_uid == volume);
+        scene.already(&first, "on the volume that it had", has_it).await;
         let deletes = scene.requests().filter(|r| r.verb == "delete" && r.resource == "pods");
         assert_eq!(deletes.total(), 0, "the operator itself deletes no Pod on the way up");
         scene.finish().await;

@@ -1,5 +1,6 @@
 //! An application connects with nothing but its Secret, and stays connected while authentication is turned on.
 
+use etcd_operator_api::EtcdCluster;
 use etcd_operator_api::conditions::{CLIENTS_READY, DEGRADED, READY, SPEC_WARNINGS};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
@@ -44,15 +45,16 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
     scene.create(&cluster).await;
     wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
     let pods = History::<Pod>::start(scene.api()).await;
-    let service = async || scene.api::<Service>().get("db-client").await.unwrap().spec.unwrap();
-    let address = service().await.cluster_ip.unwrap();
+    let has_type = |wanted: &'static str| move |service: &Service| json!(service.spec)["type"] == wanted;
+    let service = scene.already("db-client", "a Ready cluster has its Service", has_type("ClusterIP")).await;
+    let address = service.spec.unwrap().cluster_ip.unwrap();
     scene
         .edit("db", json!({"spec": {"clientService": {"type": "NodePort", "ipAddresses": [address]}}}))
         .await;
     eventually("the address in the certificate", LIMIT, async || put(&scene, &address, "/other").await)
         .await
         .unwrap();
-    assert_eq!(service().await.type_.as_deref(), Some("NodePort"));
+    scene.wait("db-client", "the Service is a NodePort", has_type("NodePort")).await;
 
     auth::wish(&scene, "r00t-passw0rd").await;
     let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"},
@@ -80,12 +82,8 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
         LIMIT,
     )
     .await;
-    eventually("the end of the Secret and of the NodePort", LIMIT, async || {
-        let left = (scene.api::<Secret>().get_opt(SECRET).await.unwrap().is_some(), service().await.type_);
-        if left == (false, Some("ClusterIP".into())) { Ok(()) } else { Err(format!("{left:?}")) }
-    })
-    .await
-    .unwrap();
+    scene.wait_gone::<Secret>(SECRET).await;
+    scene.wait("db-client", "the end of the NodePort", has_type("ClusterIP")).await;
     assert_eq!(pods.objects(), 1, "no member has restarted");
     auth::nowhere_to_be_read(&scene, &["r00t-passw0rd"]).await;
     scene.finish().await;
@@ -156,15 +154,11 @@ async fn root_logs_in_to_a_plain_member_only_once_the_spec_allows_that() {
     let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"}});
     scene.edit("db", json!({"spec": {"auth": auth, "tls": {"client": {"selfSigned": {}}}}})).await;
     wait_condition_within(&scene, "db", refused("does not send root's password"), LIMIT).await;
-    assert!(!scene.get("db").await.status_or_default().auth_enabled);
+    let has_logged_in = |cluster: &EtcdCluster| cluster.status_or_default().auth_enabled;
+    scene.already::<EtcdCluster>("db", "no login yet", |cluster| !has_logged_in(cluster)).await;
 
     scene.edit("db", json!({"spec": {"auth": {"allowPlaintext": true}}})).await;
-    eventually("the login", LIMIT, async || {
-        let cluster = scene.get("db").await;
-        if cluster.status_or_default().auth_enabled { Ok(()) } else { Err(message(&cluster)) }
-    })
-    .await
-    .unwrap();
+    scene.wait_within("db", "the login", LIMIT, has_logged_in).await;
     scene.edit("db", json!({"spec": {"auth": {"allowPlaintext": null}}})).await;
     wait_condition_within(
         &scene,

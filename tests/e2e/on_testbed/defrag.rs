@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_api::{
-    DefragOutcome, DefragPhase, EtcdDefrag, EtcdDefragPolicy, EtcdDefragStatus, MemberRole, conditions,
+    DefragOutcome, DefragPhase, EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdDefragStatus, MemberRole,
+    conditions,
 };
 use etcd_operator_testbed::{eventually, object};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use kube::api::{ListParams, PostParams};
+use kube::api::PostParams;
 use serde_json::json;
 
-use crate::support::converged::{converged, wait_condition, wait_status};
+use crate::support::converged::{converged, current_status, wait_condition};
 use crate::support::{LIMIT, Scene, etcd, spec};
 
 const QUOTA: i64 = 4 << 20;
@@ -57,6 +59,10 @@ async fn counted(scene: &Scene) {
     .unwrap();
 }
 
+fn uids(pods: &[Pod]) -> Vec<Option<String>> {
+    pods.iter().map(Pod::uid).collect()
+}
+
 async fn complete(scene: &Scene, name: &str) -> EtcdDefragStatus {
     let manifest = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdDefrag",
         "metadata": {"name": name}, "spec": {"clusterRef": {"name": "db"}, "rule": {"freeSpaceAbove": "1Mi"}}});
@@ -76,8 +82,7 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     let options = serde_json::from_value(json!({"quotaBackendBytes": QUOTA})).unwrap();
     scene.create(&spec::cluster_with("db", 3, |spec| spec.options = Some(options))).await;
     converged(&scene, "db", 3, LIMIT).await;
-    let pods = async || scene.pods().await.iter().map(|pod| pod.uid()).collect::<Vec<_>>();
-    let before = pods().await;
+    let before = uids(&scene.pods().await);
 
     assert!(fill(&scene, 100).await < 100);
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"]).await;
@@ -111,7 +116,7 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     let again = complete(&scene, "again").await;
     assert_eq!(again.defragmented, 0, "{again:?}");
     assert!(again.members.iter().all(|m| m.outcome == Some(DefragOutcome::Skipped)), "{again:?}");
-    assert_eq!(pods().await, before, "no member was restarted or replaced");
+    scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
     scene.finish().await;
 }
 
@@ -136,11 +141,11 @@ async fn a_policy_defragments_the_clusters_that_it_chooses_and_no_others() {
         run.map(drop).ok_or_else(|| format!("{status:?}"))
     };
     object(api, "always", "a cluster is defragmented", LIMIT, done).await.unwrap();
-    let all = scene.api::<EtcdDefrag>().list(&ListParams::default()).await.unwrap().items;
-    assert!(all.iter().all(|defrag| defrag.spec.cluster_ref.name == "db"), "{all:?}");
+    let are_chosen = |all: &[EtcdDefrag]| all.iter().all(|defrag| defrag.spec.cluster_ref.name == "db");
+    scene.already_all("no other cluster is defragmented", are_chosen).await;
 
     // The Go operator's form, for the other cluster, whose version gets the v of its tag meanwhile.
-    let pods = scene.pods().await;
+    let before = uids(&scene.pods().await);
     scene.edit("other", json!({"spec": {"version": format!("v{}", crate::support::VERSION)}})).await;
     let manifest = json!({"metadata": {"name": "go"}, "spec": {"clusterRef": {"name": "other"},
         "schedule": {"cron": "@every 2s", "timezone": "Asia/Tokyo"}, "historyLimit": 1, "rule": {"all": true}}});
@@ -151,15 +156,13 @@ async fn a_policy_defragments_the_clusters_that_it_chooses_and_no_others() {
         status.last_successful_time.as_ref().map(drop).ok_or_else(|| format!("{status:?}"))
     };
     object(api, "go", "a run has completed", LIMIT, done).await.unwrap();
-    // No Pod was replaced, and the default size has a quota that it holds.
-    let now = scene.pods().await;
-    assert!(
-        now.len() == 2 && now.iter().all(|pod| pods.iter().any(|old| old.metadata.uid == pod.metadata.uid))
-    );
-    assert!(now.iter().all(|pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504")));
-    wait_status(&scene, "other", "the edit is seen", LIMIT, |_| true).await;
-    // With the conditions of earlier generations, which a wait leaves out.
-    let status = scene.get("other").await.status_or_default();
+    let is_seen = |cluster: &EtcdCluster| current_status(cluster).is_some();
+    // With the conditions of earlier generations, which `wait_status` leaves out.
+    let status = scene.wait_within("other", "the edit is seen", LIMIT, is_seen).await.status_or_default();
     assert_eq!(conditions::find(&status.conditions, conditions::SPEC_WARNINGS), None);
+    let now =
+        scene.already_all::<Pod>("no Pod was replaced", |pods| pods.len() == 2 && uids(pods) == before).await;
+    // The default size has a quota that it holds.
+    assert!(now.iter().all(|pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504")));
     scene.finish().await;
 }

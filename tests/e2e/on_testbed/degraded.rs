@@ -40,7 +40,9 @@ async fn a_pod_that_no_node_takes_is_reported_and_goes_on_when_a_node_does() {
     converged(&scene, "db", 2, LIMIT).await;
     nodes.patch("node2", &PatchParams::default(), &set(Value::Null)).await.unwrap();
     assert_eq!(pods.objects(), 2, "each Pod was made once, however long it waited");
-    assert_eq!(scene.members().await[0].name_any(), seed, "the seed that waited is the seed that runs");
+    scene
+        .already::<EtcdMember>(&seed, "the seed that waited is the seed that runs", |m| m.spec.bootstrap)
+        .await;
     scene.finish().await;
 }
 
@@ -54,7 +56,7 @@ async fn an_image_that_cannot_be_pulled_is_reported_and_the_member_starts_once_i
     scene.create(&spec::cluster_with("db", 1, |spec| spec.version.clone_from(&missing))).await;
     wait_condition(&scene, conditions::DEGRADED, "True", "ImagePullFailed", "db-").await;
     wait_condition(&scene, conditions::AVAILABLE, "False", "WaitingForSeed", "").await;
-    assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
+    scene.already_count([1, 1, 1, 2]).await;
 
     let repository = "quay.io/coreos/etcd";
     let program = scene.testbed.etcd_tool("etcd", VERSION).unwrap();
@@ -118,16 +120,20 @@ async fn a_service_edited_by_hand_is_put_right_once() {
     assert!((2..=4).contains(&after), "{after} writes for two edits");
 
     // What others may add to a Service stays, and costs nothing.
-    let ports = services.get("db-client").await.unwrap().spec.unwrap_or_default().ports.unwrap_or_default();
-    assert_eq!(ports.iter().map(|p| p.port).collect::<BTreeSet<_>>(), BTreeSet::from([80, 2379]));
+    let has_both = |service: &Service| {
+        let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+        ports.map(|p| p.port).collect::<BTreeSet<_>>() == BTreeSet::from([80, 2379])
+    };
+    scene.already("db-client", "the added port stays", has_both).await;
     let theirs = json!({"metadata": {"annotations": {"example.com/theirs": "1"}, "labels": {"example.com/theirs": "1"}}});
     services.patch("db-client", &default, &patch(theirs)).await.unwrap();
     // Every later look is a chance to write: one member more makes many.
     scene.scale("db", 2).await;
     converged(&scene, "db", 2, LIMIT).await;
     assert_eq!(writes(&scene, "services") - before, after, "a write about what is not ours");
-    let found = services.get("db-client").await.unwrap();
-    assert_eq!(found.annotations().get("example.com/theirs").map(String::as_str), Some("1"));
+    let has_it =
+        |service: &Service| service.annotations().get("example.com/theirs").is_some_and(|v| v == "1");
+    scene.already("db-client", "the added annotation stays", has_it).await;
     scene.finish().await;
 }
 
@@ -137,7 +143,7 @@ async fn labels_stripped_by_hand_come_back_and_nothing_is_made_a_second_time() {
     let scene = Scene::new("strip").await;
     scene.cluster("db", 1).await;
     converged(&scene, "db", 1, LIMIT).await;
-    let made = scene.count().await;
+    scene.already_count([1, 1, 1, 2]).await;
     let member = scene.members().await.remove(0).name_any();
     let strip = json!({"metadata": {"labels": {labels::MANAGED_BY: null, labels::CLUSTER: null}}});
     let default = PatchParams::default();
@@ -148,8 +154,7 @@ async fn labels_stripped_by_hand_come_back_and_nothing_is_made_a_second_time() {
     // Growth asks for all of them: the list that the member is added to, Services, and what is there already.
     scene.scale("db", 2).await;
     converged(&scene, "db", 2, LIMIT).await;
-    assert_eq!(made, [1, 1, 1, 2]);
-    assert_eq!(scene.count().await, [2, 2, 2, 2], "members, Pods, PVCs, Services");
+    scene.already_count([2, 2, 2, 2]).await;
     scene.finish().await;
 }
 
@@ -179,9 +184,11 @@ async fn a_foreign_volume_of_our_name_is_never_mounted() {
 
     scene.operator().restart_with(&env[1..]).await.unwrap();
     wait_condition(&scene, conditions::DEGRADED, "True", "ForeignObject", &name).await;
-    assert_eq!(scene.count().await, [1, 0, 1, 2], "members, Pods, PVCs, Services");
-    let now = pvcs.get(&name).await.unwrap();
-    assert_eq!((now.uid(), now.owner_references().len(), now.labels().len()), (theirs.uid(), 0, 0));
+    scene.already_count([1, 0, 1, 2]).await;
+    let is_untouched = |now: &PersistentVolumeClaim| {
+        now.uid() == theirs.uid() && now.owner_references().is_empty() && now.labels().is_empty()
+    };
+    scene.already(&name, "the foreign PVC is left alone", is_untouched).await;
     pvcs.delete(&name, &DeleteParams::default()).await.unwrap();
     converged(&scene, "db", 1, LIMIT).await;
     scene.finish().await;
@@ -221,7 +228,7 @@ async fn a_name_used_again_before_the_old_objects_are_gone_gives_a_cluster_of_it
     })
     .await
     .unwrap();
-    assert_eq!(scene.members().await.len(), 1, "a seed beside the old volume");
+    scene.already_all::<EtcdMember>("no seed beside the old volume", |all| all.len() == 1).await;
     members.patch(&held, &default, &patch(json!({"metadata": {"finalizers": null}}))).await.unwrap();
     eventually("nothing of the old cluster left", LIMIT, async || {
         let count = scene.count().await;
@@ -232,9 +239,9 @@ async fn a_name_used_again_before_the_old_objects_are_gone_gives_a_cluster_of_it
     let new = converged(&scene, "db", 1, LIMIT).await;
     assert_ne!(old.status_or_default().cluster_id, new.status_or_default().cluster_id);
     assert_ne!(old.status_or_default().cluster_token, new.status_or_default().cluster_token);
-    for volume in volumes.list(&ListParams::default()).await.unwrap() {
-        assert!(!old_volumes.contains(&volume.uid()), "an old volume is in use");
-    }
+    let are_new =
+        |all: &[PersistentVolumeClaim]| all.iter().all(|volume| !old_volumes.contains(&volume.uid()));
+    scene.already_all("no old volume is in use", are_new).await;
     scene.finish().await;
 }
 
@@ -268,7 +275,7 @@ async fn members_that_all_came_back_under_new_addresses_are_found_again() {
     let new: Vec<_> = etcd::endpoints(&scene, "db", false).await.into_values().collect();
     assert_ne!(old, new, "the addresses are the same; this run proves nothing");
     writer.finish(&scene).await;
-    assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+    scene.already_count([3, 3, 3, 2]).await;
     scene.finish().await;
 }
 
@@ -278,20 +285,20 @@ async fn a_cluster_without_quorum_says_so_within_seconds_and_comes_back_by_itsel
     let scene = Scene::new("quorum").await;
     scene.cluster("db", 3).await;
     let before = converged(&scene, "db", 3, LIMIT).await;
-    let members: Vec<_> = scene.members().await.iter().map(ResourceExt::uid).collect();
+    let uids = |all: &[EtcdMember]| all.iter().map(ResourceExt::uid).collect::<BTreeSet<_>>();
+    let members = uids(&scene.members().await);
     let writer = Writer::start(&scene, "db").await;
     let cut: Vec<_> =
         scene.pods().await.iter().take(2).map(|p| Partition::of(&address(p)).unwrap()).collect();
     wait_condition(&scene, conditions::AVAILABLE, "False", "QuorumLost", "").await;
     wait_condition(&scene, conditions::DEGRADED, "True", "QuorumLost", "").await;
-    assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+    scene.already_count([3, 3, 3, 2]).await;
     for partition in cut {
         partition.heal().unwrap();
     }
     let after = converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(before.status_or_default().cluster_id, after.status_or_default().cluster_id);
-    let now: Vec<_> = scene.members().await.iter().map(ResourceExt::uid).collect();
-    assert_eq!(members, now, "no EtcdMember was replaced");
+    scene.already_all::<EtcdMember>("no EtcdMember was replaced", |now| uids(now) == members).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);
     assert_eq!(counts.get("member-remove"), None, "{counts:?}");
@@ -312,8 +319,9 @@ mod slow {
         let theirs = services.get("db").await.unwrap();
         scene.cluster("db", 1).await;
         wait_condition(&scene, conditions::DEGRADED, "True", "ForeignObject", "Service db").await;
-        assert_eq!(scene.count().await, [0, 0, 0, 2], "members, Pods, PVCs, Services");
-        assert_eq!(services.get("db").await.unwrap().resource_version(), theirs.resource_version());
+        scene.already_count([0, 0, 0, 2]).await;
+        let is_untouched = |now: &Service| now.resource_version() == theirs.resource_version();
+        scene.already("db", "the foreign Service is left alone", is_untouched).await;
         services.delete("db", &DeleteParams::default()).await.unwrap();
         // Members go on without the client Service; only clients have to wait.
         wait_condition(&scene, conditions::DEGRADED, "True", "ForeignObject", "Service db-client").await;
@@ -333,7 +341,7 @@ mod slow {
         wait_unreachable(&scene, "db", |_| true).await;
         drop(frozen);
         converged(&scene, "db", 1, LIMIT).await;
-        assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
+        scene.already_count([1, 1, 1, 2]).await;
         scene.finish().await;
     }
 }

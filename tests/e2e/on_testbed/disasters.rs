@@ -165,14 +165,10 @@ async fn orphaned_members_and_restored_pods_are_adopted_without_a_restart() {
     site.survives("--cascade=orphan", site.apply()).await;
     writer.finish(scene).await;
     assert_eq!(pods.objects(), 3, "a Pod was restarted");
-    let hidden = |pod: &Pod| !pod.labels().contains_key(labels::ROLE);
-    assert!(
-        scene
-            .pods()
-            .await
-            .iter()
-            .all(|pod| pods.of(&pod.name_any()).iter().all(|seen| !hidden(&seen.object)))
-    );
+    let kept_it = |pod: &Pod| {
+        pods.of(&pod.name_any()).iter().all(|seen| seen.object.labels().contains_key(labels::ROLE))
+    };
+    scene.already_all::<Pod>("no Pod has ever lost its label", |all| all.iter().all(kept_it)).await;
 
     let backup = Backup::take_and_lose(scene).await;
     backup.restore(scene, &["PersistentVolumeClaim", "Pod"], false).await;

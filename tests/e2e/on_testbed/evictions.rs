@@ -52,8 +52,13 @@ async fn the_disruption_controller_counts_three_voters_and_lets_one_go_also_afte
     let budgets = scene.api::<PodDisruptionBudget>();
     budgets.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
     counted(&scene, 2, 3, 1).await;
-    let spec = budgets.get("db").await.unwrap().spec.unwrap();
-    assert_eq!((spec.max_unavailable, spec.unhealthy_pod_eviction_policy), (None, None));
+    let is_repaired = |budget: &PodDisruptionBudget| {
+        budget
+            .spec
+            .as_ref()
+            .is_some_and(|s| s.max_unavailable.is_none() && s.unhealthy_pod_eviction_policy.is_none())
+    };
+    scene.wait("db", "the added fields are removed", is_repaired).await;
     scene.finish().await;
 }
 

@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use etcd_operator_api::{API_VERSION, conditions};
+use etcd_operator_api::{API_VERSION, EtcdCluster, EtcdMember, conditions};
 use serde_json::{Value, json};
 
 use crate::support::{
     LIMIT, Scene, VERSION,
-    converged::{settled, wait_condition_within},
+    converged::{current_status, has, settled, wait_condition_within},
     health::health,
     shell::sh,
 };
@@ -38,30 +38,29 @@ async fn helm_waits_for_a_cluster_and_fails_on_one_that_is_stuck() {
     let unseen = scene.create(&serde_json::from_value(small).unwrap()).await;
     assert_eq!(health(&json!(unseen)), "InProgress Progressing");
     scene.start(&[]).await;
-    let judged = async || health(&json!(scene.get("db").await));
 
     let mut spec = json!({"version": VERSION, "replicas": 1, "progressDeadlineSeconds": 10, "nodeSelector": {"no": "such"}});
     // A schedule would wait for its cluster to form, and helm for the schedule.
     let said = release(&scene, spec.clone(), false).await;
     assert!(said.contains("status: Failed"), "{said}");
-    wait_condition_within(
-        &scene,
-        "db",
-        [conditions::STALLED, "True", "BootstrapFailed", "didn't match"],
-        LIMIT,
-    )
-    .await;
-    assert_eq!(judged().await, "Failed Degraded");
+    let failed = [conditions::STALLED, "True", "BootstrapFailed", "didn't match"];
+    let has_failed =
+        |cluster: &EtcdCluster| current_status(cluster).is_some_and(|status| has(&status, failed));
+    let cluster = scene.wait_within("db", "the bootstrap has failed", LIMIT, has_failed).await;
+    assert_eq!(health(&json!(cluster)), "Failed Degraded");
 
     // The failure of the former spec must not fail its correction.
     spec = json!({"version": VERSION, "replicas": 1});
     let said = release(&scene, spec.clone(), true).await;
     assert!(said.contains("STATUS: deployed"), "{said}");
-    settled(&scene.get("db").await, 1).unwrap();
-    assert_eq!(judged().await, "Current Healthy");
-    for member in scene.members().await.iter().filter(|member| member.spec.cluster_name == "db") {
-        assert_eq!(health(&json!(member)), "Current Healthy");
-    }
+    let cluster = scene.already("db", "helm has waited", |cluster| settled(cluster, 1).is_ok()).await;
+    assert_eq!(health(&json!(cluster)), "Current Healthy");
+    scene
+        .wait_all::<EtcdMember>("the member is healthy", |all| {
+            let members = all.iter().filter(|member| member.spec.cluster_name == "db");
+            members.map(|member| health(&json!(member))).eq(["Current Healthy"])
+        })
+        .await;
 
     spec["progressDeadlineSeconds"] = json!(10);
     spec["nodeSelector"] = json!({"no": "such"});
@@ -71,7 +70,7 @@ async fn helm_waits_for_a_cluster_and_fails_on_one_that_is_stuck() {
 
     // The reason depends on whether etcd crashes again or runs without a leader.
     let cause = etcd_operator_testbed::object(scene.api(), "small", "the full volume", LIMIT, |small| {
-        let small: &etcd_operator_api::EtcdCluster = small.ok_or("it is gone")?;
+        let small: &EtcdCluster = small.ok_or("it is gone")?;
         let all = small.status_or_default().conditions;
         let degraded = conditions::find(&all, conditions::DEGRADED).ok_or("no conditions")?;
         let named = degraded.status == "True" && degraded.message.contains("no space left on device");

@@ -12,7 +12,7 @@ use kube::api::{DeleteParams, ListParams};
 
 use crate::support::converged::{REPLACED, converged, wait_condition};
 use crate::support::history::History;
-use crate::support::identity::identities;
+use crate::support::identity::{gone_within, identities};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, data_dir, etcd, frozen, membership_log, spec};
 
@@ -36,12 +36,7 @@ pub(crate) async fn assert_told(scene: &Scene, clusters: &History<EtcdCluster>, 
 
 /// Waits until the member of this name is gone and the cluster is whole again without it.
 pub(crate) async fn replaced(scene: &Scene, name: &str, n: usize, since: Instant) -> EtcdCluster {
-    eventually(&format!("{name} gone"), REPLACED, async || {
-        let now = identities(scene).await;
-        if now.contains_key(name) { Err(format!("{now:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone_within(scene, name, REPLACED).await;
     let cluster = converged(scene, "db", n, REPLACED).await;
     println!("{name} was replaced in {:?}", since.elapsed());
     cluster
@@ -97,18 +92,12 @@ async fn one_damaged(version: &str) {
 }
 
 /// Waits until the member's container has been started so many times more and is ready.
-async fn back(scene: &Scene, member: &str, restarts: i32) {
-    eventually(&format!("{member} back after {restarts} ends"), LIMIT, async || {
-        let status = scene.api::<Pod>().get(member).await.map_err(|e| e.to_string())?.status;
-        let container = status.and_then(|s| s.container_statuses?.pop()).ok_or("no container")?;
-        if container.restart_count == restarts && container.ready {
-            Ok(())
-        } else {
-            Err(format!("{container:?}"))
-        }
-    })
-    .await
-    .unwrap();
+pub(crate) async fn back(scene: &Scene, member: &str, restarts: i32) {
+    let is_back = |pod: &Pod| {
+        let container = pod.status.as_ref().and_then(|s| s.container_statuses.as_ref()?.last());
+        container.is_some_and(|container| container.restart_count == restarts && container.ready)
+    };
+    scene.wait_within(member, &format!("{member} back after {restarts} ends"), LIMIT, is_back).await;
 }
 
 mod slow {
@@ -197,8 +186,8 @@ mod slow {
         )
         .await;
         assert_eq!(identities(&scene).await, before);
-        let going = |m: &EtcdMember| m.metadata.deletion_timestamp.is_some();
-        assert!(!scene.members().await.iter().any(going), "somebody is on the way out");
+        let stay = |all: &[EtcdMember]| all.iter().all(|m| m.metadata.deletion_timestamp.is_none());
+        scene.already_all("no member is being deleted", stay).await;
         scene.finish().await;
     }
 

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::{EtcdCluster, StorageMedium, StorageSpec, conditions, labels};
-use etcd_operator_testbed::eventually;
+use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, StorageSpec, conditions, labels};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::DeleteParams;
 
+use crate::healing::back;
 use crate::support::converged::{REPLACED, converged, wait_condition};
 use crate::support::history::History;
 use crate::support::identity::{gone, identities, pod};
@@ -29,7 +29,7 @@ async fn a_member_in_memory_survives_its_process_and_is_replaced_when_its_pod_is
     let scene = Scene::new("mem").await;
     scene.create(&in_memory(3)).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    assert_eq!(scene.count().await, [3, 3, 0, 2], "members, Pods, PVCs, Services");
+    scene.already_count([3, 3, 0, 2]).await;
     for pod in scene.pods().await {
         let volumes = pod.spec.unwrap().volumes.unwrap();
         let data =
@@ -42,13 +42,7 @@ async fn a_member_in_memory_survives_its_process_and_is_replaced_when_its_pod_is
     let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
     let same = pod(&scene, &leader).await;
     frozen::kill(std::slice::from_ref(&leader));
-    eventually("the container started again", LIMIT, async || {
-        let status = scene.api::<Pod>().get(&leader).await.map_err(|e| e.to_string())?.status;
-        let container = status.and_then(|s| s.container_statuses?.pop()).ok_or("no container")?;
-        if container.restart_count == 1 && container.ready { Ok(()) } else { Err(format!("{container:?}")) }
-    })
-    .await
-    .unwrap();
+    back(&scene, &leader, 1).await;
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!((pod(&scene, &leader).await, identities(&scene).await), (same, before.clone()));
 
@@ -65,7 +59,7 @@ async fn a_member_in_memory_survives_its_process_and_is_replaced_when_its_pod_is
     }
     let ids = identities(&scene).await;
     assert_eq!(ids.keys().filter(|name| before.contains_key(*name)).count(), 1, "{before:?}, {ids:?}");
-    assert_eq!(scene.count().await, [3, 3, 0, 2], "members, Pods, PVCs, Services");
+    scene.already_count([3, 3, 0, 2]).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
@@ -99,7 +93,8 @@ mod slow {
         wait_condition(&scene, "db", [conditions::DEGRADED, "True", "MemoryLost", "no member is replaced"])
             .await;
         assert_eq!(identities(&scene).await, before, "nobody is removed, and nobody made");
-        assert!(scene.members().await.iter().all(|m| m.metadata.deletion_timestamp.is_none()));
+        let stay = |all: &[EtcdMember]| all.iter().all(|m| m.metadata.deletion_timestamp.is_none());
+        scene.already_all("no member is being deleted", stay).await;
         assert_eq!(pods.objects(), 3, "a Pod without its data was started again");
         scene.finish().await;
     }

@@ -37,7 +37,7 @@ async fn a_cluster_that_needs_cert_manager_says_so_and_no_member_is_made_for_it(
         }
         scene.wait_services(name).await;
     }
-    assert_eq!(scene.count().await, [0, 0, 0, 4], "members, Pods, PVCs, Services");
+    scene.already_count([0, 0, 0, 4]).await;
     scene.finish().await;
 }
 
@@ -46,7 +46,7 @@ async fn a_version_that_no_flag_table_knows_is_refused_until_it_is_corrected() {
     let scene = Scene::new("version").await;
     scene.create(&cluster("db", json!({"version": "9.9.9"}))).await;
     wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "InvalidSpec", "9.9.9"]).await;
-    assert_eq!(scene.count().await, [0, 0, 0, 0], "members, Pods, PVCs, Services");
+    scene.already_count([0, 0, 0, 0]).await;
     scene.edit("db", json!({"spec": {"version": VERSION}})).await;
     converged(&scene, "db", 1, LIMIT).await;
     scene.finish().await;
@@ -106,7 +106,7 @@ async fn an_object_that_cannot_be_read_stops_nobody_else_and_is_taken_up_once_it
     })
     .await
     .unwrap();
-    assert_eq!(scene.count().await, [3, 3, 3, 6], "members, Pods, PVCs, Services");
+    scene.already_count([3, 3, 3, 6]).await;
 
     scene.edit("bad", json!({"spec": {"replicas": 1}})).await;
     let cluster = converged(&scene, "bad", 1, LIMIT).await;

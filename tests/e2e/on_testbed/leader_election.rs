@@ -19,20 +19,16 @@ const SECOND: (&str, &str) = ("POD_UID", "00000000-0000-4000-8000-00000000000b")
 /// The outcome of a change that was sent and not answered yet, in the operator's log.
 const SENT: &str = "\"outcome\":\"sent\"";
 
-/// Who holds the operators' Lease.
-async fn holder(scene: &Scene) -> Result<String, String> {
-    let lease =
-        scene.api::<Lease>().get("aa20b3a9.etcd-operator.cozystack.io").await.map_err(|e| e.to_string())?;
-    lease.spec.and_then(|s| s.holder_identity).filter(|h| !h.is_empty()).ok_or_else(|| "nobody".to_owned())
+const LEASE: &str = "aa20b3a9.etcd-operator.cozystack.io";
+
+fn holder(lease: &Lease) -> Option<&str> {
+    lease.spec.as_ref()?.holder_identity.as_deref()
 }
 
 async fn held_by(scene: &Scene, who: &str, limit: Duration) {
-    eventually(&format!("{who} holds the Lease"), limit, async || {
-        let holder = holder(scene).await?;
-        if holder == who { Ok(()) } else { Err(holder) }
-    })
-    .await
-    .unwrap();
+    scene
+        .wait_within(LEASE, &format!("{who} holds the Lease"), limit, |lease| holder(lease) == Some(who))
+        .await;
 }
 
 /// A cluster of one with a client, just told to grow to three, and the first of two operators, behind link `number`.
@@ -53,7 +49,7 @@ async fn growing(namespace: &str, number: u8) -> (Scene, ApiRelay, Writer, Opera
 /// Ends the test once the cluster has grown to three, with each change made once and nothing lost.
 async fn whole(scene: Scene, writer: Writer) {
     converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+    scene.already_count([3, 3, 3, 2]).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts["member-promote"]), (2, 2), "{counts:?}");
@@ -98,7 +94,7 @@ async fn an_operator_that_ends_when_asked_hands_its_lease_over_at_once() {
     let second = scene.another(&[SECOND]);
     let first = scene.operator.replace(second).unwrap();
     assert!(first.stop().await.unwrap().success());
-    assert_ne!(holder(&scene).await.as_deref(), Ok(FIRST.1), "the Lease was left to expire");
+    scene.already(LEASE, "the Lease is not left to expire", |lease| holder(lease) != Some(FIRST.1)).await;
     held_by(&scene, SECOND.1, TAKEOVER).await;
     scene.finish().await;
 }

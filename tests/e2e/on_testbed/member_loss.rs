@@ -1,15 +1,16 @@
 //! A member loses its Pod, its process, its volume or its EtcdMember, and the cluster keeps its identity and data.
 
-use etcd_operator_api::{EtcdMember, conditions, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, names};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, EvictParams, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
+use crate::healing::back;
 use crate::support::converged::{converged, wait_condition};
 use crate::support::history::History;
-use crate::support::identity::{identities, pod};
+use crate::support::identity::{gone, identities, pod};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, QUOTA, Scene, etcd, frozen, membership_log, quota};
 
@@ -81,13 +82,7 @@ async fn a_pod_lost_in_any_way_comes_back_as_the_same_member_on_the_same_volume(
     let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
     let same = pod(&scene, &leader).await;
     frozen::kill(std::slice::from_ref(&leader));
-    eventually("the container started again", LIMIT, async || {
-        let status = scene.api::<Pod>().get(&leader).await.map_err(|e| e.to_string())?.status;
-        let container = status.and_then(|s| s.container_statuses?.pop()).ok_or("no container")?;
-        if container.restart_count == 1 && container.ready { Ok(()) } else { Err(format!("{container:?}")) }
-    })
-    .await
-    .unwrap();
+    back(&scene, &leader, 1).await;
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(pod(&scene, &leader).await, same);
     assert_eq!(identities(&scene).await, members);
@@ -131,7 +126,9 @@ async fn a_member_never_starts_on_another_volume_of_the_same_name() {
     assert_ne!(copy.uid(), ours.uid());
     assert_eq!(pods.objects(), 1, "a Pod was made for a volume that is not the recorded one");
     assert_eq!(identities(&scene).await.get(&member), Some(&identity));
-    assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
+    scene
+        .already::<EtcdCluster>("db", "the same cluster ID", |db| db.status_or_default().cluster_id == id)
+        .await;
     scene.finish().await;
 }
 
@@ -153,16 +150,11 @@ async fn the_last_volume_is_kept_while_nothing_can_take_its_place() {
     wait_condition(&scene, "db", [conditions::AVAILABLE, "True", "QuorumHealthy", ""]).await;
     let now = identities(&scene).await;
     assert_eq!(now.get(name), old.get(name));
-    let volume = scene.api::<PersistentVolumeClaim>().get(&names::pvc(name)).await.unwrap();
-    assert_eq!(volume.metadata.deletion_timestamp, None);
+    let stays = |volume: &PersistentVolumeClaim| volume.metadata.deletion_timestamp.is_none();
+    scene.already(&names::pvc(name), "the last volume is kept", stays).await;
 
     quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
-    eventually("the deleted member gone", LIMIT, async || {
-        let now = identities(&scene).await;
-        if now.contains_key(name) { Err(format!("{now:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone(&scene, name).await;
     converged(&scene, "db", 1, LIMIT).await;
     writer.finish(&scene).await;
     membership_log::check(&scene, &[]);
@@ -191,7 +183,7 @@ mod slow {
         .unwrap();
         let after = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
         assert_eq!(before, after, "it is the same cluster");
-        let said = |seen: &etcd_operator_api::EtcdCluster| {
+        let said = |seen: &EtcdCluster| {
             let status = seen.status_or_default();
             conditions::find(&status.conditions, conditions::DEGRADED)
                 .is_some_and(|c| c.status == "True" && c.reason == "LastMemberKept")

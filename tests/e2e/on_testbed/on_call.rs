@@ -2,7 +2,7 @@
 
 use etcd_operator_api::{EtcdCluster, names};
 use k8s_openapi::api::{core::v1::Pod, events::v1::Event};
-use kube::api::{DeleteParams, ListParams};
+use kube::api::DeleteParams;
 use serde_json::{Value, json};
 
 use crate::continuous::{back_up, moment, put, run};
@@ -40,11 +40,13 @@ async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_doe
     assert_eq!(error.map(|seen| json!(seen.object.status)), None);
     assert!(clusters.first(|cluster| cluster.status_or_default().problem.is_some()).is_none());
     // A busy machine fails probes and mounts.
-    let warnings = scene
-        .api::<Event>()
-        .list(&ListParams::default().fields("type=Warning,reason!=Unhealthy,reason!=FailedMount"))
-        .await;
-    assert_eq!(Vec::from_iter(warnings.unwrap().into_iter().filter_map(|event| event.note)), [""; 0]);
+    let is_harmless = |event: &Event| {
+        event.type_.as_deref() != Some("Warning")
+            || matches!(event.reason.as_deref(), Some("Unhealthy" | "FailedMount"))
+    };
+    let events = scene.already_all::<Event>("there are Events", |all| !all.is_empty()).await;
+    let warnings = events.into_iter().filter(|event| !is_harmless(event));
+    assert_eq!(Vec::from_iter(warnings.filter_map(|event| event.note)), [""; 0]);
 
     scene.edit("db", json!({"spec": {"resources": {"requests": {"memory": "512m"}}}})).await;
     assert!(fails(&scene, "wait db").await.contains("Did you mean 512Mi?"));
@@ -96,7 +98,9 @@ mod slow {
         assert_eq!(json!(manifest.spec.restore_in_place)["source"]["target"]["time"], json!(time));
         let failure = fails(&scene, &format!("{restore} absent --yes --timeout 29s")).await;
         assert!(failure.contains("--timeout") && failure.contains("The request is withdrawn"), "{failure}");
-        assert_eq!(scene.get("db").await.spec.restore_in_place, None);
+        scene
+            .already::<EtcdCluster>("db", "the request is withdrawn", |db| db.spec.restore_in_place.is_none())
+            .await;
         assert!(run(&scene, &format!("{restore} age --yes")).await.contains("-before-restore"));
         converged(&scene, "db", 1, LIMIT).await;
         assert_eq!(keys(&scene, "db").await, 2);

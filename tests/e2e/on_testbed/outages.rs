@@ -131,7 +131,7 @@ async fn a_full_cluster_with_a_member_down_takes_writes_after_a_compaction() {
     let start = Instant::now();
     writable(&scene).await;
     println!("writes were back after {:?}", start.elapsed());
-    assert_eq!(scene.pods().await.len(), 2, "the member is still down");
+    scene.already_all::<Pod>("the member is still down", |pods| pods.len() == 2).await;
     quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
     converged(&scene, "db", 3, LIMIT).await;
     writable(&scene).await;

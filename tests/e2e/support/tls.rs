@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use etcd_client::{Certificate, ConnectOptions, Identity, TlsOptions};
 use etcd_operator_api::EtcdCluster;
 use etcd_operator_api::names::Scheme;
-use etcd_operator_testbed::eventually;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -94,14 +93,13 @@ pub async fn signed(scene: &Scene, name: &str) {
     from_secret(scene, name, &format!("{name}-operator-client-signed"), "").await;
 }
 
-/// The certificate and the authorities in a Secret, once it exists.
+/// The certificate and the authorities in a Secret, once it has them.
 pub async fn read(scene: &Scene, secret: &str) -> (Pair, String) {
-    let what = format!("Secret {secret}");
-    let found = eventually(&what, LIMIT, async || {
-        let found = scene.api::<Secret>().get_opt(secret).await.map_err(|e| e.to_string())?;
-        found.and_then(|found| found.data).ok_or_else(|| "there is none".to_owned())
-    });
-    let found = found.await.unwrap();
+    let is_whole = |found: &Secret| {
+        let has = |key: &str| found.data.as_ref().is_some_and(|data| data.contains_key(key));
+        has("tls.crt") && has("tls.key") && has("ca.crt")
+    };
+    let found = scene.wait_within(secret, &format!("Secret {secret}"), LIMIT, is_whole).await.data.unwrap();
     let text = |key: &str| String::from_utf8(found[key].0.clone()).unwrap();
     (Pair { certificate: text("tls.crt"), key: text("tls.key") }, text("ca.crt"))
 }

@@ -47,7 +47,7 @@ impl Writer {
 
     /// The same through another Service.
     pub async fn through(scene: &Scene, cluster: &str, service: &str) -> Self {
-        let service = scene.api::<Service>().get(service).await.unwrap();
+        let service = scene.wait::<Service>(service, "the Service exists", |_| true).await;
         let address = service.spec.and_then(|s| s.cluster_ip).expect("the client Service has an address");
         Self::at(cluster, &[address]).await
     }

@@ -5,7 +5,7 @@ pub(crate) mod sources;
 use std::io::{self, Write};
 
 use clap::Parser as _;
-use etcd_operator_api::labels;
+use etcd_operator_api::{EtcdMember, labels};
 use etcd_operator_migrate::{Arguments, run};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -70,18 +70,19 @@ pub(crate) async fn tool(scene: &Scene, line: &str, breaks: bool) -> Result<Stri
 
 /// Migrates up to the point of no return, takes that back, and migrates to the end.
 async fn there_back_and_there(scene: &Scene, apply: &str, back: &str) {
-    let metadata = async || {
-        let pods = scene.pods().await.into_iter();
-        pods.map(|pod| (pod.metadata.labels, pod.metadata.owner_references)).collect::<Vec<_>>()
+    let metadata = |pods: &[Pod]| {
+        Vec::from_iter(pods.iter().map(|pod| (pod.labels().clone(), pod.owner_references().to_vec())))
     };
-    let before = metadata().await;
+    let before = metadata(&scene.pods().await);
+    // No operator runs, and the tool returns only after its writes.
     tool(scene, apply, true).await.unwrap_err();
-    assert_eq!(scene.members().await.len(), 3);
+    scene.already_all::<EtcdMember>("three EtcdMembers", |all| all.len() == 3).await;
     tool(scene, back, false).await.unwrap();
-    assert_eq!((metadata().await, scene.members().await.len()), (before, 0));
+    scene.already_all::<Pod>("the Pods are as they were", |pods| metadata(pods) == before).await;
+    scene.already_all::<EtcdMember>("no EtcdMember is left", <[_]>::is_empty).await;
     let said = tool(scene, apply, false).await.unwrap();
     assert!(said.contains("checked: same cluster ID, members and data"), "{said}");
-    assert!(scene.api::<StatefulSet>().get_opt("db").await.unwrap().is_none());
+    scene.already_all::<StatefulSet>("the StatefulSet is gone", <[_]>::is_empty).await;
 }
 
 /// Makes a cluster and follows its guide. The operator then runs, and the client still writes to the address that it had.
@@ -119,9 +120,8 @@ async fn migrated(source: Source, secure: bool) -> (Scene, Writer, u64) {
         assert!(refused.contains("Helm release store"), "{refused}");
     }
 
-    let services = scene.api::<Service>();
-    let address = async |name: &str| services.get(name).await.unwrap().spec.unwrap().cluster_ip;
-    let (before, old) = (pods(&scene).await, address(service).await);
+    let address = |service: &Service| service.spec.as_ref().and_then(|spec| spec.cluster_ip.clone());
+    let (before, old) = (pods(&scene).await, address(&scene.api::<Service>().get(service).await.unwrap()));
     let writer = Writer::through(&scene, "db", service).await;
     let post = async |scene: &Scene, path: &str, token: &str, body: Value| {
         let url = format!("http://db.{namespace}.svc:2379/v3/{path}");
@@ -145,7 +145,8 @@ async fn migrated(source: Source, secure: bool) -> (Scene, Writer, u64) {
             sh(&scene, &line.replace("shop", &namespace).replace("etcd-operator-system", &namespace)).await;
         }
     }
-    assert_eq!((address(heir).await, address("db").await), (old, Some("None".to_owned())));
+    scene.already::<Service>(heir, "clients keep their address", |heir| address(heir) == old).await;
+    scene.already::<Service>("db", "it is headless", |db| address(db).as_deref() == Some("None")).await;
     let written = writer.count();
     scene.start(&[]).await;
     settled(&scene, "db", 3).await;
@@ -211,9 +212,8 @@ async fn a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on() {
     // New members have names of another kind, and the same peers.
     scene.scale("db", 5).await;
     settled(&scene, "db", 5).await;
-    assert_eq!(scene.members().await.len(), 5);
-    let state = scene.api::<ConfigMap>().get_opt("db-cluster-state").await.unwrap();
-    assert!(state.is_some(), "two Pods still read it");
+    scene.already_all::<EtcdMember>("five EtcdMembers", |all| all.len() == 5).await;
+    scene.already::<ConfigMap>("db-cluster-state", "two Pods still read it", |_| true).await;
     writer.finish(&scene).await;
     scene.finish().await;
 }

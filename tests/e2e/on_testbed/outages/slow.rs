@@ -75,12 +75,8 @@ async fn an_edit_with_which_peers_refuse_each_other_is_taken_back_at_the_first_m
     })
     .await
     .unwrap();
-    let next = eventually("the evicted member's next Pod", LIMIT, async || {
-        let pod = scene.api::<Pod>().get(&evicted.name_any()).await.map_err(|e| e.to_string())?;
-        if pod.uid() == evicted.uid() { Err("it has its old Pod".to_owned()) } else { Ok(pod) }
-    })
-    .await
-    .unwrap();
+    let is_next = |pod: &Pod| pod.uid() != evicted.uid();
+    let next = scene.wait_within(&evicted.name_any(), "the evicted member's next Pod", LIMIT, is_next).await;
     assert!(json!(next.spec).to_string().contains("allowed-hostname"), "{:?}", next.spec);
     writable(&scene).await;
     rolled_back(&scene, "cannot connect", 3).await;
@@ -163,7 +159,7 @@ async fn larger_volumes_end_nospace_while_the_pod_of_one_member_is_refused() {
 
     scene.edit("db", json!({"spec": {"storage": {"size": "2Gi"}}})).await;
     writable(&scene).await;
-    assert!(scene.pods().await.len() < 3, "a member is still down");
+    scene.already_all::<Pod>("a member is still down", |pods| pods.len() < 3).await;
     quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
     converged(&scene, "db", 3, LIMIT).await;
     scene.finish().await;
@@ -191,12 +187,8 @@ async fn a_larger_quota_costs_no_quorum_while_a_second_resource_quota_is_exceede
     let quotas = resource_quota(&scene, "lowered", json!({"requests.cpu": "1m"})).await;
     let roll = Rollout::watch(&scene).await;
     scene.edit("db", json!({"spec": {"options": {"quotaBackendBytes": 64 << 20}}})).await;
-    eventually("the status says why no member restarts", LIMIT, async || {
-        let text = message(&scene.get("db").await);
-        if text.contains("exceeded quota: lowered, which") { Ok(()) } else { Err(text) }
-    })
-    .await
-    .unwrap();
+    let says_why = |cluster: &EtcdCluster| message(cluster).contains("exceeded quota: lowered, which");
+    scene.wait_within("db", "the status says why no member restarts", LIMIT, says_why).await;
     assert_eq!(roll.restarted(), Vec::<String>::new());
     bulk::client(&scene, "db").await.unwrap();
 
@@ -232,7 +224,8 @@ async fn one_edit_of_three_clusters_restarts_only_those_that_the_resource_quota_
     })
     .await
     .unwrap();
-    assert_eq!((roll.restarted().len(), scene.pods().await.len()), (1, 3));
+    assert_eq!(roll.restarted().len(), 1);
+    scene.already_all::<Pod>("each cluster has its Pod", |pods| pods.len() == 3).await;
     scene.finish().await;
 }
 
