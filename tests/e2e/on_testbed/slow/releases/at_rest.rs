@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_operator_api::{EtcdCluster, conditions, labels};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Secret;
@@ -54,12 +54,8 @@ async fn upgrade(scene: &mut Scene) {
     scene.stop().await;
     scene.operator = Some(new);
     // With another Lease, both would have acted at once.
-    eventually("today's operator holds the same Lease", LIMIT, async || {
-        let now = holder(&leases.get(&lease.name_any()).await.unwrap());
-        if now.is_empty() || now == holder(lease) { Err(now) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    let is_taken = |now: &Lease| !holder(now).is_empty() && holder(now) != holder(lease);
+    scene.wait_within(&lease.name_any(), "today's operator holds the same Lease", LIMIT, is_taken).await;
 }
 
 /// Gives `db` a user, and returns the flag to log in.
@@ -92,9 +88,12 @@ async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
             rests(&scene, name, *n).await;
             ask(&scene, name, &["put", "key", name]).await;
         }
-        // A release leaves the tmpfs as it is. That must not make today's operator replace the member.
+        // An early release leaves the tmpfs as it is. That must not make today's operator replace the member.
         scene.edit("memory", json!({"spec": {"storage": {"size": "2Gi"}}})).await;
         rests(&scene, "memory", 1).await;
+        // A later release replaces the member, and rests before the old EtcdMember is gone.
+        let stays = |member: &EtcdMember| member.metadata.deletion_timestamp.is_none();
+        scene.wait_all("no member is leaving", |members| members.iter().all(stays)).await;
         let user = if tls::with_auth() { Some(add_user(&scene).await) } else { None };
         // A change of a user ends its clients' sessions.
         let auth_revision =
@@ -175,8 +174,9 @@ async fn certificates_that_a_release_signed_stay_in_use() {
         restarts.check(&scene, "db", 0, 0).await;
         assert!(secrets.iter().any(|secret| secret.name_any() == "db-peer-ca"));
         for was in secrets {
-            let now = scene.api::<Secret>().get(&was.name_any()).await.unwrap();
-            assert!(now.data == was.data, "Secret {} has changed", was.name_any());
+            scene
+                .already::<Secret>(&was.name_any(), "its data is unchanged", |now| now.data == was.data)
+                .await;
         }
         scene.finish().await;
     }

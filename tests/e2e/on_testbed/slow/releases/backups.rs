@@ -3,7 +3,6 @@
 use etcd_operator_api::{
     EtcdCluster, EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotSchedule, RestoreInPlacePhase, SnapshotPhase,
 };
-use etcd_operator_testbed::image::Image;
 use etcd_operator_testbed::{ObjectStore, eventually, object};
 use futures::future::join_all;
 use kube::api::{Patch, PatchParams};
@@ -19,15 +18,6 @@ use crate::support::{LIMIT, Scene, apply_crds, snapshots, spec};
 /// Lets the release create the cluster `db` with two keys under `/a/`, and its snapshot `one`.
 async fn saved(release: &Release, scene: &mut Scene) -> ObjectStore {
     let store = snapshots::prepare(scene).await;
-    let archive =
-        scene.testbed.folder(&format!("{}-image", scene.namespace.name())).unwrap().join("agent.tar");
-    let agent = release.folder.join("etcd-operator-agent");
-    Image::new(release.image())
-        .user("65532:65532")
-        .file("/etcd-operator-agent", agent, 0o755)
-        .write(&archive)
-        .unwrap();
-    scene.testbed.load_image(&archive).await.unwrap();
     release.start(scene, "").await;
     scene.cluster("db", 1).await;
     rests(scene, "db", 1).await;
@@ -69,14 +59,9 @@ async fn prefix_is_restored(scene: &Scene, name: &str) {
 }
 
 async fn verified(scene: &Scene, snapshot: &str) {
-    let verified = |schedule: Option<&EtcdSnapshotSchedule>| {
-        let status = schedule.and_then(|schedule| schedule.status.clone()).unwrap_or_default();
-        let done = status.last_verified.as_ref().is_some_and(|sample| sample.name == snapshot);
-        if done { Ok(()) } else { Err(format!("{status:?}")) }
-    };
-    object(scene.api::<EtcdSnapshotSchedule>(), "yearly", "the snapshot is verified", LIMIT, verified)
-        .await
-        .unwrap();
+    let verified =
+        |schedule: &EtcdSnapshotSchedule| json!(schedule.status)["lastVerified"]["name"] == snapshot;
+    scene.wait_within("yearly", "the snapshot is verified", LIMIT, verified).await;
 }
 
 async fn wait_pods(scene: &Scene, wanted: usize) {

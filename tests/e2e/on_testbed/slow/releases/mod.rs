@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Command;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
-use etcd_operator_testbed::object;
+use etcd_operator_api::{EtcdMember, labels};
+use etcd_operator_testbed::image::Image;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -46,18 +46,34 @@ impl Release {
         self.name == "54000c1"
     }
 
-    /// Namespaces without an operator, in a Kubernetes that has the CRDs of this release.
+    /// Namespaces without an operator, in a Kubernetes that has the CRDs and the image of this release.
     async fn scenes(&self, names: &[&str]) -> Vec<Scene> {
         let mut scenes = Vec::new();
         for name in names {
             scenes.push(Scene::without_operator(&format!("{name}-{}", self.name.replace('.', "-"))).await);
         }
         replace_crds(&scenes[0].testbed, &self.folder.join("crds")).await;
+        if !self.is_first() {
+            self.load_image(&scenes[0]).await;
+        }
         scenes
     }
 
     fn image(&self) -> String {
         format!("etcd-operator:{}", self.name)
+    }
+
+    /// Helper Pods run the agent. So do waiting members since 732be9be, and they would get a second Pod without the image.
+    async fn load_image(&self, scene: &Scene) {
+        let archive =
+            scene.testbed.folder(&format!("{}-image", scene.namespace.name())).unwrap().join("agent.tar");
+        let agent = self.folder.join("etcd-operator-agent");
+        Image::new(self.image())
+            .user("65532:65532")
+            .file("/etcd-operator-agent", agent, 0o755)
+            .write(&archive)
+            .unwrap();
+        scene.testbed.load_image(&archive).await.unwrap();
     }
 
     /// Starts the operator of this release, instead of one that runs.
@@ -72,9 +88,8 @@ impl Release {
 
 /// Waits until the status reports `n` members and nothing to do. `converged` also expects the objects of today's operator.
 async fn rests(scene: &Scene, name: &str, n: usize) {
-    let rests = |cluster: Option<&EtcdCluster>| settled(cluster.ok_or("it is absent")?, n).map(drop);
     let what = format!("{name} in {} rests with {n} members", scene.namespace.name());
-    object(scene.api::<EtcdCluster>(), name, &what, LIMIT, rests).await.unwrap();
+    scene.wait_within(name, &what, LIMIT, |cluster| settled(cluster, n).is_ok()).await;
 }
 
 /// Records the Pods of a namespace, to tell how often each member was restarted.
