@@ -12,7 +12,7 @@ use kube::api::{ApiResource, DeleteParams, DynamicObject, PostParams};
 use serde_json::{Value, json};
 
 use crate::support::cert_manager::{CertManager, issuer};
-use crate::support::converged::{converged, message, wait_condition_within};
+use crate::support::converged::{converged, wait_condition_within};
 use crate::support::identity::{self, identities};
 use crate::support::tls_client::TlsClient;
 use crate::support::{LIMIT, Scene, certificates::Ca, rollout::Rollout, rotation, spec, tls, writer::Writer};
@@ -109,13 +109,9 @@ async fn after_a_ca_expires_before_its_leaves_new_certificates_end_the_outage() 
     // Certificates count whole seconds.
     tokio::time::sleep((CA_LIFE + Duration::from_secs(2)).saturating_sub(start.elapsed())).await;
     assert!(old_app.reads_from(&scene, 1).await.is_err(), "a member accepts a client of the expired CA");
-    eventually("Available is not True", LIMIT, async || {
-        let cluster = scene.get("db").await;
-        let available = conditions::is_true(&cluster.status_or_default().conditions, conditions::AVAILABLE);
-        if available { Err(message(&cluster)) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    let is_down =
+        |db: &EtcdCluster| !conditions::is_true(&db.status_or_default().conditions, conditions::AVAILABLE);
+    scene.wait_within("db", "Available is not True", LIMIT, is_down).await;
     println!("Available was not True {:?} after the expiry", start.elapsed().saturating_sub(CA_LIFE));
 
     scene.edit("db", json!({"spec": {"tls": issued_by("new", "new", "new")}})).await;
@@ -205,12 +201,8 @@ async fn a_peer_renewal_with_wrong_sans_is_held_back_and_a_deleted_pod_rejoins()
     let member = members.keys().find(|member| !tried.contains(member)).unwrap();
     let before = identity::pod(&scene, member).await;
     scene.api::<Pod>().delete(member, &DeleteParams::default()).await.unwrap();
-    eventually("another Pod", LIMIT, async || {
-        let now = identity::pod(&scene, member).await;
-        now.filter(|uid| Some(uid) != before.as_ref()).ok_or_else(|| "there is none".to_owned())
-    })
-    .await
-    .unwrap();
+    let is_next = |pod: &Pod| pod.uid() != before && pod.metadata.deletion_timestamp.is_none();
+    scene.wait_within(member, "another Pod", LIMIT, is_next).await;
     app.is_accepted(&scene).await;
     converged(&scene, "db", 3, LIMIT).await;
 

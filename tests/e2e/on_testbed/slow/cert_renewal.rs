@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use etcd_operator_api::names::{CLIENT_PORT, PEER_PORT};
-use etcd_operator_api::{EtcdCluster, conditions, labels};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
@@ -229,7 +229,7 @@ async fn a_year_with_a_cert_manager_that_comes_late_and_changes_its_issuer_costs
         [conditions::AVAILABLE, "False", "CertManagerNotInstalled", "Install cert-manager"],
     )
     .await;
-    assert!(scene.members().await.is_empty());
+    scene.already_all("no member without certificates", <[EtcdMember]>::is_empty).await;
     manager.install(&scene).await;
     cert_manager::issuer(&scene, "first", &Ca::new("first")).await;
     a_year(scene, Source::CertManager).await;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{GetOptions, Txn, TxnOp};
 use etcd_operator_api::conditions::{DEGRADED, PROGRESSING};
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels, names};
-use etcd_operator_testbed::{Node, Partition, eventually, object};
+use etcd_operator_testbed::{Node, Partition, eventually};
 use k8s_openapi::api::core::v1::{Node as NodeObject, PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
@@ -67,8 +67,7 @@ impl Watch {
 
 /// Unlike `converged`, this accepts TLS on only one port.
 async fn rests(scene: &Scene, n: usize) {
-    let rests = |cluster: Option<&EtcdCluster>| settled(cluster.ok_or("it is absent")?, n).map(drop);
-    object(scene.api::<EtcdCluster>(), "db", "the cluster at rest", LIMIT, rests).await.unwrap();
+    scene.wait_within("db", "the cluster at rest", LIMIT, |cluster| settled(cluster, n).is_ok()).await;
     wait_pods(scene, n, "are ready voters", |pod| {
         is_ready(pod) && pod["metadata"]["labels"][labels::ROLE] == labels::ROLE_VOTER
     })
@@ -327,7 +326,7 @@ async fn the_cure_for_a_full_database_does_not_wait_for_an_absent_member() {
     wait_condition_within(&scene, "db", [DEGRADED, "True", "ObjectRefused", "exceeded quota"], LIMIT).await;
     scene.edit("db", compaction()).await;
     fill_until_cured(&scene).await;
-    assert!(scene.pods().await.len() < 3, "a member is still down");
+    scene.already_all::<Pod>("a member is still down", |pods| pods.len() < 3).await;
     quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
     converged(&scene, "db", 3, LIMIT).await;
     scene.finish().await;
@@ -349,7 +348,8 @@ async fn members_that_lose_their_nodes_return_without_the_edit_that_waits_for_it
     writable(&scene).await;
     wait_condition_within(&scene, "db", WAITS, LIMIT).await;
     assert_eq!(watch.roll.made(), 3);
-    assert!(scene.members().await.iter().all(|m| !json!(m.spec.resources).to_string().contains("4Ti")));
+    let has_edit = |member: &EtcdMember| json!(member.spec.resources).to_string().contains("4Ti");
+    scene.already_all("no member has the edit", |members| !members.iter().any(has_edit)).await;
     watch.finish(scene).await;
 }
 
@@ -465,9 +465,12 @@ async fn with_a_hard_spread_by_host_name_a_successor_takes_the_vacated_node() {
         let start = Instant::now();
         scene.api::<EtcdMember>().delete(&member, &DeleteParams::default()).await.unwrap();
         replaced(&scene, &member, 3, start).await;
-        let nodes: BTreeSet<_> =
-            scene.pods().await.into_iter().filter_map(|pod| pod.spec?.node_name).collect();
-        assert_eq!(nodes.len(), 3, "{nodes:?}");
+        let node = |pod: &Pod| pod.spec.as_ref()?.node_name.clone();
+        scene
+            .already_all("no two members share a node", |pods| {
+                BTreeSet::from_iter(pods.iter().filter_map(node)).len() == 3
+            })
+            .await;
     }
     assert_eq!(watch.roll.made(), 3);
     watch.finish(scene).await;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use etcd_operator_api::EtcdCluster;
 use etcd_operator_testbed::{ObjectStore, eventually};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::api::ListParams;
@@ -183,10 +184,8 @@ impl Tenant {
         let before = pods(&self.scene).await;
         self.scene.start(&[snapshots::IMAGE]).await;
         // The Go operator's status looks settled too, but has no such field.
-        let is_ours = async || {
-            self.scene.get("etcd").await.status_or_default().drift.ok_or("no status.drift".to_owned())
-        };
-        eventually("a status of this operator", LIMIT, is_ours).await.unwrap();
+        let is_ours = |cluster: &EtcdCluster| cluster.status_or_default().drift.is_some();
+        self.scene.wait_within("etcd", "a status of this operator", LIMIT, is_ours).await;
         settled(&self.scene, "etcd", 3).await;
         self.kubectl("get etcdcluster,etcdmember,pod").await;
         assert_eq!(pods(&self.scene).await, before, "a Pod was restarted, ended or made");

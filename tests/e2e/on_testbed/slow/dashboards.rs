@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use crate::support::{LIMIT, SETTLE, Scene, converged::settled, data_dir, spec, tools::tool};
+use crate::support::{LIMIT, SETTLE, Scene, converged::settled, data_dir, identity::gone, spec, tools::tool};
 
 use etcd_operator_test_support::queries;
 
@@ -78,12 +78,7 @@ async fn every_panel_has_data_after_a_cluster_has_grown_healed_and_rolled() {
     reconciled(&scene).await;
     let lost = scene.members().await[2].name_any();
     data_dir::wipe(&lost);
-    eventually("the member is replaced", LIMIT, async || {
-        let names: Vec<String> = scene.members().await.iter().map(|member| member.name_any()).collect();
-        if names.contains(&lost) { Err(format!("{names:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone(&scene, &lost).await;
     scene.edit("db", json!({"spec": {"options": {"maxTxnOps": 200}}})).await;
     reconciled(&scene).await;
 
@@ -99,6 +94,5 @@ async fn every_panel_has_data_after_a_cluster_has_grown_healed_and_rolled() {
 }
 
 async fn reconciled(scene: &Scene) {
-    let done = async || settled(&scene.get("db").await, 3).map(drop);
-    eventually("three members match the spec", LIMIT, done).await.unwrap();
+    scene.wait_within("db", "three members match the spec", LIMIT, |db| settled(db, 3).is_ok()).await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_operator_api::Evacuation;
+use etcd_operator_api::{EtcdMember, Evacuation};
 use etcd_operator_testbed::eventually;
 
 use crate::serial::drain::drain;
@@ -22,9 +22,12 @@ async fn start(scene: &Scene, after_seconds: i32) -> Vec<String> {
         .create(&spec::cluster_with("db", 3, |spec| spec.evacuation = Some(Evacuation { after_seconds })))
         .await;
     converged(scene, "db", 3, LIMIT).await;
-    let nodes = nodes(scene).await;
-    assert_eq!(nodes.len(), 3, "{nodes:?}");
-    nodes
+    let has_node =
+        |member: &&EtcdMember| member.status.as_ref().is_some_and(|status| status.node_name.is_some());
+    scene
+        .wait_all("three members have recorded their nodes", |all| all.iter().filter(has_node).count() == 3)
+        .await;
+    nodes(scene).await
 }
 
 #[tokio::test]

@@ -32,12 +32,11 @@ async fn a_restart_waits_for_the_key_and_a_lost_quorum_is_recovered_after_the_to
 
     kubectl("delete secret key db-jwt-key-copy").await;
     scene.edit("db", json!({"spec": {"options": {"jwt": {"ttlSeconds": 10}}}})).await;
-    eventually("the missing Secret in the status", LIMIT, async || {
-        let said = message(&scene.get("db").await);
-        if said.contains("Secret key is missing") { Ok(()) } else { Err(said) }
-    })
-    .await
-    .unwrap();
+    scene
+        .wait_within("db", "the missing Secret in the status", LIMIT, |db| {
+            message(db).contains("Secret key is missing")
+        })
+        .await;
     assert_eq!(pods(&scene).await, before);
     kubectl(create_key).await;
     settled(&scene, "db", 1).await;

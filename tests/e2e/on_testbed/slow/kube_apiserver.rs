@@ -16,8 +16,8 @@ use serde_json::json;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::support::converged::{converged, message};
-use crate::support::identity::identities;
+use crate::support::converged::converged;
+use crate::support::identity::gone;
 use crate::support::rotation::{only_trusted, reaches};
 use crate::support::{
     LIMIT, SETTLE, Scene, VERSION, certificates::Ca, data_dir, membership_log, rollout::Rollout, spec, tls,
@@ -122,15 +122,7 @@ async fn changes(scene: &Scene, folder: &Path) {
 
     let lost = scene.members().await[0].name_any();
     data_dir::wipe(&lost);
-    eventually("the lost member gone", LIMIT, async || {
-        if identities(scene).await.contains_key(&lost) {
-            Err(message(&scene.get("db").await))
-        } else {
-            Ok(())
-        }
-    })
-    .await
-    .unwrap();
+    gone(scene, &lost).await;
     converged(scene, "db", 3, LIMIT).await;
     println!("{lost} is replaced after {:?}", start.elapsed());
 

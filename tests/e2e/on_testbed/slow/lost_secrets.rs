@@ -4,7 +4,6 @@ use etcd_operator_api::{
     EtcdCluster,
     conditions::{AVAILABLE, READY},
 };
-use etcd_operator_testbed::eventually;
 use kube::ResourceExt as _;
 use serde_json::{from_value, json};
 
@@ -27,12 +26,8 @@ async fn the_quorum_returns_with_a_new_ca_and_the_old_data() {
     scene.operator.take().unwrap().kill().await.unwrap();
     sh(&scene, &format!("{kubectl} delete secrets --all")).await;
     scene.start(&[IDENTITY]).await;
-    eventually("the lost Secret in the status", LIMIT, async || {
-        let said = message(&scene.get("db").await);
-        if said.contains("No stopped member can start") { Ok(()) } else { Err(said) }
-    })
-    .await
-    .unwrap();
+    let is_reported = |db: &EtcdCluster| message(db).contains("No stopped member can start");
+    scene.wait_within("db", "the lost Secret in the status", LIMIT, is_reported).await;
     let members = scene.members().await;
     sh(&scene, &format!("{kubectl} delete pods {} {}", members[0].name_any(), members[1].name_any())).await;
     wait_condition(&scene, "db", [AVAILABLE, "False", "QuorumLost", ""]).await;

@@ -38,13 +38,10 @@ async fn an_edit_waits_for_the_window_and_a_deleted_pod_does_not() {
 
     let name = before[0].name_any();
     scene.api::<Pod>().delete(&name, &DeleteParams::default()).await.unwrap();
-    eventually("the deleted Pod is back", LIMIT, async || {
-        let now = scene.api::<Pod>().get(&name).await.map_err(|e| e.to_string())?;
-        let ready = json!(now.status)["containerStatuses"][0]["ready"] == true;
-        if ready && now.uid() != before[0].uid() { Ok(()) } else { Err(format!("{:?}", now.status)) }
-    })
-    .await
-    .unwrap();
+    let is_back = |now: &Pod| {
+        now.uid() != before[0].uid() && json!(now.status)["containerStatuses"][0]["ready"] == true
+    };
+    scene.wait_within(&name, "the deleted Pod is back", LIMIT, is_back).await;
     wait_condition_within(&scene, "db", WAITS, LIMIT).await;
 
     // The clock opens the window, at least a minute after this edit.

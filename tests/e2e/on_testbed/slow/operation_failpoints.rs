@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_api::{DefragPhase, EtcdDefrag, EtcdSnapshot, SnapshotPhase, conditions, names};
+use etcd_operator_api::{
+    DefragPhase, EtcdDefrag, EtcdMember, EtcdSnapshot, SnapshotPhase, conditions, names,
+};
 use etcd_operator_testbed::{eventually, object};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -97,11 +99,8 @@ async fn a_snapshot_is_taken_once_although_the_store_is_killed_and_the_operator_
     store.restart().await.unwrap();
     let uid = scene.api::<EtcdSnapshot>().get("one").await.unwrap().uid().unwrap();
     let pod = names::snapshot_pod("one", &uid);
-    let succeeded = |pod: Option<&Pod>| {
-        let status = pod.and_then(|pod| pod.status.clone()).unwrap_or_default();
-        if status.phase.as_deref() == Some("Succeeded") { Ok(()) } else { Err(format!("{status:?}")) }
-    };
-    object(scene.api::<Pod>(), &pod, "the Pod has succeeded", LIMIT, succeeded).await.unwrap();
+    let succeeded = |pod: &Pod| json!(pod.status)["phase"] == "Succeeded";
+    scene.wait_within(&pod, "the Pod has succeeded", LIMIT, succeeded).await;
     end_around(&mut scene, &["other-status", "delete-pod"]).await;
 
     start(&mut scene, "").await;
@@ -154,10 +153,7 @@ async fn one_member_is_restored_once_although_the_store_is_killed_and_the_operat
     let seed = members.iter().find(|m| m.spec.bootstrap && m.spec.cluster_name == "copy").unwrap().name_any();
     let old = scene.api::<Pod>().get(&seed).await.unwrap().uid();
     scene.api::<Pod>().delete(&seed, &DeleteParams::default()).await.unwrap();
-    let another = |pod: Option<&Pod>| {
-        if pod.is_some_and(|pod| pod.uid() != old) { Ok(()) } else { Err("no new Pod".to_owned()) }
-    };
-    object(scene.api::<Pod>(), &seed, "another Pod", LIMIT, another).await.unwrap();
+    scene.wait_within::<Pod>(&seed, "another Pod", LIMIT, |pod| pod.uid() != old).await;
     eventually("three voters again", LIMIT, async || check(&scene, "copy", 3).await).await.unwrap();
     same_data(&scene, "copy").await;
     assert_eq!(ask(&scene, "copy", &["get", "--prefix", "key"]).await["count"], 2);
@@ -168,7 +164,7 @@ async fn one_member_is_restored_once_although_the_store_is_killed_and_the_operat
 #[tokio::test]
 async fn every_member_is_defragmented_and_kept_although_one_is_killed_and_the_operator_ends_at_each_step() {
     let mut scene = formed("cut-defrag", 3).await;
-    let members: Vec<String> = scene.members().await.iter().map(|m| m.name_any()).collect();
+    let members = Vec::from_iter(scene.members().await.iter().map(EtcdMember::name_any));
     scene.operator().kill().await.unwrap();
     snapshots::defrag(&scene, "db", "all").await;
     end_around(&mut scene, &["defragment", "other-status", "move-leader"]).await;
@@ -179,6 +175,9 @@ async fn every_member_is_defragmented_and_kept_although_one_is_killed_and_the_op
     eventually("three voters again", LIMIT, async || check(&scene, "db", 3).await).await.unwrap();
     same_data(&scene, "db").await;
     assert_eq!(ask(&scene, "db", &["get", "key-before"]).await["count"], 1);
-    assert_eq!(scene.members().await.iter().map(|m| m.name_any()).collect::<Vec<_>>(), members);
+    let is_old = |member: &EtcdMember| members.contains(&member.name_any());
+    scene
+        .already_all("no member was replaced", |now| now.len() == members.len() && now.iter().all(is_old))
+        .await;
     scene.finish().await;
 }

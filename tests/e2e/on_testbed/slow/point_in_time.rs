@@ -3,9 +3,9 @@
 use std::fs;
 
 use etcd_operator_api::RestoreInPlacePhase;
-use etcd_operator_testbed::eventually;
+use etcd_operator_testbed::{eventually, object};
 use futures::{StreamExt as _, TryStreamExt as _};
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
+use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod};
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
 use kube::{Api, ResourceExt as _};
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{kube_apiserver, restore_in_place::reaches};
 use crate::continuous::{back_up, moment, source};
 use crate::support::converged::{converged, message};
-use crate::support::{LIMIT, Scene, snapshots, tls};
+use crate::support::{LIMIT, SETTLE, Scene, snapshots, tls};
 
 #[tokio::test]
 async fn a_deleted_namespace_is_back_with_its_objects_and_watchers_recover() {
@@ -58,14 +58,14 @@ async fn a_deleted_namespace_is_back_with_its_objects_and_watchers_recover() {
     let mut finalized = namespaces.get("shop").await.unwrap();
     finalized.spec = None;
     namespaces.replace_subresource("finalize", "shop", &PostParams::default(), &finalized).await.unwrap();
-    assert_eq!(namespaces.get_opt("shop").await.unwrap(), None);
+    let is_gone = |shop: Option<&Namespace>| shop.map_or(Ok(()), |shop| Err(format!("{shop:?}")));
+    object(namespaces.clone(), "shop", "the namespace is gone", SETTLE, is_gone).await.unwrap();
     informed(0).await;
 
     // A missing key stops no member.
     let member = scene.members().await[0].name_any();
-    let pod =
-        async || scene.pods().await.iter().find(|pod| pod.name_any() == member).and_then(|pod| pod.uid());
-    let (running, mut wrong) = (pod().await, source(&store, "prod", json!({"time": time})));
+    let running = scene.api::<Pod>().get(&member).await.unwrap().uid();
+    let mut wrong = source(&store, "prod", json!({"time": time}));
     wrong["encryption"]["secretRef"]["name"] = json!("missing");
     scene
         .edit(
@@ -73,20 +73,22 @@ async fn a_deleted_namespace_is_back_with_its_objects_and_watchers_recover() {
             json!({"spec": {"restoreInPlace": {"clusterID": id, "skipSnapshot": true, "source": wrong}}}),
         )
         .await;
-    eventually("the key is named", LIMIT, async || {
-        let said = message(&scene.get("db").await);
-        if said.contains("Secret missing is missing") { Ok(()) } else { Err(said) }
-    })
-    .await
-    .unwrap();
-    assert_eq!(pod().await, running);
+    scene
+        .wait_within("db", "the key is named", LIMIT, |db| message(db).contains("Secret missing is missing"))
+        .await;
+    scene.already::<Pod>(&member, "the member keeps its Pod", |pod| pod.uid() == running).await;
 
     let right = json!({"source": {"encryption": {"secretRef": {"name": "age"}}}});
     scene.edit("db", json!({"spec": {"restoreInPlace": right}})).await;
     reaches(&scene, RestoreInPlacePhase::Restored).await;
     informed(5).await;
-    assert_eq!(api.list(&ListParams::default()).await.unwrap().items, before);
-    assert_eq!(namespaces.get("shop").await.unwrap().metadata.deletion_timestamp, None);
+    let mut restored = Vec::from_iter(cache.state().iter().map(|one| ConfigMap::clone(one)));
+    restored.sort_by_key(ConfigMap::name_any);
+    assert_eq!(restored, before);
+    // The API server has an etcd client for each resource, and each reconnects after its own backoff.
+    let is_back = |shop: Option<&Namespace>| shop.cloned().ok_or_else(|| "it is absent".to_owned());
+    let shop = object(namespaces, "shop", "the namespace is back", SETTLE, is_back).await.unwrap();
+    assert_eq!(shop.metadata.deletion_timestamp, None);
     kube_apiserver::create(&api).await.unwrap();
     informed(6).await;
     informer.abort();

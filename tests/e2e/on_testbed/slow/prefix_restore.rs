@@ -1,12 +1,12 @@
 //! One tenant's prefix is saved to a bucket and restored, with TLS and authentication.
 
-use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase};
+use etcd_operator_api::{EtcdCluster, EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase};
 use etcd_operator_testbed::{eventually, object};
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
 use crate::backup::{complete, create};
-use crate::support::converged::{converged, message};
+use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, etcd, snapshots, spec, tls};
 
 async fn as_root(scene: &Scene, args: &[&str]) -> Value {
@@ -47,12 +47,11 @@ async fn one_tenant_is_saved_and_put_back_and_its_neighbour_is_not_touched() {
     wish(&scene, "passw0rd").await;
     scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
     converged(&scene, "db", 3, LIMIT).await;
-    eventually("authentication is on", LIMIT, async || {
-        let db = scene.get("db").await;
-        if db.status_or_default().auth_enabled { Ok(()) } else { Err(message(&db)) }
-    })
-    .await
-    .unwrap();
+    scene
+        .wait_within::<EtcdCluster>("db", "authentication is on", LIMIT, |db| {
+            db.status_or_default().auth_enabled
+        })
+        .await;
 
     for key in ["/a/1", "/a/2", "/ab/1"] {
         as_root(&scene, &["put", key, key]).await;

@@ -67,8 +67,9 @@ async fn a_range_delete_is_recorded_and_a_gap_closes_although_a_segment_is_archi
     let time = moment().await.strftime("%a\t%b\t%d\t%T\tUTC\t%Y");
     moment().await;
 
-    let recorder =
-        scene.pods().await.into_iter().find(|pod| pod.annotations().contains_key(labels::RECORDS)).unwrap();
+    let records = |pod: &Pod| pod.annotations().contains_key(labels::RECORDS);
+    let pods = scene.wait_all("a recorder Pod", |pods| pods.iter().any(records)).await;
+    let recorder = pods.into_iter().find(records).unwrap();
     assert_eq!(recorder.annotations()[labels::SAFE_TO_EVICT], "true");
     assert_eq!(json!(recorder)["spec"]["containers"][0]["resources"]["requests"]["cpu"], "10m");
     let since = Instant::now();
@@ -128,6 +129,8 @@ async fn changed_users_reach_the_backup_and_a_restore_from_before_that_warns() {
         is_ready(&scene, 1).await;
     };
     back_up(&scene, &store).await;
+    // The backup does not wait for authentication, and enabling it raises the auth revision.
+    converged(&scene, "db", 1, LIMIT).await;
     ask("db", "user add app:secret --user=root:first").await;
     let between = ask("db", "put a 1 --user=root:first").await["header"]["revision"].clone();
     ask("db", "put b 1 --user=root:first").await;

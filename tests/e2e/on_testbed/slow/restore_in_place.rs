@@ -1,8 +1,8 @@
 //! Restore in place: a snapshot replaces the data of a running cluster, and a corrupt snapshot changes nothing.
 
-use etcd_operator_api::{EtcdCluster, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
+use etcd_operator_api::{EtcdCluster, EtcdMember, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually, object};
-use k8s_openapi::api::core::v1::{ResourceQuota, Service};
+use k8s_openapi::api::core::v1::{Pod, ResourceQuota, Service};
 use kube::{ResourceExt as _, api::PostParams};
 use serde_json::{Value, json};
 
@@ -79,7 +79,7 @@ async fn a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_w
         Some(&record),
         "the request stands, and is not taken up again"
     );
-    assert_eq!(scene.api::<Service>().get("db-client").await.unwrap().uid(), service);
+    scene.already::<Service>("db-client", "the Service was kept", |now| now.uid() == service).await;
     let after = ask(&scene, &all).await;
     assert_eq!(after["kvs"], before["kvs"]);
     assert_eq!(after["header"]["revision"].as_i64(), Some(record.revision));
@@ -102,7 +102,7 @@ async fn a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdraw
     let (scene, store) = begin("in-place-damaged").await;
     scene.cluster("db", 1).await;
     let old = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
-    let pod = scene.pods().await[0].uid();
+    let pod = scene.pods().await.remove(0);
     save(&scene, &store).await;
     let mut content = std::fs::read(snapshots::file(&store, "one")).unwrap();
     content[5_000] ^= 1;
@@ -116,7 +116,7 @@ async fn a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdraw
     scene.edit("db", json!({"spec": {"restoreInPlace": null}})).await;
     reaches(&scene, RestoreInPlacePhase::Cancelled).await;
     assert_eq!(converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id, old);
-    assert!(scene.pods().await.iter().any(|now| now.uid() == pod), "the member was restarted");
+    scene.already::<Pod>(&pod.name_any(), "the member keeps its Pod", |now| now.uid() == pod.uid()).await;
     assert_eq!(ask(&scene, &["get", "meanwhile"]).await["count"], 1);
     scene.finish().await;
 }
@@ -129,24 +129,16 @@ async fn a_restore_with_the_older_version_undoes_an_upgrade() {
     ask(&scene, &["put", "before", "1"]).await;
     save(&scene, &store).await;
     scene.edit("db", json!({"spec": {"version": "3.6.16"}})).await;
-    let runs = async |version: &str| {
-        let members = scene.members().await;
-        let versions: Vec<_> =
-            members.iter().map(|m| m.status.as_ref().and_then(|s| s.version.clone())).collect();
-        if versions.iter().all(|v| v.as_deref() == Some(version)) {
-            Ok(())
-        } else {
-            Err(format!("{versions:?}"))
-        }
-    };
-    eventually("it is upgraded", LIMIT, async || runs("3.6.16").await).await.unwrap();
+    let runs = |member: &EtcdMember, version: &str| json!(member.status)["version"] == version;
+    let member = scene.members().await[0].name_any();
+    scene.wait_within(&member, "it is upgraded", LIMIT, |member| runs(member, "3.6.16")).await;
     let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
 
     let request = json!({"clusterID": id, "source": snapshots::source(&store, "one"), "skipSnapshot": true});
     scene.edit("db", json!({"spec": {"version": "3.5.35", "replicas": 2, "restoreInPlace": request}})).await;
     reaches(&scene, RestoreInPlacePhase::Restored).await;
     converged(&scene, "db", 2, LIMIT).await;
-    runs("3.5.35").await.unwrap();
+    scene.wait_all("each member runs the older version", |all| all.iter().all(|m| runs(m, "3.5.35"))).await;
     assert_eq!(ask(&scene, &["get", "before"]).await["count"], 1);
     scene.finish().await;
 }

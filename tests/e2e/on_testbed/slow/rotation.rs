@@ -16,8 +16,9 @@ use kube::ResourceExt as _;
 use serde_json::{Value, from_value, json};
 
 use crate::auth;
+use crate::backup::complete;
 use crate::continuous::{back_up, restored, run, source, status, windows};
-use crate::support::converged::{message, wait_condition_within};
+use crate::support::converged::wait_condition_within;
 use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, VERSION, snapshots, spec, tls};
 
@@ -171,8 +172,10 @@ async fn every_credential_is_rotated_under_load_and_the_backup_stays_exact() {
             .await;
         }
         assert!(refuses(&leaked).await);
-        let during = scene.api::<EtcdSnapshot>().get("during").await.unwrap().status.unwrap();
-        assert_eq!(during.phase, Some(SnapshotPhase::Complete), "{during:?}");
+        let is_complete = |one: &EtcdSnapshot| {
+            one.status.as_ref().and_then(|status| status.phase) == Some(SnapshotPhase::Complete)
+        };
+        scene.wait("during", "the snapshot is complete", is_complete).await;
 
         // As after a leak: the old keys are revoked first.
         store.change_secret("second").await.unwrap();
@@ -220,12 +223,7 @@ async fn every_credential_is_rotated_under_load_and_the_backup_stays_exact() {
     let of_copy = scene.api::<Service>().get("copy-client").await.unwrap().spec.unwrap().cluster_ip.unwrap();
     let words = ["--user=root:r00t-second", "-w=json", "get", "--prefix", "/"];
     let found = scene.testbed.etcdctl(VERSION, &[&format!("http://{of_copy}:2379")], &words).await.unwrap();
-    assert_eq!(
-        serde_json::from_str::<Value>(&found).unwrap()["kvs"],
-        kept,
-        "{}",
-        message(&scene.get("copy").await)
-    );
+    assert_eq!(serde_json::from_str::<Value>(&found).unwrap()["kvs"], kept);
     scene.finish().await;
 }
 
@@ -243,11 +241,6 @@ async fn a_snapshot_connects_while_the_members_do_not_trust_the_new_client_ca() 
     ready(&scene, "db").await;
     tls::issue(&scene, "db", &ours.new).await;
     snapshots::snapshot(&scene, &store, "db", "one").await;
-    eventually("the snapshot", LIMIT, async || {
-        let status = scene.api::<EtcdSnapshot>().get("one").await.unwrap().status.unwrap_or_default();
-        if status.phase == Some(SnapshotPhase::Complete) { Ok(()) } else { Err(format!("{status:?}")) }
-    })
-    .await
-    .unwrap();
+    complete(&scene, "one").await;
     scene.finish().await;
 }

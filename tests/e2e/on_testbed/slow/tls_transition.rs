@@ -6,7 +6,7 @@ use etcd_operator_api::{EtcdCluster, conditions, labels};
 use etcd_operator_testbed::{eventually, object};
 use k8s_openapi::api::core::v1::{Event, Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::support::converged::{message, rolled_back, settled, wait_condition, wait_condition_within};
@@ -73,10 +73,8 @@ async fn same_members(scene: &Scene, before: &[etcd::Listed], secure: bool) {
         let schemes: Vec<bool> = member.peer_urls.iter().map(|url| url.starts_with("https:")).collect();
         assert_eq!(schemes, [secure], "{member:?}");
     }
-    for pod in scene.pods().await {
-        let pod = json!(pod.spec).to_string();
-        assert_eq!(pod.contains("--peer-client-cert-auth"), secure, "{pod}");
-    }
+    let is_right = |pod: &Pod| json!(pod.spec).to_string().contains("--peer-client-cert-auth") == secure;
+    scene.already_all(&format!("each Pod has peer TLS: {secure}"), |pods| pods.iter().all(is_right)).await;
 }
 
 fn stayed_available(statuses: &History<EtcdCluster>) {
@@ -195,14 +193,11 @@ async fn verify_peers_by_name_again(meanwhile: impl AsyncFnOnce(&Scene)) {
     let pods = scene.api::<Pod>();
     for name in before.iter().map(|member| &member.name).filter(|name| **name != leader) {
         pods.delete(name, &Default::default()).await.unwrap();
-        object(pods.clone(), name, "its next Pod is ready", LIMIT, |pod: Option<&Pod>| {
-            let pod = json!(pod);
-            let is_next = !pod["spec"].to_string().contains("allowed-hostname");
-            let ready = is_next && pod["status"]["containerStatuses"][0]["ready"] == true;
-            if ready { Ok(()) } else { Err(pod["status"].to_string()) }
-        })
-        .await
-        .unwrap();
+        let is_next = |pod: &Pod| {
+            let is_ready = json!(pod.status)["containerStatuses"][0]["ready"] == true;
+            is_ready && !json!(pod.spec).to_string().contains("allowed-hostname")
+        };
+        scene.wait_within(name, "its next Pod is ready", LIMIT, is_next).await;
     }
     pods.delete(&leader, &Default::default()).await.unwrap();
     meanwhile(&scene).await;
@@ -253,8 +248,8 @@ async fn an_edit_with_which_five_members_refuse_each_other_never_reaches_the_lea
     scene.edit("db", json!({"spec": {"options": null}})).await;
     rolled_back(&scene, "cannot connect", 5).await;
     assert!(!roll.restarted().contains(&leader), "{:?}", roll.restarted());
-    let failed = ListParams::default().fields("reason=LeaderTransferFailed");
-    assert_eq!(scene.api::<Event>().list(&failed).await.unwrap().items, []);
+    let failed = |event: &Event| event.reason.as_deref() == Some("LeaderTransferFailed");
+    scene.already_all("no leader transfer has failed", |events| !events.iter().any(failed)).await;
     scene.finish().await;
 }
 
@@ -262,12 +257,9 @@ async fn an_edit_with_which_five_members_refuse_each_other_never_reaches_the_lea
 async fn members_leave_auto_tls_under_a_client() {
     // A cluster that the operator has not seen yet is refused with the annotation.
     let scene = begin("auto", 0, Value::Null).await;
-    object(scene.api::<EtcdCluster>(), "db", "a target", LIMIT, |cluster: Option<&EtcdCluster>| {
-        let cluster = cluster.ok_or("it is gone")?;
-        cluster.status_or_default().observed.map(drop).ok_or_else(|| message(cluster))
-    })
-    .await
-    .unwrap();
+    scene
+        .wait_within::<EtcdCluster>("db", "a target", LIMIT, |db| db.status_or_default().observed.is_some())
+        .await;
     scene.annotate("db", labels::PEER_AUTO_TLS, Some("true")).await;
     scene.scale("db", 3).await;
     wait_condition(&scene, "db", [conditions::SPEC_WARNINGS, "True", "PeersUnverified", "tls.peer"]).await;
