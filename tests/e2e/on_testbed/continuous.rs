@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, conditions, labels,
+    EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, SnapshotPhase, conditions,
+    labels,
 };
 use etcd_operator_testbed::{ObjectStore, eventually, object};
 use k8s_openapi::api::{core::v1::Secret, events::v1::Event};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::backup::create;
 use crate::plugin::plugin;
 use crate::support::converged::converged;
-use crate::support::{LIMIT, SETTLE, Scene, VERSION, etcd, snapshots, tls};
+use crate::support::{LIMIT, Scene, VERSION, etcd, snapshots, tls};
 
 const KEY: &str = include_str!("../../fixtures/age/old.txt");
 
@@ -94,6 +95,12 @@ pub(crate) async fn windows(scene: &Scene, store: &ObjectStore, last: &Value) ->
 }
 
 async fn snapshot_now(scene: &Scene) {
+    // A schedule skips a time at which a snapshot runs, and a snapshot is in the folder before its status says so.
+    let has_ended = |snapshot: &EtcdSnapshot| {
+        let phase = snapshot.status.as_ref().and_then(|status| status.phase);
+        matches!(phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed))
+    };
+    scene.wait_all("no snapshot runs", |all| all.iter().all(has_ended)).await;
     let due = Patch::Merge(json!({"status": {"nextScheduleTime": Timestamp::now()}}));
     scene.api::<EtcdSnapshotSchedule>().patch_status("db", &PatchParams::default(), &due).await.unwrap();
 }
@@ -131,14 +138,9 @@ async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_
     scene.create(&restored("copy", source(&store, "prod", json!({"time": time})))).await;
     converged(&scene, "copy", 1, LIMIT).await;
     assert_eq!(keys(&scene, "copy").await, before);
-    eventually("an Event says what was restored", SETTLE, async || {
-        let events = scene.api::<Event>().list(&ListParams::default()).await.unwrap().items;
-        let notes: Vec<String> = events.into_iter().filter_map(|event| event.note).collect();
-        notes.iter().any(|note| note.starts_with("revision 2 (")).then_some(()).ok_or(notes.join("\n"))
-    })
-    .await
-    .unwrap();
-    let snapshots = scene.api::<EtcdSnapshot>().list(&ListParams::default()).await.unwrap().items;
+    let says = |event: &Event| event.note.as_ref().is_some_and(|note| note.starts_with("revision 2 ("));
+    scene.wait_all("an Event says what was restored", |all| all.iter().any(says)).await;
+    let snapshots = scene.wait_all("a second snapshot", |all: &[EtcdSnapshot]| all.len() > 1).await;
     let [first, second] = &snapshots[..] else { panic!("{snapshots:?}") };
     assert!(first.annotations().contains_key(labels::UNSCHEDULED));
     status(&scene, "the second snapshot is verified", |status| {

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::support::converged::{converged, has, wait_condition, wait_status};
 use crate::support::history::History;
-use crate::support::identity::{Identity, identities, pod};
+use crate::support::identity::{Identity, identities};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, etcd, membership_log};
 
@@ -28,18 +28,17 @@ async fn paused(scene: &Scene) -> (String, Identity) {
             && (status.ready_members, status.broken_members, &status.progress_deadline) == (0, 0, &None)
     })
     .await;
-    assert_eq!(scene.count().await, [1, 0, 1, 2], "members, Pods, PVCs, Services");
-    // The member's status is a write of its own, which may come after the cluster's.
-    let member = eventually("the member is paused", LIMIT, async || {
-        let member = scene.members().await.remove(0);
-        let ready = member.status.as_ref().and_then(|s| conditions::find(&s.conditions, conditions::READY));
-        if ready.is_some_and(|c| c.reason == "Paused") { Ok(member) } else { Err(format!("{ready:?}")) }
-    })
-    .await
-    .unwrap();
+    // The status ignores a member that was still waiting to join.
+    scene.wait_count([1, 0, 1, 2]).await;
+    let name = scene.members().await[0].name_any();
+    let is_paused = |member: &EtcdMember| {
+        conditions::find(&member.status_or_default().conditions, conditions::READY)
+            .is_some_and(|c| c.reason == "Paused")
+    };
+    let member = scene.wait_within(&name, "the member is paused", LIMIT, is_paused).await;
     assert!(member.spec.dormant && member.metadata.deletion_timestamp.is_none(), "{member:?}");
     let said = conditions::find(&status.conditions, conditions::AVAILABLE).map(|c| c.message.clone());
-    let volume = names::pvc(&member.name_any());
+    let volume = names::pvc(&name);
     assert!(said.as_ref().is_some_and(|said| said.contains(&volume)), "{said:?} does not name {volume}");
     identities(scene).await.pop_first().expect("one member")
 }
@@ -69,8 +68,9 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     scene.scale("db", 0).await;
     let (name, identity) = paused(&scene).await;
     assert_eq!(before.get(&name), Some(&identity), "its UID, its member ID and its volume's UID");
-    let status = scene.get("db").await.status_or_default();
-    assert_eq!(status.cluster_id, id);
+    scene
+        .already("db", "the same cluster ID", |c: &EtcdCluster| c.status_or_default().cluster_id == id)
+        .await;
 
     // While nothing happens nothing is written.
     let objects =
@@ -85,7 +85,7 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
     println!("0 to 3 took {:?}", start.elapsed());
     assert_eq!(identities(&scene).await.get(&name), Some(&identity));
-    assert!(scene.members().await.iter().all(|m| !m.spec.dormant));
+    scene.already_all("no member is dormant", |all: &[EtcdMember]| all.iter().all(|m| !m.spec.dormant)).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
@@ -105,12 +105,8 @@ async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwh
     let (name, identity) = paused(&scene).await;
     let resources = json!({"requests": {"cpu": "70m", "memory": "96Mi"}});
     scene.edit("db", json!({"spec": {"resources": resources}})).await;
-    eventually("the sleeper has the new resources", LIMIT, async || {
-        let has = scene.members().await[0].spec.resources.clone().and_then(|r| r.requests);
-        if has.as_ref().is_some_and(|r| r["cpu"].0 == "70m") { Ok(()) } else { Err(format!("{has:?}")) }
-    })
-    .await
-    .unwrap();
+    let has_them = |member: &EtcdMember| json!(member.spec.resources)["requests"]["cpu"] == "70m";
+    scene.wait_within(&name, "the sleeper has the new resources", LIMIT, has_them).await;
     assert_eq!(paused(&scene).await.0, name);
     let pods = History::<Pod>::start(scene.api()).await;
     scene.scale("db", 3).await;
@@ -167,10 +163,11 @@ mod slow {
         ] {
             wait_condition(&scene, "db", [kind, status, "Paused", "no data yet"]).await;
         }
-        assert_eq!(scene.count().await[..3], [0, 0, 0], "members, Pods, PVCs");
+        scene.wait_services("db").await;
+        scene.already_count([0, 0, 0, 2]).await;
         scene.scale("db", 1).await;
         converged(&scene, "db", 1, LIMIT).await;
-        assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
+        scene.already_count([1, 1, 1, 2]).await;
         scene.finish().await;
     }
 
@@ -185,13 +182,10 @@ mod slow {
         let pods = History::<Pod>::start(scene.api()).await;
         let (volumes, volume) = (scene.api::<PersistentVolumeClaim>(), names::pvc(&name));
         volumes.delete(&volume, &DeleteParams::default()).await.unwrap();
+        scene.wait_gone::<PersistentVolumeClaim>(&volume).await;
         wait_condition(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", &volume]).await;
         scene.scale("db", 3).await;
-        eventually("the member awake", LIMIT, async || {
-            if scene.members().await[0].spec.dormant { Err("asleep".to_owned()) } else { Ok(()) }
-        })
-        .await
-        .unwrap();
+        scene.wait_within(&name, "the member awake", LIMIT, |m: &EtcdMember| !m.spec.dormant).await;
         wait_condition(
             &scene,
             "db",
@@ -200,8 +194,10 @@ mod slow {
         .await;
         wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
         assert_eq!(pods.objects(), 0, "something was started");
-        assert_eq!(scene.count().await, [1, 0, 0, 2], "members, Pods, PVCs, Services");
-        assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
+        scene.already_count([1, 0, 0, 2]).await;
+        scene
+            .already("db", "the same cluster ID", |c: &EtcdCluster| c.status_or_default().cluster_id == id)
+            .await;
         scene.finish().await;
     }
 
@@ -225,14 +221,16 @@ mod slow {
         let mut rest = old.clone();
         rest.remove(&victim);
         assert_eq!(pod_uids(&scene).await, rest);
-        assert_eq!(scene.members().await.len(), 3);
-        assert!(scene.members().await.iter().all(|m: &EtcdMember| m.metadata.deletion_timestamp.is_none()));
+        let stays = |m: &EtcdMember| m.metadata.deletion_timestamp.is_none();
+        scene.already_all("three members stay", |all| all.len() == 3 && all.iter().all(stays)).await;
 
         scene.annotate("db", labels::RECONCILE_PAUSED, None).await;
         let cluster: EtcdCluster = converged(&scene, "db", 1, LIMIT).await;
         assert_eq!(cluster.spec.replicas, 1);
-        let left = pod(&scene, &scene.members().await[0].name_any()).await;
-        assert!(left.is_some() && !old.values().any(|uid| *uid == left), "it has the new resources");
+        let is_new = |pod: &Pod| {
+            pod.metadata.deletion_timestamp.is_none() && !old.values().any(|uid| *uid == pod.uid())
+        };
+        scene.already(&scene.members().await[0].name_any(), "it has the new resources", is_new).await;
         writer.finish(&scene).await;
         membership_log::check(&scene, &[]);
         scene.finish().await;

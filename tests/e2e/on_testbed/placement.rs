@@ -39,6 +39,7 @@ async fn three_members_have_a_node_and_a_zone_each_also_after_five_had_to_share(
 
 mod slow {
     use super::*;
+    use crate::support::identity::gone;
 
     #[tokio::test]
     async fn each_successor_takes_the_zone_of_the_member_that_it_replaces() {
@@ -49,8 +50,9 @@ mod slow {
             let member =
                 scene.members().await.into_iter().max_by_key(EtcdMember::creation_timestamp).unwrap();
             scene.api::<EtcdMember>().delete(&member.name_any(), &Default::default()).await.unwrap();
+            // The cluster's generation does not change, so its former status would pass for settled.
+            gone(&scene, &member.name_any()).await;
             converged(&scene, "db", 3, LIMIT).await;
-            assert!(scene.members().await.iter().all(|other| other.uid() != member.uid()));
             assert_eq!(places(&scene).await.1.len(), 3);
         }
         scene.finish().await;

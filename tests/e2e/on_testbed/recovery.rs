@@ -9,11 +9,11 @@ use etcd_operator_testbed::{Partition, eventually, object};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::events::v1::Event;
 use kube::ResourceExt as _;
-use kube::api::{DeleteParams, ListParams};
+use kube::api::DeleteParams;
 
 use crate::support::converged::{converged, wait_condition, wait_condition_within};
 use crate::support::history::History;
-use crate::support::identity::{identities, pod};
+use crate::support::identity::{gone, identities, pod};
 use crate::support::{
     LIMIT, SETTLE, Scene, data_dir, etcd, failpoint_chain, membership_log, snapshots, spec, tls,
 };
@@ -79,11 +79,13 @@ async fn refused(scene: &Scene, cluster: &str, request: &str, message: &str) {
     wait_condition(scene, cluster, [conditions::SPEC_WARNINGS, "True", "RecoveryRefused", message]).await;
 }
 
-/// The reasons of Events on the cluster.
-async fn told(scene: &Scene, cluster: &str) -> BTreeSet<String> {
-    let events = scene.api::<Event>().list(&ListParams::default()).await.unwrap().items;
-    let about = |e: &Event| e.regarding.as_ref().is_some_and(|r| r.name.as_deref() == Some(cluster));
-    events.into_iter().filter(about).filter_map(|e| e.reason).collect()
+/// Waits for an Event with this reason on the cluster.
+async fn told(scene: &Scene, cluster: &str, reason: &str) {
+    let tells = |e: &Event| {
+        e.reason.as_deref() == Some(reason)
+            && e.regarding.as_ref().is_some_and(|r| r.name.as_deref() == Some(cluster))
+    };
+    scene.wait_all(&format!("the Event {reason}"), |all| all.iter().any(tells)).await;
 }
 
 /// Whether this Pod was made to run once with the flag.
@@ -149,14 +151,15 @@ async fn comes_back(version: &str) {
         let flag = format!("--listen-{kind}-urls={}://127.0.0.1:{port}", tls::scheme().as_str());
         assert!(args.contains(&flag), "{args:?}");
     }
-    let events = told(&scene, name).await;
-    assert!(events.contains("Recovering") && events.contains("Recovered"), "{events:?}");
+    told(&scene, name, "Recovering").await;
+    told(&scene, name, "Recovered").await;
     let strangers: Vec<&str> = strangers.iter().map(String::as_str).collect();
     membership_log::check_cluster(&scene, name, &strangers).unwrap();
     // The annotations stand, and never act again.
-    let before = (identities(&scene).await, scene.count().await);
+    let count = scene.count().await;
     tokio::time::sleep(QUIET).await;
-    assert_eq!((identities(&scene).await, scene.count().await), before);
+    assert_eq!(identities(&scene).await, now);
+    scene.already_count(count).await;
     scene.finish().await;
 }
 
@@ -199,9 +202,9 @@ async fn a_recovery_outlives_an_operator_that_dies_at_each_of_its_steps() {
     recover(&scene, "db", survivor).await;
     let steps: Vec<String> = STEPS.map(str::to_owned).to_vec();
     failpoint_chain::run(&mut scene, &steps, "db", 3).await;
-    let cluster = scene.get("db").await.status_or_default();
-    assert_eq!(cluster.cluster_id, id);
-    let recovery = cluster.recovery.unwrap();
+    let is_same = |cluster: &EtcdCluster| cluster.status_or_default().cluster_id == id;
+    let recovery =
+        scene.already("db", "the same cluster ID", is_same).await.status_or_default().recovery.unwrap();
     assert_eq!(recovery.phase, RecoveryPhase::Recovered);
     assert!(recovery.revision_not_raised.is_some_and(|why| why.contains("--operator-image")));
     assert!(holds(&scene, "db", "kept").await);
@@ -219,12 +222,8 @@ async fn a_recovery_outlives_an_operator_that_dies_at_each_of_its_steps() {
             assert_eq!(there, BTreeSet::from([survivor.clone()]), "Pods beside the flag");
         }
     }
-    eventually("the lost members are gone", LIMIT, async || {
-        let now = identities(&scene).await;
-        if now.contains_key(first) || now.contains_key(second) { Err(format!("{now:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone(&scene, first).await;
+    gone(&scene, second).await;
     let strangers: Vec<&str> = strangers.iter().map(String::as_str).collect();
     membership_log::check(&scene, &strangers);
     scene.finish().await;
@@ -273,7 +272,7 @@ mod slow {
         refused(&scene, "db", a, "is lost").await;
         let message = format!("Name {ahead}");
         refused(&scene, "db", &format!("{behind} please"), &message).await;
-        assert!(told(&scene, "db").await.contains("RecoveryRefused"));
+        told(&scene, "db", "RecoveryRefused").await;
         let now = (identities(&scene).await, pod(&scene, behind).await, pod(&scene, ahead).await);
         assert_eq!(now, before, "a request that is refused changes nothing");
 

@@ -1,13 +1,13 @@
 //! Minimal reproductions of bugs that `make chaos` found.
 
 use etcd_operator_api::{EtcdMember, labels, names};
-use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use serde_json::json;
 
 use crate::support::converged::converged;
+use crate::support::identity::gone;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, membership_log};
 
@@ -28,14 +28,10 @@ async fn a_member_that_serves_until_its_replacement_does_is_not_lost_with_its_la
     scene.api::<Pod>().patch(&member, &default, &bare).await.unwrap();
     scene.api::<PersistentVolumeClaim>().patch(&names::pvc(&member), &default, &bare).await.unwrap();
     scene.start(&[]).await;
-    eventually("the member replaced", LIMIT, async || {
-        let names: Vec<_> = scene.members().await.iter().map(|m| m.name_any()).collect();
-        if names.contains(&member) { Err(format!("{names:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone(&scene, &member).await;
     converged(&scene, "db", 1, LIMIT).await;
-    assert_eq!(scene.count().await, [1, 1, 1, 2], "members, Pods, PVCs, Services");
+    // Without its labels, `converged` would overlook the old PVC.
+    scene.wait_count([1, 1, 1, 2]).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts["member-remove"]), (1, 1), "{counts:?}");

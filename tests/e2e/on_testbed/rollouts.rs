@@ -104,8 +104,8 @@ async fn labels_and_annotations_reach_every_object_in_place_and_go_when_the_spec
     eventually("the label is gone", LIMIT, async || found((None, Some("ann"))).await).await.unwrap();
     scene.edit("db", json!({"spec": {"additionalMetadata": null}})).await;
     eventually("all is gone", LIMIT, async || found((None, None)).await).await.unwrap();
-    let labels = scene.api::<Pod>().get(&pod).await.unwrap().metadata.labels.unwrap();
-    assert_eq!(labels["example.com/theirs"], "kept", "others' labels are left alone");
+    let is_kept = |pod: &Pod| pod.labels().get("example.com/theirs").is_some_and(|value| value == "kept");
+    scene.already(&pod, "others' labels are left alone", is_kept).await;
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!((roll.made(), roll.restarted()), (0, vec![]));
     roll.one_permit_at_a_time();
@@ -275,12 +275,7 @@ mod slow {
         let victim = old.keys().next().unwrap();
         let uid = pod(&scene, victim).await;
         scene.api::<Pod>().delete(victim, &DeleteParams::default()).await.unwrap();
-        eventually("another Pod", LIMIT, async || {
-            let now = pod(&scene, victim).await;
-            if now.is_some() && now != uid { Ok(()) } else { Err(format!("{now:?}")) }
-        })
-        .await
-        .unwrap();
+        scene.wait_within(victim, "another Pod", LIMIT, |pod: &Pod| pod.uid() != uid).await;
         converged(&scene, "db", 3, LIMIT).await;
         let mut wanted = old.clone();
         wanted.insert(victim.clone(), "70m".to_owned());

@@ -10,6 +10,7 @@ use kube::api::DeleteParams;
 
 use crate::support::converged::{converged, wait_condition};
 use crate::support::history::History;
+use crate::support::identity::{gone, identities};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, etcd, membership_log, spec};
 
@@ -86,12 +87,7 @@ async fn a_leader_that_is_to_leave_hands_over_first() {
     let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
     let id = scene.api::<EtcdMember>().get(&leader).await.unwrap().status.unwrap().member_id.unwrap();
     scene.api::<EtcdMember>().delete(&leader, &DeleteParams::default()).await.unwrap();
-    eventually("the leader gone", LIMIT, async || {
-        let members: Vec<_> = scene.members().await.iter().map(kube::ResourceExt::name_any).collect();
-        if members.contains(&leader) { Err(format!("{members:?}")) } else { Ok(()) }
-    })
-    .await
-    .unwrap();
+    gone(&scene, &leader).await;
     converged(&scene, "db", 2, LIMIT).await;
     writer.finish(&scene).await;
     membership_log::check(&scene, &[]);
@@ -142,7 +138,7 @@ async fn a_leader_cut_off_from_its_peers_during_a_join_delays_it_and_comes_back(
     let scene = Scene::new("cut").await;
     scene.cluster("db", 3).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let before = crate::support::identity::identities(&scene).await;
+    let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     let (leader, endpoint) = etcd::leader(&scene, "db").await.unwrap();
     scene.scale("db", 5).await;
@@ -174,7 +170,7 @@ async fn a_leader_cut_off_from_its_peers_during_a_join_delays_it_and_comes_back(
     let counts = membership_log::check(&scene, &[]);
     assert_eq!((counts["member-add"], counts["member-promote"]), (4, 4), "{counts:?}");
     assert_eq!(counts.get("member-remove"), None, "{counts:?}");
-    let now = crate::support::identity::identities(&scene).await;
+    let now = identities(&scene).await;
     assert!(before.iter().all(|(name, who)| now.get(name) == Some(who)), "{before:?}, then {now:?}");
     scene.finish().await;
 }

@@ -57,11 +57,8 @@ async fn a_missed_time_is_one_snapshot_and_the_one_that_is_not_kept_goes_with_it
     let first = missed(&scene, None).await;
     assert!(first.name.ends_with("0101-0000") && first.size_bytes > Some(0), "{first:?}");
     assert_eq!(first.uri, Some(format!("s3://{}/prod/{}.db", ObjectStore::BUCKET, first.name)));
-    assert_eq!(
-        snapshots(&scene).await,
-        std::slice::from_ref(&first.name),
-        "one, however many years were missed"
-    );
+    let is_alone = |all: &[EtcdSnapshot]| matches!(all, [one] if one.name_any() == first.name);
+    scene.already_all("one, however many years were missed", is_alone).await;
 
     let other = Patch::Merge(json!({"spec": {"schedule": "0 0 2 1 *"}}));
     api.patch("yearly", &PatchParams::default(), &other).await.unwrap();

@@ -2,24 +2,20 @@
 
 use std::{collections::BTreeSet, num::NonZeroU32};
 
-use etcd_operator_api::{EtcdMember, labels};
+use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_kubernetes::leader::shards::Shards;
 use etcd_operator_testbed::{OperatorProcess, eventually};
-use k8s_openapi::{
-    NamespaceResourceScope,
-    api::{
-        core::v1::{PersistentVolumeClaim, Pod, Service},
-        policy::v1::PodDisruptionBudget,
-    },
-    serde::de::DeserializeOwned,
+use k8s_openapi::api::{
+    core::v1::{PersistentVolumeClaim, Pod, Service},
+    policy::v1::PodDisruptionBudget,
 };
 use kube::{
-    Resource, ResourceExt as _,
+    ResourceExt as _,
     api::{ListParams, Patch, PatchParams},
 };
 use serde_json::{Value, json};
 
-use crate::support::{LIMIT, Scene, converged::converged, membership_log, writer::Writer};
+use crate::support::{LIMIT, Scene, converged::converged, membership_log, wait::Kind, writer::Writer};
 
 const SHARDS: (&str, &str) = ("ETCD_OPERATOR_SHARDS", "3");
 const SELECTOR: (&str, &str) = ("ETCD_OPERATOR_WATCH_SELECTOR", "team=a");
@@ -33,30 +29,26 @@ fn changed_by(replica: &OperatorProcess) -> BTreeSet<String> {
 }
 
 /// Sets the shard label of a cluster's objects of one kind, and waits until the same objects have the right one again.
-async fn label_is_corrected<K>(scene: &Scene, cluster: &str, wrong: Option<&str>, right: &str)
-where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-        + Clone
-        + DeserializeOwned
-        + std::fmt::Debug,
-{
-    let (api, of_cluster) =
-        (scene.api::<K>(), ListParams::default().labels(&format!("{}={cluster}", labels::CLUSTER)));
-    let labelled = async || {
-        let all = api.list(&of_cluster).await.unwrap().items;
+async fn label_is_corrected<K: Kind>(scene: &Scene, cluster: &str, wrong: Option<&str>, right: &str) {
+    let labelled = |all: &[K]| {
+        let own =
+            all.iter().filter(|found| found.labels().get(labels::CLUSTER).is_some_and(|of| of == cluster));
         Vec::from_iter(
-            all.iter()
-                .map(|found| (found.name_any(), found.uid(), found.labels().get(labels::SHARD).cloned())),
+            own.map(|found| (found.name_any(), found.uid(), found.labels().get(labels::SHARD).cloned())),
         )
     };
-    let before = labelled().await;
-    assert!(!before.is_empty() && before.iter().all(|found| found.2.as_deref() == Some(right)), "{before:?}");
+    let are_right = |all: &[K]| {
+        let own = labelled(all);
+        !own.is_empty() && own.iter().all(|found| found.2.as_deref() == Some(right))
+    };
+    let before = labelled(&scene.already_all("objects are created with the shard label", are_right).await);
+    let api = scene.api::<K>();
     let patch = Patch::Merge(json!({"metadata": {"labels": {labels::SHARD: wrong}}}));
     for (name, ..) in &before {
         api.patch(name, &PatchParams::default(), &patch).await.unwrap();
     }
     let is_back = async || {
-        let now = labelled().await;
+        let now = labelled(&api.list(&ListParams::default()).await.unwrap().items);
         if now == before { Ok(()) } else { Err(format!("{now:?}")) }
     };
     eventually("the shard label is corrected", LIMIT, is_back).await.unwrap();
@@ -115,8 +107,9 @@ async fn two_of_three_replicas_die_in_the_middle_of_changes_and_the_third_finish
         assert_eq!((counts["member-add"], counts["member-promote"]), (1, 1), "{name}");
     }
     writer.finish(&scene).await;
-    assert_eq!(scene.count().await, [4; 4], "members, Pods, PVCs, Services");
-    assert!(scene.get("unlabelled").await.status_or_default().conditions.is_empty());
+    scene.already_count([4; 4]).await;
+    let is_ignored = |cluster: &EtcdCluster| cluster.status_or_default().conditions.is_empty();
+    scene.already("unlabelled", "a cluster outside the selector has no status", is_ignored).await;
     scene.stop().await;
     scene.finish().await;
 }

@@ -25,20 +25,23 @@ mod tls_api_requests;
 pub(crate) mod tls_transition;
 mod users;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};
-use etcd_operator_testbed::object;
+use etcd_operator_testbed::eventually;
 use kube::ResourceExt as _;
 use serde_json::json;
 
 use crate::migrate::{Source, whole_life};
-use crate::support::converged::{converged, message};
-use crate::support::{LIMIT, Scene, VERSION, spec};
+use crate::support::converged::{converged, has, message};
+use crate::support::{LIMIT, SETTLE, Scene, VERSION, spec};
 use crate::{plugin, takeover_in_progress};
 
 /// Longer than the resync interval of an idle cluster.
 const WATCHED: Duration = Duration::from_secs(730);
+/// Longer than the time between two writes of an operator that has work left.
+const LULL: Duration = Duration::from_secs(5);
 
 /// Writes of the operator in this namespace, the renewals of its Lease aside.
 fn writes(scene: &Scene) -> usize {
@@ -53,27 +56,26 @@ async fn a_bootstrap_that_failed_is_calm_and_an_edit_leads_out() {
         spec.progress_deadline_seconds = 60;
     });
     scene.create(&broken).await;
-    object(scene.api::<EtcdCluster>(), "db", "BootstrapFailed", LIMIT, |cluster: Option<&EtcdCluster>| {
-        let cluster = cluster.ok_or("it is gone")?;
+    let has_failed = |cluster: &EtcdCluster| {
         let status = cluster.status_or_default();
-        let failed =
-            |kind| conditions::find(&status.conditions, kind).is_some_and(|c| c.reason == "BootstrapFailed");
-        let both = failed(conditions::AVAILABLE) && failed(conditions::PROGRESSING);
-        if both { Ok(()) } else { Err(message(cluster)) }
-    })
-    .await
-    .unwrap();
-    let (before, member) = (scene.get("db").await, scene.members().await.remove(0));
+        has(&status, [conditions::AVAILABLE, "False", "BootstrapFailed", ""])
+            && has(&status, [conditions::PROGRESSING, "False", "BootstrapFailed", ""])
+            && has(&status, [conditions::DEGRADED, "True", "ImagePullFailed", ""])
+    };
+    let cluster = scene.wait_within("db", "the bootstrap has failed", LIMIT, has_failed).await;
+    let cannot_pull = |member: &EtcdMember| {
+        conditions::find(&member.status_or_default().conditions, conditions::READY)
+            .is_some_and(|c| c.reason == "ImagePullFailed")
+    };
+    let name = scene.members().await[0].name_any();
+    let member = scene.wait(&name, "the member reports its image", cannot_pull).await;
     tokio::time::sleep(WATCHED).await;
-    let (after, same) = (scene.get("db").await, scene.members().await.remove(0));
-    assert_eq!(
-        before.resource_version(),
-        after.resource_version(),
-        "{}, then {}",
-        message(&before),
-        message(&after)
-    );
-    assert_eq!(member.resource_version(), same.resource_version(), "the EtcdMember was written");
+    let what = format!("the EtcdCluster is not written after {}", message(&cluster));
+    scene
+        .already("db", &what, |now: &EtcdCluster| now.resource_version() == cluster.resource_version())
+        .await;
+    let is_same = |now: &EtcdMember| now.resource_version() == member.resource_version();
+    scene.already(&name, "the EtcdMember is not written", is_same).await;
     scene.edit("db", json!({"spec": {"version": VERSION}})).await;
     converged(&scene, "db", 1, LIMIT).await;
     scene.finish().await;
@@ -84,13 +86,19 @@ async fn a_settled_cluster_is_looked_at_and_not_written() {
     let scene = Scene::new("settled").await;
     scene.cluster("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
-    let versions = |members: Vec<EtcdMember>| {
-        members.iter().map(kube::ResourceExt::resource_version).collect::<Vec<_>>()
+    // Events and repairs of metadata follow the status.
+    let is_quiet = async || {
+        let before = writes(&scene);
+        tokio::time::sleep(LULL).await;
+        if writes(&scene) == before { Ok(before) } else { Err(format!("{:?}", scene.requests().counts())) }
     };
-    let (before, members) = (writes(&scene), versions(scene.members().await));
+    let before = eventually("the operator has made its last write", SETTLE, is_quiet).await.unwrap();
+    let versions =
+        |members: &[EtcdMember]| BTreeSet::from_iter(members.iter().map(EtcdMember::resource_version));
+    let members = versions(&scene.members().await);
     tokio::time::sleep(WATCHED).await;
     assert_eq!(writes(&scene) - before, 0, "{:?}", scene.requests().counts());
-    assert_eq!(versions(scene.members().await), members);
+    scene.already_all("no EtcdMember is written", |all| versions(all) == members).await;
     scene.finish().await;
 }
 

@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_operator_api::{API_VERSION, DriftMode, labels};
+use etcd_operator_api::{API_VERSION, DriftMode, EtcdCluster, labels};
+use etcd_operator_testbed::eventually;
 use serde_json::{Value, json};
 
 use crate::backup::complete;
 use crate::support::shell::sh;
-use crate::support::{Scene, etcd};
+use crate::support::{SETTLE, Scene, etcd};
 use crate::takeover::{go_operator, play, pods, ready, settled};
 
 const IMAGE: &str = "etcd-operator:dev";
@@ -166,10 +167,16 @@ pub(crate) async fn is_finished() {
     }
     assert_eq!(complete(&scene, "s").await.artifact.unwrap().uri, "file:///snapshot/data/s.db");
     assert_eq!(etcd::list(&scene, "running").await.unwrap().counts(), (3, 0));
-    assert_eq!(scene.get("edited").await.status_or_default().drift, Some(DriftMode::Accepted));
+    let is_accepted = |cluster: &EtcdCluster| cluster.status_or_default().drift == Some(DriftMode::Accepted);
+    scene.already("edited", "the drift is accepted", is_accepted).await;
+    // The status does not wait for owners and annotations.
+    let as_promised = async || {
+        let changed = changes(&scene, &had).await;
+        if changed == promised() { Ok(()) } else { Err(format!("{changed:?}")) }
+    };
+    eventually(&format!("exactly these changes: {:?}", promised()), SETTLE, as_promised).await.unwrap();
     let now = pods(&scene).await;
     assert!(before.iter().all(|(name, pod)| now.get(name) == Some(pod)), "{before:?}, then {now:?}");
-    assert_eq!(changes(&scene, &had).await, promised());
 
     let seed = "restored-7xk2p";
     sh(&scene, &format!("kubectl -n {} delete pod {seed}", scene.namespace.name())).await;

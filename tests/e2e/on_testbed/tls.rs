@@ -48,7 +48,7 @@ async fn a_cluster_waits_for_its_certificates_and_changes_their_authority_under_
     let missing = "Secret db-server does not exist";
     wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "CertificatesUnusable", missing]).await;
     scene.wait_services("db").await;
-    assert_eq!(scene.count().await, [0, 0, 0, 2], "members, Pods, PVCs, Services");
+    scene.already_count([0, 0, 0, 2]).await;
     tls::issue(&scene, "db", &tls.old).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
@@ -120,7 +120,7 @@ async fn the_operator_signs_certificates_itself_and_renews_them_under_a_client()
     cluster.spec.tls = serde_json::from_value(signed).unwrap();
     scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
     tls::signed(&scene, "db").await;
-    let first = value(&scene, "db-peer-signed", "tls.crt").await;
+    let first = Some(tls::read(&scene, "db-peer-signed").await.0.certificate);
     converged(&scene, "db", 3, LIMIT).await;
     let writer = Writer::start(&scene, "db").await;
 
@@ -170,11 +170,7 @@ async fn a_cluster_forms_with_p_521_for_clients_and_one_self_signed_certificate_
     cluster.spec.tls = serde_json::from_value(tls::own_secrets("db")).unwrap();
     scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
     // The test's own etcd client has no P-521. A member counts as ready only after the operator has spoken to it.
-    eventually("three ready members", LIMIT, async || {
-        let status = scene.api::<EtcdCluster>().get("db").await.unwrap().status.unwrap_or_default();
-        if status.ready_members == 3 { Ok(()) } else { Err(format!("{:?}", status.conditions)) }
-    })
-    .await
-    .unwrap();
+    let are_ready = |cluster: &EtcdCluster| cluster.status_or_default().ready_members == 3;
+    scene.wait_within("db", "three ready members", LIMIT, are_ready).await;
     scene.finish().await;
 }

@@ -7,7 +7,7 @@ use etcd_operator_api::{EtcdMember, EtcdSnapshot, SnapshotPhase, conditions, lab
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
-use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::api::{DeleteParams, PostParams};
 use serde_json::json;
 
 use crate::support::converged::{converged, rolled_back, wait_condition};
@@ -148,9 +148,8 @@ async fn no_member_gets_a_new_version_before_the_snapshot_is_stored_whatever_kee
     scene.api::<PersistentVolumeClaim>().create(&PostParams::default(), &volume).await.unwrap();
     converged(&scene, "db", 3, LIMIT).await;
     assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.3")));
-    let all = scene.api::<EtcdSnapshot>().list(&ListParams::default()).await.unwrap().items;
-    let [snapshot] = &all[..] else { panic!("one snapshot: {all:?}") };
-    let status = snapshot.status.clone().unwrap();
+    let mut all = scene.already_all("one snapshot", |all: &[EtcdSnapshot]| all.len() == 1).await;
+    let status = all.remove(0).status.unwrap();
     assert_eq!(status.phase, Some(SnapshotPhase::Complete));
     assert_eq!(
         Some(&status.artifact.unwrap().etcd_version),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::{EtcdMember, EtcdOptions, conditions};
+use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdOptions, conditions};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -58,7 +58,8 @@ async fn volumes_grow_one_at_a_time_and_nobody_is_restarted() {
     .await
     .unwrap();
     converged(&scene, "db", 3, LIMIT).await;
-    assert!(scene.members().await.iter().all(|m| m.spec.storage.size == Quantity("2Gi".to_owned())));
+    let has_size = |m: &EtcdMember| m.spec.storage.size == Quantity("2Gi".to_owned());
+    scene.already_all("every member has the size", |all| all.iter().all(has_size)).await;
     assert_eq!(roll.made(), 0);
     // Who was asked to grow and has not yet, over time.
     let mut growing = BTreeSet::new();
@@ -100,8 +101,10 @@ async fn members_move_to_smaller_volumes_of_another_class_and_wrong_edits_cost_n
         [conditions::PROGRESSING, "True", "SpecChanged", "StorageClass missing exists"],
     )
     .await;
-    let members = scene.members().await;
-    assert!(members.len() == 4 && members.iter().all(|m| m.metadata.deletion_timestamp.is_none()));
+    let stays = |m: &EtcdMember| m.metadata.deletion_timestamp.is_none();
+    scene
+        .already_all("no member leaves for the successor", |all| all.len() == 4 && all.iter().all(stays))
+        .await;
 
     scene.edit("db", storage("1Gi", "testbed-net")).await;
     for left in (0..3).rev() {
@@ -115,9 +118,8 @@ async fn members_move_to_smaller_volumes_of_another_class_and_wrong_edits_cost_n
     }
     let status = converged(&scene, "db", 3, LIMIT).await.status_or_default();
     assert_eq!(status.derived_quota_bytes, Some(204 << 20));
-    for pvc in scene.api::<PersistentVolumeClaim>().list(&ListParams::default()).await.unwrap() {
-        assert_eq!(pvc.spec.unwrap().storage_class_name.as_deref(), Some("testbed-net"));
-    }
+    let has_class = |pvc: &PersistentVolumeClaim| json!(pvc.spec)["storageClassName"] == "testbed-net";
+    scene.already_all("every PVC has the new class", |all| all.iter().all(has_class)).await;
     assert!(sizes(&scene).await.values().all(|(_, capacity)| capacity == "1Gi"));
     etcd::ask(&scene, "db", &["put", "after", "1"]).await.unwrap();
     assert_eq!(etcd::ask(&scene, "db", &["get", "before"]).await.unwrap()["count"], 1);
@@ -136,11 +138,9 @@ async fn a_member_keeps_its_quota_through_a_shrink_that_is_reverted() {
     scene.edit("db", json!({"spec": {"updateStrategy": {"type": "OnDelete"}}})).await;
     for (gib, ops) in [("1Gi", 200), ("2Gi", 300)] {
         scene.edit("db", size(gib)).await;
-        let status = eventually("the size is accepted", LIMIT, async || {
-            let status = json!(scene.get("db").await.status);
-            if status["observed"]["storage"]["size"] == gib { Ok(status) } else { Err(status.to_string()) }
-        });
-        assert_eq!(status.await.unwrap()["derivedQuotaBytes"], 665 << 20);
+        let has_size = |cluster: &EtcdCluster| json!(cluster.status)["observed"]["storage"]["size"] == gib;
+        let cluster = scene.wait_within("db", "the size is accepted", LIMIT, has_size).await;
+        assert_eq!(cluster.status_or_default().derived_quota_bytes, Some(665 << 20));
         scene.edit("db", json!({"spec": {"options": {"maxTxnOps": ops}}})).await;
         eventually("another edit reaches the member", LIMIT, async || {
             let options = json!(history.of(&name).last().map(|state| &state.object.spec.options));
