@@ -1,20 +1,21 @@
 //! The chart, installed, upgraded and removed with the real helm.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use etcd_operator_api::EtcdCluster;
 use etcd_operator_test_support::ROOT;
+use etcd_operator_testbed::object;
 use k8s_openapi::{
-    api::apps::v1::Deployment,
+    api::{apps::v1::Deployment, core::v1::Pod},
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::process::Command;
 
-use super::manifests::{HOME, remove_home, scene_with_image};
+use super::manifests::{HOME, SLOW_WRITES, gone, remove_home, scene_with_image};
 use crate::support::{
-    LIMIT, Scene,
+    LIMIT, SETTLE, Scene,
     converged::converged,
     shell::{commands, sh},
     tools::tool,
@@ -48,6 +49,7 @@ fn former_chart() -> String {
             "metadata": {"labels": labels}, "spec": {"serviceAccountName": "etcd-operator", "containers": [{
                 "name": "manager", "image": "etcd-operator:dev", "command": ["/manager"],
                 "args": ["--health-probe-bind-address=:8081", "--metrics-bind-address=:8080", "--leader-elect"],
+                "env": Vec::from_iter(std::env::var(SLOW_WRITES).map(|seed| json!({"name": SLOW_WRITES, "value": seed}))),
             }]},
         }},
     });
@@ -86,9 +88,8 @@ async fn the_chart_takes_over_upgrades_and_goes_and_the_clusters_stay() {
     sh(&scene, &for_the_image_alone.join("\n")).await;
     scene.cluster("db", 1).await;
     converged(&scene, "db", 1, LIMIT).await;
-    let pods =
-        async || scene.pods().await.iter().map(|p| (p.name_any(), p.uid())).collect::<BTreeMap<_, _>>();
-    let before = pods().await;
+    let uids = |pods: &[Pod]| BTreeSet::from_iter(pods.iter().map(Pod::uid));
+    let before = uids(&scene.pods().await);
     let to_earlier_chart = to_this_chart.replace(chart[1], earlier_chart(&scene).await);
     // The former chart here has neither the CustomResourceDefinitions nor the roles.
     sh(&scene, &format!("{to_earlier_chart} --take-ownership --force-conflicts --wait")).await;
@@ -98,17 +99,33 @@ async fn the_chart_takes_over_upgrades_and_goes_and_the_clusters_stay() {
     helm(&scene, &["upgrade", chart[0], chart[1], image[0], image[1], more[0], more[1]]).await;
     assert!(has_column(&scene).await, "the upgrade did not change the CRD");
     let deployments: Api<Deployment> = Api::namespaced(scene.testbed.client(), HOME);
-    let status = deployments.get("etcd-operator").await.unwrap().status.unwrap();
-    assert_eq!(status.available_replicas, Some(2), "one works, the other stands by");
+    let has_two = |deployment: Option<&Deployment>| {
+        let status = deployment.and_then(|d| d.status.clone()).unwrap_or_default();
+        if status.available_replicas == Some(2) { Ok(()) } else { Err(format!("{status:?}")) }
+    };
+    object(deployments.clone(), chart[0], "one works, the other stands by", SETTLE, has_two).await.unwrap();
+    // The chart has no value for variables.
+    if let Ok(seed) = std::env::var(SLOW_WRITES) {
+        let (kubectl, it) = (format!("kubectl -n {HOME}"), "deployment/etcd-operator");
+        sh(
+            &scene,
+            &format!(
+                "{kubectl} set env {it} {SLOW_WRITES}={seed}; {kubectl} rollout status {it} --timeout=5m"
+            ),
+        )
+        .await;
+    }
     scene.scale("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
-    let grown = pods().await;
-    assert!(before.iter().all(|(name, uid)| grown.get(name) == Some(uid)), "an upgrade restarted {before:?}");
+    let grown =
+        uids(&scene.already_all("no upgrade restarts a Pod", |all| before.is_subset(&uids(all))).await);
 
     helm(&scene, &["uninstall", chart[0]]).await;
-    assert_eq!(deployments.get_opt("etcd-operator").await.unwrap(), None);
-    assert_eq!(scene.api::<EtcdCluster>().get("db").await.unwrap().name_any(), "db", "the CRDs are kept");
-    assert_eq!(pods().await, grown, "Pods went with the chart");
+    object(deployments, chart[0], "the operator gone", SETTLE, gone).await.unwrap();
+    scene
+        .already("db", "the CRDs are kept", |db: &EtcdCluster| db.metadata.deletion_timestamp.is_none())
+        .await;
+    scene.already_all("the Pods outlive the chart", |all| uids(all) == grown).await;
     remove_home(scene.testbed.client()).await;
     scene.finish().await;
 }

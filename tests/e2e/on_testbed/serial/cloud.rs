@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use etcd_operator_api::{EtcdMember, conditions};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
@@ -53,14 +54,15 @@ async fn an_evacuated_member_stays_until_its_successor_has_a_node_and_holds_no_r
     scene.edit("db", good_edit()).await;
     wait_pods(&scene, 1, "are updated", |pod| has_good_edit(pod) && is_ready(pod)).await;
     wait_pods(&scene, 1, "have no node", has_no_node).await;
-    assert_eq!(scene.api::<EtcdMember>().get(&name).await.unwrap().metadata.deletion_timestamp, None);
+    scene.already(&name, "the member stays", |m: &EtcdMember| m.metadata.deletion_timestamp.is_none()).await;
     assert_eq!(pod(&scene, &name).await, old.uid());
 
     offer(&scene, &nodes[2..3], true).await;
     gone(&scene, &name).await;
     converged(&scene, "db", 2, LIMIT).await;
     wait_pods(&scene, 2, "are updated", has_good_edit).await;
-    assert!(scene.pods().await.iter().any(|pod| scene.testbed.node_of(pod).unwrap() == nodes[2]));
+    let is_there = |pod: &Pod| scene.testbed.node_of(pod).unwrap() == nodes[2];
+    scene.already_all("a Pod is on the new node", |all| all.iter().any(is_there)).await;
     drop(cordoned);
     watch.finish(scene).await;
 }

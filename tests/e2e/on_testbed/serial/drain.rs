@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use etcd_operator_testbed::{Node, eventually};
+use etcd_operator_testbed::Node;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -65,12 +65,8 @@ async fn every_node_in_turn_is_drained_while_a_client_writes() {
         let drained = drain(&node).await;
         assert_ne!(pod(&scene, &evicted.name_any()).await, evicted.uid(), "its Pod was not evicted");
         drop(drained);
-        eventually("it has a node again", LIMIT, async || {
-            let pod = scene.api::<Pod>().get(&evicted.name_any()).await.map_err(|e| e.to_string())?;
-            pod.spec.and_then(|s| s.node_name).map(drop).ok_or_else(|| "none".to_owned())
-        })
-        .await
-        .unwrap();
+        let has_node = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
+        scene.wait_within(&evicted.name_any(), "it has a node again", LIMIT, has_node).await;
     }
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(identities(&scene).await, before, "everybody is back on its volume");

@@ -20,6 +20,8 @@ use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, tls};
 
 pub(super) const HOME: &str = "etcd-operator-system";
+/// An operator in a Pod does not inherit this variable from the test.
+pub(super) const SLOW_WRITES: &str = "ETCD_OPERATOR_SLOW_WRITES";
 const NAME: &str = "etcd-operator";
 const ACCOUNT: &str = "system:serviceaccount:etcd-operator-system:etcd-operator";
 
@@ -58,7 +60,7 @@ const IN_RESERVE: &[(&str, &str)] = &[
     ),
 ];
 
-fn gone<K>(found: Option<&K>) -> Result<(), String> {
+pub(super) fn gone<K>(found: Option<&K>) -> Result<(), String> {
     found.map_or(Ok(()), |_| Err("it is still there".to_owned()))
 }
 
@@ -81,7 +83,12 @@ struct Installed(Client);
 
 impl Installed {
     async fn new(testbed: &Testbed) -> Self {
-        testbed.apply(include_str!("../../../../deploy/kustomize/base/operator.yaml")).await.unwrap();
+        let mut manifests = include_str!("../../../../deploy/kustomize/base/operator.yaml").to_owned();
+        if let Ok(seed) = std::env::var(SLOW_WRITES) {
+            let env = format!(" env:\n            - {{name: {SLOW_WRITES}, value: '{seed}'}}\n");
+            manifests = manifests.replace(" env:\n", &env);
+        }
+        testbed.apply(&manifests).await.unwrap();
         let deployments: Api<Deployment> = Api::namespaced(testbed.client(), HOME);
         let available = |deployment: Option<&Deployment>| {
             let status = deployment.and_then(|d| d.status.clone()).unwrap_or_default();
@@ -223,15 +230,14 @@ async fn the_shipped_operator_is_allowed_all_that_it_does_and_nothing_else_and_c
     every_line_says_whom_it_concerns(&log, &members);
 
     // Without the operator the cluster goes on, and an operator that comes back restarts nothing.
-    let uids = async || scene.pods().await.iter().map(|p| p.uid()).collect::<Vec<_>>();
-    let before = uids().await;
+    let uids = |pods: &[Pod]| BTreeSet::from_iter(pods.iter().map(Pod::uid));
+    let before = uids(&scene.pods().await);
     installed.remove().await;
-    assert_eq!(before, uids().await, "Pods went with the operator");
+    scene.already_all("the Pods outlive the operator", |all| uids(all) == before).await;
     let installed = Installed::new(&scene.testbed).await;
     scene.scale("db", 3).await;
     converged(&scene, "db", 3, LIMIT).await;
-    let now = uids().await;
-    assert!(before.iter().all(|uid| now.contains(uid)), "Pods were restarted");
+    scene.already_all("no Pod is restarted", |all| before.is_subset(&uids(all))).await;
 
     scene.api::<EtcdCluster>().delete("db", &DeleteParams::default()).await.unwrap();
     eventually("nothing left of the cluster", LIMIT, async || {

@@ -114,13 +114,11 @@ async fn a_lost_node_costs_the_cluster_one_member_until_it_is_back_and_a_reboot_
 
     let (other, _) = etcd::leader(&scene, "db").await.unwrap();
     Down::all(vec![node_of(&scene, &other).await]).await.start().await;
-    eventually("the container started again", LIMIT, async || {
-        let status = scene.api::<Pod>().get(&other).await.map_err(|e| e.to_string())?.status;
-        let container = status.and_then(|s| s.container_statuses?.pop()).ok_or("no container")?;
-        if container.restart_count > 0 && container.ready { Ok(()) } else { Err(format!("{container:?}")) }
-    })
-    .await
-    .unwrap();
+    let runs_again = |pod: &Pod| {
+        let container = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?.last());
+        container.is_some_and(|container| container.restart_count > 0 && container.ready)
+    };
+    scene.wait_within(&other, "the container started again", LIMIT, runs_again).await;
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(identities(&scene).await, before, "back on its volume");
     writer.finish(&scene).await;
@@ -170,11 +168,10 @@ mod slow {
         })
         .await;
         assert_eq!(identities(&scene).await, before, "nobody was replaced for it");
-        assert_eq!(scene.count().await, [3, 3, 3, 2], "members, Pods, PVCs, Services");
+        scene.already_count([3, 3, 3, 2]).await;
         down.start().await;
         all_ready(&scene.testbed).await;
-        converged(&scene, "db", 3, LIMIT).await;
-        assert_eq!(scene.get("db").await.status_or_default().cluster_id, id);
+        assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
         assert_eq!(identities(&scene).await, before, "back on their volumes");
         writer.finish(&scene).await;
         let counts = membership_log::check(&scene, &[]);
