@@ -1,6 +1,9 @@
 //! The composition root: wires the layers together, runs leader election and shuts down gracefully.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    path::Path,
+    sync::{Arc, Mutex},
+};
 
 use etcd_operator_actors::{Clock, LaunchError, Metrics, Queues, ReplacementLimit, Series, StartRateLimit};
 use etcd_operator_core::{
@@ -21,7 +24,7 @@ use etcd_operator_kubernetes::{
         settings::LeaseSettings,
         shards::{self, Shards},
     },
-    resources::PodSettings,
+    resources::{AGENT, PodSettings},
 };
 use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
@@ -278,9 +281,9 @@ fn own_pod() -> Option<ObjectReference> {
     })
 }
 
-/// The operator's own image, from its Pod spec.
+/// The operator's own image, from its Pod spec. None if the image has no agent, because helper containers would crash.
 async fn own_image(reader: &Reader) -> Option<String> {
-    let own = own_pod()?;
+    let own = own_pod().filter(|_| Path::new(AGENT).exists())?;
     let pod = reader.get::<Pod>(&own.namespace?, &own.name?).await;
     let pod =
         pod.inspect_err(|failure| tracing::warn!(%failure, "cannot read the operator's own Pod")).ok()??;

@@ -27,7 +27,7 @@ use super::{BuildError, Owner, address, flags::DATA_DIR, literal, scheduling::so
 use crate::resources::secret;
 
 /// The agent in the operator's image.
-pub(super) const AGENT: &str = "/etcd-operator-agent";
+pub const AGENT: &str = "/etcd-operator-agent";
 /// Where the volume for snapshots is mounted. A part of the URI in the status.
 const SNAPSHOTS: &str = "/snapshot/data";
 /// Where the volume with a snapshot to restore is mounted.

@@ -42,18 +42,18 @@ pub(crate) use address::{
     DATA_DIR_FLAG, connects_with_tls, data_dir, data_dir_subpath, data_uid, withholds_password,
 };
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
+pub use agent::{
+    AGENT, prefix_restore_pod,
+    retention::{deletion_pod, finding_pod, location_key},
+    sample::verification_pod,
+    snapshot_pod,
+};
 pub(crate) use agent::{
     inherited::would_repel_members,
     is_restore,
     recorder::{is_as_good, recorder_pod},
     sizing::sized_as_member,
     with_helper_settings,
-};
-pub use agent::{
-    prefix_restore_pod,
-    retention::{deletion_pod, finding_pod, location_key},
-    sample::verification_pod,
-    snapshot_pod,
 };
 pub(crate) use digest::digest;
 pub(crate) use member::named_member;

@@ -173,15 +173,16 @@ fn role(probe: Option<MemberProbe>, accepted: bool, served: bool) -> &'static st
     }
 }
 
-/// The phase, or what keeps the container from running.
+/// The phase, or what keeps the container from running. Without an agent, a missing `JOIN_STATE` makes a member wait for its
+/// turn. The kubelet calls that an error.
 fn pod_state(pod: &Pod) -> String {
     if pod.metadata.deletion_timestamp.is_some() {
         return "Terminating".to_owned();
     }
     let status = pod.status.clone().unwrap_or_default();
-    let waiting =
-        status.container_statuses.unwrap_or_default().into_iter().find_map(|c| c.state?.waiting?.reason);
-    waiting.or(status.phase).unwrap_or_default()
+    let waiting = status.container_statuses.unwrap_or_default().into_iter().find_map(|c| c.state?.waiting);
+    let waiting = waiting.filter(|w| !w.message.as_ref().is_some_and(|text| text.contains("JOIN_STATE")));
+    waiting.and_then(|w| w.reason).or(status.phase).unwrap_or_default()
 }
 
 /// The notes of Events about this cluster, oldest first.

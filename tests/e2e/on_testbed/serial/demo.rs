@@ -24,6 +24,24 @@ fn installed() -> Vec<String> {
     all.lines().filter(|name| name.contains("etcd-operator")).map(str::to_owned).collect()
 }
 
+/// The containers of the demo's members that have restarted, and the Events about those that did not start. The Events also
+/// cover Pods that were replaced.
+fn crashes() -> Vec<String> {
+    let get = |kind: &str, line: &str| {
+        let format = format!(r#"-ojsonpath={{range .items[*]}}{line}{{"\n"}}{{end}}"#);
+        run(Command::new("kubectl").args(["-n", "etcd-operator-demo", "get", kind, &format]))
+    };
+    let pods = get("pods", "{.metadata.name} {.status..restartCount}");
+    let events = get("events", "{.reason} {.involvedObject.name} {.message}");
+    assert!(pods.lines().count() == 3 && events.contains("Started "), "{pods}{events}");
+    let restarted = pods.lines().filter(|pod| pod.split(' ').skip(1).any(|restarts| restarts != "0"));
+    // Without an agent, the kubelet holds a waiting member with an error about JOIN_STATE.
+    let failed = events.lines().filter(|event| {
+        event.starts_with("BackOff ") || (event.starts_with("Failed ") && !event.contains("JOIN_STATE"))
+    });
+    restarted.chain(failed).map(str::to_owned).collect()
+}
+
 #[tokio::test]
 async fn the_demo_needs_only_a_kubeconfig_and_leaves_nothing_behind() {
     let testbed = Testbed::current().await.unwrap();
@@ -47,14 +65,17 @@ async fn the_demo_needs_only_a_kubeconfig_and_leaves_nothing_behind() {
             .arg(verb)
             .env("CLUSTER", "current")
             .env("YES", "1")
+            .env_remove("SUDO_USER")
             .env("ETCD_OPERATOR_CACHE", &programs)
             .env("ETCD_OPERATOR_DEMO_DIR", programs.join("testbed"))
             .env("ETCD_OPERATOR_DEMO_PROGRAMS", &programs))
     };
     let said = demo("up");
     assert!(said.contains("3 of 3 members are voters"), "{said}");
+    let crashes = crashes();
     demo("down");
     let left = installed();
     install_crds(&testbed).await;
     assert_eq!(left, Vec::<String>::new());
+    assert_eq!(crashes, Vec::<String>::new(), "{said}");
 }
