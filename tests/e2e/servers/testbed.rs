@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use etcd_operator_test_support::program;
+use etcd_operator_testbed::image::Image;
 use etcd_operator_testbed::layout::StateDir;
 
 struct Fixture {
@@ -26,6 +27,10 @@ impl Fixture {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(program("testbed"));
         command.args(args).env("ETCD_OPERATOR_TESTBED_DIR", self.state.root());
+        // Only the build downloads. Everything else must ignore a proxy.
+        if args != ["build"] {
+            command.env("HTTPS_PROXY", "http://127.0.0.1:9");
+        }
         command
     }
 
@@ -103,10 +108,15 @@ fn a_testbed_survives_violence_and_leaves_nothing_behind() {
     assert!(!out.status.success());
     assert!(String::from_utf8_lossy(&out.stderr).contains("testbed up"), "it must say what to do");
 
+    fixture.succeeds(&["build"]);
     fixture.succeeds(&["up", "--nodes", "1"]);
     assert!(fixture.succeeds(&["up", "--nodes", "1"]).contains("up already"));
     assert!(!fixture.run(&["up", "--nodes", "2"]).status.success(), "another size needs a down first");
     assert_eq!(machine(), before, "a running testbed must not show on the machine");
+
+    let archive = fixture.state.run().join("image.tar");
+    Image::new("own:1").bytes("/file", "text", 0o644).write(&archive).unwrap();
+    fixture.succeeds(&["load-image", archive.to_str().unwrap()]);
 
     // exec is transparent: exit code, working directory, environment, and signals.
     assert_eq!(fixture.run(&["exec", "--", "sh", "-c", "exit 7"]).status.code(), Some(7));

@@ -1,6 +1,7 @@
 //! The paths and names of a testbed, and its two lock files.
 
 use std::env;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -204,8 +205,13 @@ fn is_set(variable: &str) -> bool {
 }
 
 /// The etcd versions of which the testbed has binaries and images. The first of a minor is its oldest supported one, and
-/// the last is the newest.
+/// the last is the newest. Without the one in `$ETCD_OPERATOR_TESTBED_WITHOUT_ETCD`, such as `3.5`, even if that is built.
 pub fn etcd_versions() -> impl Iterator<Item = &'static str> {
+    let without = env::var("ETCD_OPERATOR_TESTBED_WITHOUT_ETCD").unwrap_or_default() + ".";
+    listed_etcd_versions().filter(move |version| !version.starts_with(&without))
+}
+
+fn listed_etcd_versions() -> impl Iterator<Item = &'static str> {
     let keys: &[&str] = if oldest() { &["OLDEST_ETCD", "CRASHING_ETCD", "ETCD"] } else { &["ETCD"] };
     keys.iter().flat_map(|key| version(key).split(' '))
 }
@@ -227,10 +233,36 @@ pub fn cache_dir() -> PathBuf {
     base.join(format!(
         "testbed-k8s{}-etcd{}-coredns{}-r{}",
         version(if newest { "NEWEST_KUBERNETES" } else { downloaded }),
-        Vec::from_iter(etcd_versions()).join("_"),
+        Vec::from_iter(listed_etcd_versions()).join("_"),
         version(if newest { "NEWEST_COREDNS" } else { "COREDNS" }),
         version("RECIPE")
     ))
+}
+
+/// The programs that the script `prerequisites` has unpacked, because the machine lacks them.
+fn unpacked_dir() -> PathBuf {
+    cache_dir().with_file_name("debian")
+}
+
+/// A statically linked busybox.
+pub fn busybox() -> PathBuf {
+    let unpacked = unpacked_dir().join("busybox");
+    if unpacked.exists() { unpacked } else { PathBuf::from("/bin/busybox") }
+}
+
+/// `$PATH` inside the testbed. Its own programs come first, because a kubectl from snap does not start in there.
+pub fn search_path() -> OsString {
+    let cache = cache_dir();
+    let newest = built_etcd_versions(&cache).last().unwrap_or_default();
+    let mut path = OsString::new();
+    let own = [cache.join("bin"), cache.join(format!("etcd-{newest}")), unpacked_dir()];
+    for dir in own.into_iter().map(OsString::from).chain(env::var_os("PATH")) {
+        path.push(dir);
+        path.push(":");
+    }
+    // The PATH of a user who calls sudo lacks these.
+    path.push("/usr/sbin:/sbin");
+    path
 }
 
 /// The folder of this crate in the checkout that it was built from.

@@ -74,6 +74,7 @@ impl Node {
     pub async fn images(&self, args: &[&str]) -> Result<()> {
         let socket = format!("/run/testbed/{}/containerd.sock", self.name());
         let out = Command::new("ctr")
+            .env("PATH", crate::layout::search_path())
             .args(["--address", &socket, "--namespace", "k8s.io", "images"])
             .args(args)
             .stdin(Stdio::null())

@@ -189,5 +189,7 @@ pub async fn client(kubeconfig: &Path) -> Result<Client> {
     let mut config = kube::Config::from_custom_kubeconfig(config, &options).await.context(&doing)?;
     // A test wants the first answer: a refused eviction would be asked for again for five minutes.
     config.default_retry = false;
+    // kube has read $HTTPS_PROXY, but no proxy can be reached from the testbed.
+    config.proxy_url = None;
     Client::try_from(config).context("making a client")
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use etcd_operator_testbed::image::Image;
-use etcd_operator_testbed::layout::built_etcd_versions;
+use etcd_operator_testbed::layout::{self, built_etcd_versions};
 use etcd_operator_testbed::{Context, Result};
 
 /// Where the archives are, and where the store is that a runtime makes of them. Changes when their content does: the cache
@@ -44,8 +44,9 @@ fn pause(cache: &Path) -> Image {
 }
 
 fn busybox() -> Result<Image> {
-    let program = "/bin/busybox";
-    let out = Command::new(program).arg("--list").stdin(Stdio::null()).output().context("running busybox")?;
+    let program = layout::busybox();
+    let out =
+        Command::new(&program).arg("--list").stdin(Stdio::null()).output().context("running busybox")?;
     let applets = String::from_utf8(out.stdout).context("reading busybox's list of applets")?;
     let image = Image::new("docker.io/library/busybox:1")
         .command(["sh"])

@@ -1,6 +1,7 @@
 //! `up`, `down`, `status` and `exec`, seen from the machine: the only part that runs outside the
 //! namespaces. It creates processes, control groups and the state directory, and removes them.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -45,7 +46,7 @@ fn root() -> Result<()> {
 }
 
 /// Brings a testbed up, or finds it up already.
-pub(crate) async fn up(nodes: u32) -> Result<()> {
+pub(crate) async fn up(nodes: u32, may_build: bool) -> Result<()> {
     if !(1..=9).contains(&nodes) {
         return Err(Error::new("a testbed has 1 to 9 nodes"));
     }
@@ -65,8 +66,10 @@ pub(crate) async fn up(nodes: u32) -> Result<()> {
         println!("the testbed is up already");
         return Ok(());
     }
-    script("prerequisites", &["--run"]).await?;
-    build().await?;
+    if may_build {
+        script("prerequisites", &["--run"]).await?;
+        build().await?;
+    }
     clear(&state).await?;
     for dir in [state.run(), state.logs()] {
         fs::create_dir_all(&dir).context(format_args!("creating {}", dir.display()))?;
@@ -99,6 +102,16 @@ pub(crate) async fn up(nodes: u32) -> Result<()> {
     Ok(())
 }
 
+/// A command with the environment for the inside of the testbed, from where no proxy can be reached.
+fn inside(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env("PATH", layout::search_path());
+    for name in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
+        command.env_remove(name).env_remove(name.to_lowercase());
+    }
+    command
+}
+
 /// Starts the outermost process and follows what the supervisor says until it is ready.
 async fn start(state: &StateDir, nodes: u32) -> Result<()> {
     // A copy: the original may be rebuilt while the testbed runs, and starts programs later on.
@@ -106,7 +119,7 @@ async fn start(state: &StateDir, nodes: u32) -> Result<()> {
     let this = std::env::current_exe().context("finding this binary")?;
     fs::copy(&this, &binary).context("copying this binary")?;
     let log = File::create(state.logs().join("supervisor.log")).context("creating supervisor.log")?;
-    let mut child = tokio::process::Command::new("unshare")
+    let mut child = tokio::process::Command::from(inside("unshare"))
         .args(["--mount", "--net", "--uts", "--ipc", "--propagation", "private"])
         .arg(&binary)
         .args(["outer", &nodes.to_string(), &network_namespace()?])
@@ -262,18 +275,26 @@ pub(crate) fn exec(words: &[std::ffi::OsString]) -> Result<ExitCode> {
     enter(&state)?;
     let (program, args) = words.split_first().ok_or_else(|| Error::new("no command to run"))?;
     let _ = std::io::stdout().flush();
-    // At the end, so that a kubectl of the machine's own comes first.
-    let mut path = std::env::var_os("PATH").unwrap_or_default();
-    let newest = layout::built_etcd_versions(&cache_dir()).last().unwrap_or_default();
-    for dir in [cache_dir().join("bin"), cache_dir().join(format!("etcd-{newest}"))] {
-        path.push(":");
-        path.push(dir);
-    }
-    let error = Command::new(program)
+    let error = inside(program)
         .args(args)
-        .env("PATH", path)
         .env("KUBECONFIG", state.kubeconfig("admin"))
         .env("ETCD_OPERATOR_TESTBED_DIR", state.root())
         .exec();
     Err(Error::new(format!("running {}: {error}", Path::new(program).display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_inside_has_no_proxy_and_finds_the_testbeds_programs_first() {
+        let command = inside("kubectl");
+        let change = |name: &str| command.get_envs().find(|(key, _)| *key == name).map(|(_, value)| value);
+        for name in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"] {
+            assert_eq!(change(name), Some(None), "{name} is not removed");
+        }
+        let first = std::env::split_paths(change("PATH").flatten().unwrap()).next();
+        assert_eq!(first, Some(cache_dir().join("bin")));
+    }
 }

@@ -43,6 +43,9 @@ enum Action {
         /// Number of nodes, 1 to 9; node N is in zone zN
         #[arg(long, default_value_t = 3)]
         nodes: u32,
+        /// Install and build nothing. For the demo, which builds as a user and starts with sudo
+        #[arg(long)]
+        no_build: bool,
     },
     /// End the testbed and remove every trace but the cache and the logs of failures
     Down,
@@ -98,7 +101,7 @@ fn main() -> ExitCode {
 fn run(action: Action) -> Result<ExitCode> {
     match action {
         Action::Build => wait(lifecycle::build())?,
-        Action::Up { nodes } => wait(lifecycle::up(nodes))?,
+        Action::Up { nodes, no_build } => wait(lifecycle::up(nodes, !no_build))?,
         Action::Down => wait(lifecycle::down())?,
         Action::Status => return lifecycle::status(),
         Action::Exec { command } => return lifecycle::exec(&command),

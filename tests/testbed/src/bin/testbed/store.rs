@@ -2,6 +2,7 @@
 //! nodes' folders.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -16,8 +17,11 @@ impl Supervisor {
     /// copied as hard links, since the runtime replaces files of a store and never writes into them,
     /// except for its databases.
     pub(crate) async fn image_store(&self) -> Result<()> {
+        // A store's files belong to root, so a user could not delete a cache that has one.
+        let cache = fs::metadata(&self.plan.binaries).context("looking at the cache")?;
+        let folder = if cache.uid() == 0 { self.plan.binaries.clone() } else { self.state.run() };
         // A demo has fewer images than the tests.
-        let store = self.plan.binaries.join(format!("{}-of-{}", images::STORE, self.plan.images.len()));
+        let store = folder.join(format!("{}-of-{}", images::STORE, self.plan.images.len()));
         if !store.exists() {
             self.start_containerd(1)?;
             self.runtime_ready(1).await?;
@@ -29,7 +33,7 @@ impl Supervisor {
             self.components.ended("containerd1").await;
             let root = self.state.node(1).join("containerd");
             // Not by process ID: each testbed has a PID namespace of its own.
-            let part = self.plan.binaries.join(format!("{}.{}", images::STORE, self.state.cgroup()));
+            let part = folder.join(format!("{}.{}", images::STORE, self.state.cgroup()));
             copy_store(&root, &part, false).await?;
             // Another testbed may have been faster.
             if fs::rename(&part, &store).is_err() {
