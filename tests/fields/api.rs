@@ -173,6 +173,13 @@ impl State {
         if new["apiVersion"] == API_VERSION && is_edited(new) {
             *new = validate(new, old)?;
         }
+        // The webhook of the AWS Load Balancer Controller. `FakeApi` answers a dry run with the same class.
+        if old.is_none()
+            && new["spec"]["type"] == "LoadBalancer"
+            && new["spec"]["loadBalancerClass"].is_null()
+        {
+            new["spec"]["loadBalancerClass"] = json!("service.k8s.aws/nlb");
+        }
         if self.bad.as_mut().is_some_and(|bad| bad.failure == Failure::Refused && bad.strikes(new, old)) {
             return Err("an admission policy refuses a value".to_owned());
         }

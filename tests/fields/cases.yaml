@@ -1,4 +1,5 @@
 # What the schemas cannot say about the generated edits. In patterns, `*` stands for any text.
+# The run of all fields fails if a pattern under `refused`, `intended` or `ignored` matches nothing.
 
 # The documents that edits start from. The seed selects one for each field. The Secrets `a` and `b` exist.
 starts:
@@ -126,7 +127,7 @@ intended:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.matchExpressions[].values[]=db-*"
       - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=topology.kubernetes.io/zone"
     page: docs/concepts.md
-    says: A successor prefers the zone of the member that it replaces
+    says: A successor prefers a node and a zone that no remaining member uses
   - edits: [EtcdCluster.topologySpreadConstraints*, EtcdCluster.affinity.podAntiAffinity*]
     lines:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.matchLabels.etcd-operator.cozystack.io/cluster=db"
@@ -134,19 +135,16 @@ intended:
       - "+Pod MEMBER *.podAntiAffinity.preferred*.topologyKey=a"
       - "+Pod MEMBER *.podAntiAffinity.preferred*.weight=100"
     page: docs/concepts.md
-    says: A successor prefers the zone of the member that it replaces
-  - edits: [EtcdCluster.storage*, "*.quotaBackendBytes=start", "*.quotaBackendBytes=*taken back", "*.maxWals=*"]
+    says: it does the same for each `topologyKey` of your spread constraints and preferred anti-affinity
+  - edits: [EtcdCluster.storage*, "*.maxWals=*"]
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
     page: docs/concepts.md
     says: a derived quota rises once a database exceeds 80% of it
+  # `outcome.rs` checks the count that the members then run with.
   - edits: [EtcdCluster.storage*, "*.maxRequestBytes=*", "*.maxWals=*", "*.quotaBackendBytes=*"]
     lines: ["*napshotCount=*", "*--snapshot-count=*"]
     page: docs/concepts.md
     says: never rises above `derivedSnapshotCount`
-  - edits: [EtcdCluster.storage.size=*, "*.quotaBackendBytes=*", "*.maxWals=*"]
-    lines: ["+*.conditions[SpecWarnings].*"]
-    page: docs/concepts.md
-    says: accepts your own values even if they can fill the volumes
   - edits: [EtcdCluster.storage.whenDeleted=*]
     lines: ["+*.annotations.argocd.argoproj.io/*"]
     page: docs/disasters.md
@@ -168,11 +166,11 @@ intended:
     page: docs/tls.md
     says: Delete leftover cert-manager Certificates yourself
   - edits: [EtcdCluster.tls*]
-    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved", "+*[SpecWarnings].status=*", "+*[SpecWarnings].type=*"]
+    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved", "+*.problem=MutualTlsRemoved", "+*[SpecWarnings].status=*", "+*[SpecWarnings].type=*"]
     page: docs/tls.md
     says: "`SpecWarnings` says `MutualTlsRemoved` until this annotation gets a new value"
   - edits: [EtcdCluster.tls*]
-    lines: ["+*.reason=FormerCATrusted", "-*.reason=CompactionNeedsRoot"]
+    lines: ["+*.reason=FormerCATrusted", "+*.problem=FormerCATrusted", "-*.reason=CompactionNeedsRoot", "-*.problem=CompactionNeedsRoot"]
     page: docs/tls.md
     says: "With your own Secrets, `SpecWarnings` says `FormerCATrusted`"
 
@@ -184,7 +182,6 @@ ignored:
   - "* .metadata.generation=*"
   - "* .metadata.creationTimestamp=*"
   - "*.env[CLUSTER_CREATED_AT].value=*"
-  - "* .metadata.managedFields*"
   - "*.observedGeneration=*"
   - "*.lastTransitionTime=*"
   - "*.message=*"
@@ -194,15 +191,8 @@ ignored:
   - "EtcdCluster * .status.certificates.*"
   - "EtcdCluster * .status.clientCAs*"
   # What Kubernetes assigns.
-  - "PersistentVolumeClaim * .spec.volumeName=*"
-  - "PersistentVolumeClaim *volume.kubernetes.io/selected-node=*"
-  - "PersistentVolumeClaim *.kubernetes.io/storage-provisioner=*"
   - "EtcdMember * .status.nodeName=*"
   - "Pod * .spec.nodeName=*"
-  - "Pod * .metadata.labels.topology.kubernetes.io/*"
-  - "Service * .spec.clusterIP*=10.*"
-  # The fake API server's webhook sets it, but only in the dry run before an edit.
-  - "Service * .spec.loadBalancerClass=service.k8s.aws/nlb"
   # No recorder runs here. So a schedule takes its first snapshot after a minute, and later fails. Only some runs last that long.
   - "EtcdSnapshot db-2*"
   - "EtcdSnapshotSchedule * .status.lastScheduleTime=*"
@@ -210,7 +200,6 @@ ignored:
   - "EtcdSnapshotSchedule *.reason=RecorderStarting"
   - "EtcdSnapshotSchedule *.reason=BackupLagging"
   - "EtcdCluster * .status.conditions[BackupsFailing].*"
-  - "EtcdCluster * .status.problem=*"
   # A digest of what is compared anyway, and of which copy of a certificate is in turn.
   - "*cozystack.io/member-spec=*"
   # The same as absent.
@@ -228,3 +217,12 @@ ignored:
   - "Pod * .spec.*[join].*"
   - "Pod * .spec.containers[etcd].startupProbe.initialDelaySeconds=2"
   - "Pod HELPER *[ETCD_ENDPOINTS].value=*"
+
+# The same for what only a real Kubernetes assigns. Only a sample runs there, so a pattern may match nothing.
+ignoredOnTestbed:
+  - "* .metadata.managedFields*"
+  - "PersistentVolumeClaim * .spec.volumeName=*"
+  - "PersistentVolumeClaim *volume.kubernetes.io/selected-node=*"
+  - "PersistentVolumeClaim *.kubernetes.io/storage-provisioner=*"
+  - "Pod * .metadata.labels.topology.kubernetes.io/*"
+  - "Service * .spec.clusterIP*=10.*"

@@ -2,7 +2,13 @@
 //!
 //! The specs of all editable kinds form one document with a key for each kind, as under `starts` in `cases.yaml`.
 
-use std::{collections::BTreeMap, sync::LazyLock};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use etcd_operator_api::{API_VERSION, crds, labels};
 use serde::Deserialize;
@@ -10,6 +16,7 @@ use serde_json::{Value, json};
 
 /// The name of every generated object.
 pub(crate) const NAME: &str = "db";
+pub(crate) const DEFAULT_SEED: u64 = 1;
 /// The step from a list to its first item.
 const ITEM: &str = "[]";
 
@@ -21,19 +28,58 @@ pub(crate) struct Cases {
     pub(crate) from_every_start: Vec<String>,
     values: BTreeMap<String, Vec<Value>>,
     pub(crate) immutable: Vec<String>,
-    pub(crate) refused: BTreeMap<String, Vec<String>>,
+    pub(crate) refused: BTreeMap<String, Vec<Allowance>>,
     pub(crate) intended: Vec<Intended>,
-    pub(crate) ignored: Vec<String>,
+    pub(crate) ignored: Vec<Allowance>,
+    pub(crate) ignored_on_testbed: Vec<String>,
+}
+
+impl Cases {
+    /// The allowances that have matched nothing in this process, each with its place in `cases.yaml`.
+    pub(crate) fn unmatched(&self) -> Vec<String> {
+        let refused = self.refused.iter().map(|(reason, edits)| (reason.as_str(), edits));
+        let intended = self.intended.iter().flat_map(|it| [(&*it.says, &it.edits), (&*it.says, &it.lines)]);
+        let mut unmatched = Vec::new();
+        for (place, all) in refused.chain(intended).chain([("ignored", &self.ignored)]) {
+            let all = all.iter().filter(|it| !it.has_matched.load(Ordering::Relaxed));
+            unmatched.extend(all.map(|it| format!("{} (under: {place})", it.pattern)));
+        }
+        unmatched
+    }
+}
+
+/// A pattern for what would otherwise fail a test.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Allowance {
+    pub(crate) pattern: String,
+    #[serde(skip)]
+    has_matched: AtomicBool,
+}
+
+/// Whether an allowance matches the text. Each one that does is marked.
+pub(crate) fn allows(allowances: &[Allowance], text: &str) -> bool {
+    let matching = allowances.iter().filter(|it| matches(&it.pattern, text));
+    matching.inspect(|it| it.has_matched.store(true, Ordering::Relaxed)).count() > 0
 }
 
 /// A difference that an edit may leave.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Intended {
-    pub(crate) edits: Vec<String>,
-    pub(crate) lines: Vec<String>,
+    pub(crate) edits: Vec<Allowance>,
+    lines: Vec<Allowance>,
     pub(crate) page: String,
     pub(crate) says: String,
+}
+
+impl Intended {
+    /// Whether this edit may leave this line. A pattern is marked only if both match.
+    pub(crate) fn allows(&self, edit: &str, line: &str) -> bool {
+        self.edits.iter().any(|it| matches(&it.pattern, edit))
+            && allows(&self.lines, line)
+            && allows(&self.edits, edit)
+    }
 }
 
 pub(crate) static CASES: LazyLock<Cases> =
@@ -63,9 +109,9 @@ pub(crate) fn any_matches(patterns: &[String], text: &str) -> bool {
     patterns.iter().any(|pattern| matches(pattern, text))
 }
 
-/// The seed in `SEED`, or 1. It selects the samples, starts and failures.
+/// The seed in `SEED`, or the default. It selects the samples, starts and failures.
 pub(crate) fn seed() -> u64 {
-    let seed = std::env::var("SEED").map_or(1, |text| text.parse().unwrap());
+    let seed = std::env::var("SEED").map_or(DEFAULT_SEED, |text| text.parse().unwrap());
     println!("SEED={seed}");
     seed
 }
@@ -106,8 +152,15 @@ impl Field {
     }
 }
 
-/// The fields of the kinds that `starts` has. `FIELDS` restricts them to patterns that are separated by commas.
+/// The fields to edit. `FIELDS` restricts them to patterns that are separated by commas.
 pub(crate) fn fields() -> Vec<Field> {
+    let (mut found, wanted) = (all_fields(), std::env::var("FIELDS").unwrap_or_else(|_| "*".to_owned()));
+    found.retain(|field| wanted.split(',').any(|pattern| matches(pattern, &field.name)));
+    found
+}
+
+/// The fields of the kinds that `starts` has.
+pub(crate) fn all_fields() -> Vec<Field> {
     fn walk(schema: &Value, name: &str, path: &[String], found: &mut Vec<Field>) {
         let names = schema["properties"].as_object().into_iter().flatten().map(|(key, _)| key.as_str());
         for step in names.chain(schema.get("items").map(|_| ITEM)) {
@@ -120,8 +173,6 @@ pub(crate) fn fields() -> Vec<Field> {
     for kind in CASES.starts["plain"].as_object().unwrap().keys() {
         walk(&SCHEMA["properties"][kind], kind, std::slice::from_ref(kind), &mut found);
     }
-    let wanted = std::env::var("FIELDS").unwrap_or_else(|_| "*".to_owned());
-    found.retain(|field| wanted.split(',').any(|pattern| matches(pattern, &field.name)));
     found
 }
 

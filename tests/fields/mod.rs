@@ -25,7 +25,7 @@ mod credentials;
 mod edits;
 #[path = "../../src/kubernetes/fake_api.rs"]
 #[allow(dead_code, reason = "shared with the tests of the Kubernetes crate")]
-mod fake_api;
+pub(crate) mod fake_api;
 mod outcome;
 mod platform;
 mod world;
@@ -44,7 +44,7 @@ use rand::{
 use serde_json::{Value, json};
 
 use api::{Bad, Failure, validate};
-use edits::{CASES, Field, any_matches, fields, manifest, seed};
+use edits::{CASES, DEFAULT_SEED, Field, all_fields, allows, any_matches, fields, manifest, matches, seed};
 use outcome::Outcome;
 use world::World;
 
@@ -178,7 +178,7 @@ impl Tour<'_> {
     fn expect_refusal(&mut self, value: &str, outcome: &Outcome) {
         let listed = outcome.reason("Ready", "False").and_then(|reason| CASES.refused.get(reason));
         let edit = format!("{}={}", self.field.name, value.trim_matches('"'));
-        if !listed.is_some_and(|edits| any_matches(edits, &edit)) {
+        if !listed.is_some_and(|edits| allows(edits, &edit)) {
             self.fail(value, &format!("not Ready{}", outcome.conditions()));
         }
     }
@@ -214,7 +214,8 @@ fn new_entries(with: &Outcome, without: &Outcome) -> BTreeSet<String> {
     &entries(with) - &entries(without)
 }
 
-fn edit(fields: &[&Field], seed: u64) {
+/// If this run `is_complete`, each allowance must match something.
+fn edit(fields: &[&Field], seed: u64, is_complete: bool) {
     let (queue, counts, failed) = (Mutex::new(fields.iter()), Mutex::default(), Mutex::new(Vec::new()));
     let next = || queue.lock().unwrap().next();
     let work = || {
@@ -239,20 +240,44 @@ fn edit(fields: &[&Field], seed: u64) {
     });
     let (counts, failed) = (counts.into_inner().unwrap(), failed.into_inner().unwrap());
     println!("{} fields: {counts:?}", fields.len());
-    assert!(failed.is_empty(), "SEED={seed}: {failed:#?}");
+    let unmatched = if is_complete { CASES.unmatched() } else { Vec::new() };
+    assert!(
+        failed.is_empty() && unmatched.is_empty(),
+        "SEED={seed}\nfailed: {failed:#?}\nallowances in cases.yaml that matched nothing: {unmatched:#?}"
+    );
     assert!(counts.contains_key("edits compared"), "nothing was compared");
 }
 
 #[test]
 fn a_sample_of_fields_is_edited() {
     let (seed, all) = (seed(), fields());
-    edit(&all.choose_multiple(&mut StdRng::seed_from_u64(seed), SAMPLE).collect::<Vec<_>>(), seed);
+    edit(&all.choose_multiple(&mut StdRng::seed_from_u64(seed), SAMPLE).collect::<Vec<_>>(), seed, false);
 }
 
 #[test]
 #[ignore = "takes minutes: make test-slow runs it"]
 fn every_field_is_edited() {
-    edit(&fields().iter().collect::<Vec<_>>(), seed());
+    let (seed, fields) = (seed(), fields());
+    // Another seed selects other starts and failures, which may not need every allowance.
+    let is_complete = seed == DEFAULT_SEED && fields.len() == all_fields().len();
+    edit(&Vec::from_iter(&fields), seed, is_complete);
+}
+
+/// Every start has the smallest derived count, so no generated edit of a volume lowers it.
+#[test]
+fn the_snapshot_count_falls_with_the_size_of_the_volumes() {
+    let (world, edit) = (World::new(seed()), "EtcdCluster.storage.size=2Gi");
+    let of =
+        |size: &str| json!({"EtcdCluster": {"version": "3.6.16", "replicas": 1, "storage": {"size": size}}});
+    let large = world.apply(&of("8Gi")).unwrap();
+    let mut shrunk = world.apply(&of("2Gi")).unwrap();
+    let created = World::new(seed()).apply(&of("2Gi")).unwrap();
+    assert_eq!(shrunk.differences(&created, edit), [""; 0]);
+
+    let is_count = |line: &str| line.contains("--snapshot-count=");
+    shrunk.lines.retain(|line, _| !is_count(line));
+    shrunk.lines.extend(large.lines.into_iter().filter(|(line, _)| is_count(line)));
+    assert!(shrunk.differences(&created, edit).iter().any(|line| is_count(line)), "the old count passes");
 }
 
 #[test]
@@ -284,6 +309,16 @@ fn every_field_has_a_valid_value_and_can_be_edited_unless_it_is_listed_as_immuta
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn each_pattern_of_edits_names_a_field() {
+    let allowances = CASES.refused.values().chain(CASES.intended.iter().map(|case| &case.edits)).flatten();
+    let patterns = allowances.map(|it| &it.pattern).chain(&CASES.immutable).chain(&CASES.from_every_start);
+    let fields = all_fields();
+    let is_known =
+        |pattern: &str| fields.iter().any(|it| matches(pattern.split('=').next().unwrap(), &it.name));
+    assert_eq!(Vec::from_iter(patterns.filter(|pattern| !is_known(pattern))), [""; 0]);
 }
 
 #[test]

@@ -3,9 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_api::GROUP;
+use etcd_operator_core::disk::snapshot_count_for;
+use etcd_operator_kubernetes::convert::observed;
 use serde_json::Value;
 
-use super::edits::{CASES, any_matches};
+use super::edits::{CASES, allows, any_matches};
+
+const COUNT_FLAG: &str = "--snapshot-count=";
 
 /// The state of a cluster that has come to rest.
 pub(crate) struct Outcome {
@@ -41,7 +45,7 @@ impl Outcome {
             for entry in entries(object) {
                 let line = format!("{kind} {name} {entry}");
                 let line = random.iter().fold(line, |line, (text, instead)| line.replace(text, instead));
-                if !any_matches(&CASES.ignored, &line) {
+                if !allows(&CASES.ignored, &line) && !any_matches(&CASES.ignored_on_testbed, &line) {
                     *lines.entry(line).or_default() += 1;
                 }
             }
@@ -76,14 +80,33 @@ impl Outcome {
 
     /// The unintended differences after this edit, given as `field=value`. `+` marks a line that more objects have than in `created`.
     pub(crate) fn differences(&self, created: &Outcome, edit: &str) -> Vec<String> {
-        let intended: Vec<_> = CASES.intended.iter().filter(|case| any_matches(&case.edits, edit)).collect();
         let more = |sign: char, one: &Outcome, other: &Outcome| -> Vec<String> {
             let more = one.lines.iter().filter(|(line, count)| other.lines.get(*line) < Some(*count));
             more.map(|(line, _)| format!("{sign}{line}")).collect()
         };
         let mut all = [more('+', self, created), more('-', created, self)].concat();
-        all.retain(|line| !intended.iter().any(|case| any_matches(&case.lines, line)));
+        // `cases.yaml` ignores failing backups, and `status.problem` has room for only one reason.
+        if [self, created].iter().any(|it| it.cluster["status"]["problem"] == "BackupFailing") {
+            all.retain(|line| !line.contains(" .status.problem="));
+        }
+        let has_other_count =
+            all.iter().any(|line| line.contains("napshotCount=") || line.contains(COUNT_FLAG));
+        // Not `any`, which would leave the later cases unmarked.
+        all.retain(|line| CASES.intended.iter().filter(|case| case.allows(edit, line)).count() == 0);
+        if has_other_count {
+            all.extend(self.wrong_snapshot_count());
+        }
         all
+    }
+
+    /// The difference unless every member runs with as many entries as its volume holds, and `derivedSnapshotCount` at most.
+    fn wrong_snapshot_count(&self) -> Option<String> {
+        let view = observed::cluster(&serde_json::from_value(self.cluster.clone()).unwrap());
+        let (spec, quota) = (view.blueprint, view.recorded.target.unwrap().blueprint.quota);
+        let fits = snapshot_count_for(spec.size.unwrap(), quota, spec.wal, spec.max_request);
+        let count = spec.snapshot_count.unwrap_or(fits.min(view.recorded.derived.snapshot_count.unwrap()));
+        let line = format!("Pod MEMBER .spec.containers[etcd].args[]={COUNT_FLAG}{count}");
+        (self.lines.get(&line) != Some(&view.replicas)).then(|| format!("-{line}"))
     }
 }
 
