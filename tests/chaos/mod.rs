@@ -10,6 +10,8 @@ mod fixtures;
 mod invariants;
 #[path = "../e2e/chaos/plan.rs"]
 mod plan;
+#[path = "../e2e/chaos/progress.rs"]
+mod progress;
 #[path = "../e2e/chaos/spec.rs"]
 mod spec;
 

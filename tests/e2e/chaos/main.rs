@@ -27,6 +27,7 @@ mod maintenance;
 mod operators;
 mod plan;
 mod post_mortem;
+mod progress;
 mod report;
 mod spec;
 mod world;

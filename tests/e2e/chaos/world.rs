@@ -1,6 +1,5 @@
 //! The three clusters with their clients and operators, and the invariants that must hold between faults.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_operator_api::EtcdMember;
@@ -17,14 +16,11 @@ use crate::histories::Histories;
 use crate::maintenance::{Maintenance, is_agent};
 use crate::operators::Operators;
 use crate::plan::CLUSTERS;
+use crate::progress::{Pods, Progress};
 use crate::spec::Spec;
 use crate::support::converged::check;
 use crate::support::{Scene, etcd, membership_log, propagation, spec};
 
-/// Healing is stuck after this long without a new Pod. A kubelet waits up to five minutes before it restarts a container.
-const STUCK_AFTER: Duration = Duration::from_secs(420);
-/// Healing is in a loop after more new Pods than this for each wanted member: a CA rotation takes three, and a replacement one.
-const PODS_PER_MEMBER: usize = 4;
 /// For so long everything must be right: it takes a moment until what was done shows.
 const STEADY: Duration = Duration::from_secs(6);
 /// Between two looks.
@@ -179,43 +175,36 @@ impl World {
 
 /// The time from now to the first of several looks in a row that find everything right.
 async fn healed(scene: &Scene, wanted: &[Spec; 3]) -> Result<Duration, String> {
-    let begin = Instant::now();
-    let (mut right_since, mut progressed) = (None, begin);
-    let mut pods = member_pods(scene).await;
-    let most = pods.len() + PODS_PER_MEMBER * replicas(wanted);
+    let (begin, mut right_since) = (Instant::now(), None);
+    let mut progress = Progress::new(member_pods(scene).await, wanted.each_ref().map(size));
     loop {
         let looked = Instant::now();
-        for pod in member_pods(scene).await {
-            if pods.insert(pod) {
-                progressed = looked;
-            }
+        progress.record(member_pods(scene).await, looked - begin);
+        let clusters = look_at_clusters(scene, wanted).await;
+        progress.check_clusters(&clusters, begin.elapsed())?;
+        let mut is_right = clusters.iter().all(Result::is_ok);
+        if is_right && let Err(error) = look_at_namespace(scene, wanted).await {
+            progress.check_namespace(&error, begin.elapsed())?;
+            is_right = false;
         }
-        match look(scene, wanted).await {
-            Ok(()) => {
-                let since = *right_since.get_or_insert(looked);
-                if since.elapsed() >= STEADY {
-                    return Ok(since - begin);
-                }
-            }
-            Err(error) if progressed.elapsed() > STUCK_AFTER => {
-                return Err(format!("no new Pod in {} s: {error}", STUCK_AFTER.as_secs()));
-            }
-            Err(error) if pods.len() > most => {
-                return Err(format!("over {PODS_PER_MEMBER} new Pods for each member: {error}"));
-            }
-            Err(_) => right_since = None,
+        right_since = is_right.then(|| right_since.unwrap_or(looked));
+        if let Some(since) = right_since.filter(|since| since.elapsed() >= STEADY) {
+            return Ok(since - begin);
         }
         sleep(LOOK).await;
     }
 }
 
-/// Their UIDs.
-async fn member_pods(scene: &Scene) -> BTreeSet<String> {
-    scene.pods().await.iter().filter(|pod| !is_agent(pod)).filter_map(Pod::uid).collect()
+async fn member_pods(scene: &Scene) -> Pods {
+    let pods = scene.pods().await;
+    CLUSTERS.map(|cluster| {
+        let own = pods.iter().filter(|pod| !is_agent(pod) && pod.name_any().starts_with(cluster));
+        own.filter_map(Pod::uid).collect()
+    })
 }
 
-fn replicas(wanted: &[Spec; 3]) -> usize {
-    usize::try_from(wanted.iter().map(|w| w.replicas).sum::<i32>()).unwrap_or_default()
+fn size(wanted: &Spec) -> usize {
+    usize::try_from(wanted.replicas).unwrap_or_default()
 }
 
 /// Whether the spec is what the edits have made of it: nobody else writes it.
@@ -237,20 +226,19 @@ fn is_part(part: &Value, whole: &Value) -> bool {
     }
 }
 
-/// Everything at once, now.
-async fn look(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
+/// What is wrong with each cluster, now.
+async fn look_at_clusters(scene: &Scene, wanted: &[Spec; 3]) -> Vec<Result<(), String>> {
     let looks = CLUSTERS.into_iter().zip(wanted).map(async |(cluster, wanted)| {
-        let size = usize::try_from(wanted.replicas).unwrap_or_default();
-        let looks = async {
-            check_spec(scene, cluster, wanted).await?;
-            check(scene, cluster, size).await?;
-            authorities::check(scene, cluster, wanted.new_ca).await?;
-            propagation::check(scene, cluster, !wanted.waits).await
-        };
-        looks.await.map_err(|e| format!("{cluster}: {e}"))
+        check_spec(scene, cluster, wanted).await?;
+        check(scene, cluster, size(wanted)).await?;
+        authorities::check(scene, cluster, wanted.new_ca).await?;
+        propagation::check(scene, cluster, !wanted.waits).await
     });
-    futures::future::try_join_all(looks).await?;
-    // Nobody who is on the way out, and nobody without an owner.
+    futures::future::join_all(looks).await
+}
+
+/// Checks that no object is being deleted, and that none lacks an owner.
+async fn look_at_namespace(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
     let all = ListParams::default();
     let members = scene.api::<EtcdMember>().list(&all).await.map_err(|e| e.to_string())?;
     let mut pods = scene.api::<Pod>().list(&all).await.map_err(|e| e.to_string())?.items;
@@ -262,7 +250,7 @@ async fn look(scene: &Scene, wanted: &[Spec; 3]) -> Result<(), String> {
     if !going.is_empty() {
         return Err(format!("on the way out: {going:?}"));
     }
-    let total = replicas(wanted);
+    let total: usize = wanted.iter().map(size).sum();
     let mut count = scene.count().await;
     count[1] = pods.len();
     let right = [total, total, total, 2 * CLUSTERS.len()];
