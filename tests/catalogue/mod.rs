@@ -3,23 +3,53 @@
 
 #[allow(dead_code, reason = "the testbed records")]
 mod recording;
+mod status;
 
 use std::{fmt::Write as _, fs, path::Path};
 
 use etcd_operator_kubectl::doctor::{OperatorState, findings};
 use etcd_operator_kubernetes::convert::diagnosis::problem;
 use recording::Recording;
+use serde_json::json;
 
-#[test]
-fn the_first_finding_names_the_true_cause_once_and_an_action() {
+/// By name.
+fn recordings() -> impl Iterator<Item = (String, Recording)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/catalogue/recorded");
     let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 30, "{}", files.len());
-    let mut page = String::new();
-    for file in files {
+    files.into_iter().map(|file| {
         let name = file.file_stem().unwrap().display().to_string();
-        let recording: Recording = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+        (name, serde_json::from_slice(&fs::read(&file).unwrap()).unwrap())
+    })
+}
+
+/// The recorded conditions are left out, so a regression in core's status fails this test.
+#[tokio::test(start_paused = true)]
+async fn the_status_that_the_operator_computes_now_names_the_true_cause() {
+    let mut wrong = Vec::new();
+    for (name, recording) in recordings().filter(|(_, it)| it.expected.by_operator) {
+        let expected = recording.expected.clone();
+        let (mut observed, environment) = recording.replay();
+        let status = observed.cluster.status.as_mut().unwrap();
+        (status.conditions, status.problem) = (Vec::new(), None);
+        let status = Box::pin(status::compute(&name, &observed, &environment)).await;
+        let status = observed.cluster.status.insert(status).clone();
+        let first = findings(&observed, &environment).into_iter().next();
+        let is_named = first
+            .as_ref()
+            .is_some_and(|it| it.reason.as_str() == expected.reason && it.why.contains(&expected.words));
+        if !is_named || status.problem != Some(expected.reason) {
+            wrong.push(format!("{name}: {:?}, {first:?}, {}", status.problem, json!(status.conditions)));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+#[test]
+fn the_first_finding_names_the_true_cause_once_and_an_action() {
+    let mut page = String::new();
+    for (name, recording) in recordings() {
         let expected = recording.expected.clone();
         let (mut observed, mut environment) = recording.replay();
         let all = findings(&observed, &environment);
