@@ -20,11 +20,12 @@ impl SupervisorState {
     pub(super) fn set_password(&self, password: PasswordId) -> ActionFuture {
         let (root, owns_for) = (self.root.clone(), self.context.owns_for.clone());
         async move {
-            // The call must not outlive the Lease: the next leader may set another password.
-            if !owns_for(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500)) {
+            // No write may outlive the Lease: the next leader may set another password.
+            let may_write = || owns_for(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500));
+            if !may_write() {
                 return Err(ApiFailure::NotOwner);
             }
-            match root.set_password(password).await {
+            match root.set_password(password, &may_write).await {
                 Ok(()) => Ok(Outcome::Done),
                 Err(failure) => {
                     tracing::warn!(%failure, "cannot set the password of etcd's user root. Trying again");

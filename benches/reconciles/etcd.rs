@@ -19,7 +19,8 @@ use etcd_operator_core::{
     topics::auth::grants::UserChange,
 };
 use etcd_operator_etcd::{
-    Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,
+    Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, MayWrite, MemberReader, MembershipWriter,
+    RootAccess,
 };
 use etcd_operator_kubernetes::ports::ClusterKey;
 use futures::future::{BoxFuture, pending, ready};
@@ -160,7 +161,7 @@ impl RootAccess for Etcd {
         None
     }
 
-    unused! { set_password(PasswordId) -> Answer<'a, ()>; }
+    unused! { set_password(PasswordId, MayWrite<'a>) -> Answer<'a, ()>; }
 }
 
 struct Unused;

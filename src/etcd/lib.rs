@@ -45,7 +45,8 @@ pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan};
 pub use maintenance::{Alarm, Chunk, Snapshot};
 pub use metrics::CallObserver;
 pub use ports::{
-    Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, MemberReader, MembershipWriter, RootAccess,
+    Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, MayWrite, MemberReader, MembershipWriter,
+    RootAccess,
 };
 pub use session::{LoginSource, Session};
 pub use snapshot::{Access, Database};

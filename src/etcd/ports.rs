@@ -164,8 +164,15 @@ pub trait RootAccess: Send + Sync {
     fn accepted(&self) -> Option<Password>;
 
     /// Sets root's password, enables authentication if it is off, and logs in. Safe to retry after a failure at any step.
-    fn set_password(&self, password: PasswordId) -> BoxFuture<'_, Result<(), EtcdFailure>>;
+    fn set_password<'a>(
+        &'a self,
+        password: PasswordId,
+        may_write: MayWrite<'a>,
+    ) -> BoxFuture<'a, Result<(), EtcdFailure>>;
 }
+
+/// Whether the Lease outlasts one more write. An operation of several writes asks before each.
+pub type MayWrite<'a> = &'a (dyn Fn() -> bool + Send + Sync);
 
 /// etcd's users other than root, and their roles. Implemented by [`crate::Users`].
 pub trait EtcdUsers: Send + Sync {

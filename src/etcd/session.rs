@@ -34,7 +34,7 @@ use crate::{
     credentials::{Credentials, Token},
     etcd::Etcd,
     membership::nothing_was_sent,
-    ports::RootAccess,
+    ports::{MayWrite, RootAccess},
     reads::first_answer,
     rpc::{Channel, Rpc},
 };
@@ -278,9 +278,39 @@ impl Session {
         Err(EtcdFailure::Ambiguous(format!("member {} did not answer within {limit:?}", target.member)))
     }
 
+    /// One step of setting root's password. Each has its own timeout, or a slow etcd would never see the last.
+    async fn step<T>(&self, step: impl Future<Output = Result<T, EtcdFailure>>) -> Result<T, EtcdFailure> {
+        let limit = self.etcd.deadlines().membership;
+        let slow =
+            |_| Err(EtcdFailure::Ambiguous(format!("setting root's password timed out after {limit:?}")));
+        timeout(limit, step).await.unwrap_or_else(slow)
+    }
+
+    /// A step that writes.
+    async fn change<T, F>(
+        &self,
+        may_write: MayWrite<'_>,
+        token: Option<&Token>,
+        call: impl Fn(Client) -> F,
+    ) -> Result<(), EtcdFailure>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>>,
+    {
+        if !may_write() {
+            return Err(EtcdFailure::Unreachable(
+                "not sent: the operator's Lease may expire before the call ends".to_owned(),
+            ));
+        }
+        self.step(self.send_change(token, call)).await
+    }
+
     /// Sends one change to users or authentication through the first member that takes it. The member's identity is verified
     /// on the same connection first, because another cluster may have the address by now.
-    async fn change<T, F>(&self, token: Option<&Token>, call: impl Fn(Client) -> F) -> Result<(), EtcdFailure>
+    async fn send_change<T, F>(
+        &self,
+        token: Option<&Token>,
+        call: impl Fn(Client) -> F,
+    ) -> Result<(), EtcdFailure>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
@@ -310,49 +340,50 @@ impl Session {
     }
 
     /// Creates root and enables authentication. Safe to retry after a failure at any step.
-    async fn enable_auth(&self, password: &Password) -> Result<(), EtcdFailure> {
+    async fn enable_auth(&self, password: &Password, may_write: MayWrite<'_>) -> Result<(), EtcdFailure> {
         let add = |mut etcd: Client| async move { etcd.user_add(ROOT, password.text.clone(), None).await };
-        if !made(self.change(None, add).await)? {
+        if !made(self.change(may_write, None, add).await)? {
             // The existing root may have another password, or none. etcd cannot add a password to a user without one.
-            self.change(None, |mut etcd| async move { etcd.user_delete(ROOT).await }).await?;
-            self.change(None, add).await?;
+            self.change(may_write, None, |mut etcd| async move { etcd.user_delete(ROOT).await }).await?;
+            self.change(may_write, None, add).await?;
         }
-        made(self.change(None, |mut etcd| async move { etcd.role_add(ROOT).await }).await)?;
-        self.change(None, |mut etcd| async move { etcd.user_grant_role(ROOT, ROOT).await }).await?;
-        self.change(None, |mut etcd| async move { etcd.auth_enable().await }).await
+        made(self.change(may_write, None, |mut etcd| async move { etcd.role_add(ROOT).await }).await)?;
+        self.change(may_write, None, |mut etcd| async move { etcd.user_grant_role(ROOT, ROOT).await })
+            .await?;
+        self.change(may_write, None, |mut etcd| async move { etcd.auth_enable().await }).await
     }
 
-    async fn set(&self, wanted: PasswordId) -> Result<(), EtcdFailure> {
+    async fn set(&self, wanted: PasswordId, may_write: MayWrite<'_>) -> Result<(), EtcdFailure> {
         let passwords = self.passwords().unwrap_or_default();
         let Some(password) = passwords.iter().find(|password| password.id == wanted) else {
             return Err(EtcdFailure::Auth("the password has changed meanwhile".to_owned()));
         };
         let change =
             |mut etcd: Client| async move { etcd.user_change_password(ROOT, password.text.clone()).await };
-        let mut lock = self.lock.clone().lock_owned().await;
-        // Using the current token saves a login, which might leave no time for the change.
+        let mut lock = self.step(async { Ok(self.lock.clone().lock_owned().await) }).await?;
+        // Using the current token saves a login, which might time out.
         let other = self.accepted().is_some_and(|has| has.id != wanted);
         let token = self.held().token.clone().filter(|_| other);
         let changed = match token {
-            Some(token) => Some(self.change(Some(&token), change).await),
+            Some(token) => Some(self.change(may_write, Some(&token), change).await),
             None => None,
         };
         if let Some(changed) = changed.filter(|changed| !matches!(changed, Err(EtcdFailure::Auth(_)))) {
             changed?;
         } else {
             let answer;
-            (lock, answer) = self.log_in(lock, passwords.clone(), None).await?;
+            (lock, answer) = self.step(self.log_in(lock, passwords.clone(), None)).await?;
             match answer {
-                LoginResult::Off => self.enable_auth(password).await?,
+                LoginResult::Off => self.enable_auth(password, may_write).await?,
                 LoginResult::Accepted(has, _) if has.id == wanted => return Ok(()),
-                LoginResult::Accepted(_, token) => self.change(Some(&token), change).await?,
+                LoginResult::Accepted(_, token) => self.change(may_write, Some(&token), change).await?,
                 LoginResult::Refused => {
                     return Err(EtcdFailure::Auth("etcd refuses every password of the operator".to_owned()));
                 }
             }
         }
         self.note_required(self.deadline());
-        match self.log_in(lock, vec![password.clone()], None).await?.1 {
+        match self.step(self.log_in(lock, vec![password.clone()], None)).await?.1 {
             LoginResult::Accepted(..) => Ok(()),
             LoginResult::Off | LoginResult::Refused => Err(EtcdFailure::Ambiguous(
                 "etcd does not accept root's new password after the change".to_owned(),
@@ -411,13 +442,12 @@ impl RootAccess for Session {
         self.held().accepted.clone()
     }
 
-    fn set_password(&self, password: PasswordId) -> BoxFuture<'_, Result<(), EtcdFailure>> {
-        Box::pin(async move {
-            let limit = self.etcd.deadlines().membership;
-            let slow =
-                |_| Err(EtcdFailure::Ambiguous(format!("setting root's password timed out after {limit:?}")));
-            timeout(limit, self.set(password)).await.unwrap_or_else(slow)
-        })
+    fn set_password<'a>(
+        &'a self,
+        password: PasswordId,
+        may_write: MayWrite<'a>,
+    ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
+        Box::pin(self.set(password, may_write))
     }
 }
 

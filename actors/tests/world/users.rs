@@ -12,7 +12,7 @@ use etcd_operator_core::{
     time::timeouts,
     topics::auth::grants::UserChange,
 };
-use etcd_operator_etcd::{EtcdUsers, RootAccess};
+use etcd_operator_etcd::{EtcdUsers, MayWrite, RootAccess};
 use futures::future::BoxFuture;
 
 use super::shared::Shared;
@@ -37,7 +37,11 @@ impl RootAccess for FakeUsers {
         None
     }
 
-    fn set_password(&self, password: PasswordId) -> BoxFuture<'_, Result<(), EtcdFailure>> {
+    fn set_password<'a>(
+        &'a self,
+        password: PasswordId,
+        _: MayWrite<'a>,
+    ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         self.0.lock().auth.login = Login::Accepted(password);
         Box::pin(async { Ok(()) })
     }
