@@ -16,6 +16,7 @@ use crate::{
     topics::{
         auth::root_password,
         recovery::{from_snapshot, restore_in_place},
+        resources::owned_objects,
         rollout::{downgrade, drift, plan, rollback, upgrade, volume_expansion, volume_replacement},
         rollout_limit,
         tls::{rotation, transition},
@@ -45,6 +46,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, measuring),
     (ConditionStatus::False, held),
     (ConditionStatus::False, tls_waits),
+    (ConditionStatus::True, configuring_service),
     (ConditionStatus::False, settled),
     (ConditionStatus::False, nothing_left),
     (ConditionStatus::False, no_password),
@@ -170,6 +172,13 @@ fn tls_waits(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let settled = is_target_current(case) && case.next == ClusterDecision::Settled;
     let idle = settled || (is_only_unhealthy(case) && ready(case.s).is_some());
     if idle { transition::waits(case.s, || rotation::problem(case.s)) } else { None }
+}
+
+/// A tool that waits for Ready expects the Service of the spec. Degraded reports a write that keeps failing.
+fn configuring_service(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    let is_due = owned_objects::configure_service(case.s).is_some() && case.s.refused.is_none();
+    (is_due && settled(case).is_some())
+        .then(|| (Reason::InProgress, "applying spec.clientService to the client Service".into()))
 }
 
 fn settled(case: &StatusInput<'_>) -> Option<ReasonMessage> {

@@ -10,6 +10,20 @@ use etcd_operator_core::{
 use crate::{fixtures::*, steps::*};
 
 #[test]
+fn an_edit_of_the_client_service_is_in_progress_until_it_is_written_or_refused() {
+    let mut s = healthy(3);
+    s.cluster.client_service_differs = true;
+    assert_eq!(report(&s).progressing.status, ConditionStatus::True);
+    let (mut failed, mut retried) = (s.clone(), s.clone());
+    hold_all(&mut failed);
+    retried.refused = Some("forbidden".into());
+    s.cluster.client_service_differs = false;
+    for s in [s, failed, retried] {
+        assert_eq!(report(&s).progressing.reason, Reason::Reconciled);
+    }
+}
+
+#[test]
 fn an_alarm_comes_first_in_degraded_and_hides_no_member_that_is_down() {
     for (alarm, reason) in [("NOSPACE", Reason::NoSpaceAlarm), ("CORRUPT", Reason::CorruptAlarm)] {
         let mut s = healthy(3);
