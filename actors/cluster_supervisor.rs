@@ -27,7 +27,7 @@ use etcd_operator_core::{
     reason::Reason,
     situation::ClusterSituation,
     status::{Report, report_and_metrics, stuck_in},
-    time::Time,
+    time::{Time, timeouts::GUARD_STOP},
     topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
     view::Presence,
 };
@@ -58,9 +58,6 @@ use non_blocking::NonBlockingActions;
 use start::Start;
 use status::LABEL_WAIT;
 use turns::Turns;
-
-/// How long a stopping supervisor waits for its guard to finish a reconcile.
-const GUARD_STOP: Duration = Duration::from_secs(21);
 
 /// Interval of live reads for an EtcdCluster that is missing from the cache.
 const DELETION_CHECK: Duration = Duration::from_secs(5);
