@@ -24,3 +24,4 @@ mod pod_logs;
 mod proxy;
 mod texts;
 mod versions;
+mod waits;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::continuous::{back_up, moment, put, run};
 use crate::plugin::plugin;
-use crate::support::converged::converged;
+use crate::support::converged::{converged, message};
 use crate::support::history::History;
 use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, etcd, snapshots};
@@ -38,7 +38,8 @@ async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_doe
     let error = pods
         .first(|pod| ["Error", "BackOff"].iter().any(|word| json!(pod.status).to_string().contains(word)));
     assert_eq!(error.map(|seen| json!(seen.object.status)), None);
-    assert!(clusters.first(|cluster| cluster.status_or_default().problem.is_some()).is_none());
+    let problem = clusters.first(|cluster| cluster.status_or_default().problem.is_some());
+    assert_eq!(problem.map(|seen| message(&seen.object)), None);
     // A busy machine fails probes and mounts.
     let is_harmless = |event: &Event| {
         event.type_.as_deref() != Some("Warning")
