@@ -10,6 +10,7 @@ use serde_json::Value;
 /// Our crates, and which of our crates each may use. What is left out may not be used.
 const ARROWS: &[(&str, &[&str])] = &[
     ("core", &[]),
+    ("decisions", &["core"]),
     ("failpoints", &[]),
     ("access", &["pki"]),
     ("api", &["core"]),
@@ -275,7 +276,7 @@ fn built_for(selection: &str) -> BTreeSet<String> {
 fn every_everyday_command_builds_each_dependency_with_the_same_features() {
     let (metadata, all) = (Metadata::read(), built_for("--workspace"));
     let tests = metadata.ours.values().map(|id| format!("--package={}", metadata.names[id]));
-    let image = ["etcd-operator", "etcd-operator-backup"]
+    let image = ["etcd-operator", "etcd-operator-backup", "etcd-operator-kubectl", "etcd-operator-migrate"]
         .map(|name| format!("--edges=no-dev --package={name} --features=etcd-operator-workspace-hack"));
     for selection in tests.chain(image).chain(["--edges=no-dev".to_owned()]) {
         let twice = &built_for(&selection) - &all;

@@ -129,7 +129,8 @@ impl CacheEntry {
             None => Some(self.0.clone()),
         };
         let object = object.and_then(|object| object.downcast().ok());
-        debug_assert!(object.is_some(), "the entry is not a {}", K::kind(&()));
+        #[cfg(test)]
+        assert!(object.is_some(), "the entry is not a {}", K::kind(&()));
         object
     }
 
