@@ -43,6 +43,7 @@ mod pause;
 mod placement;
 mod plugin;
 mod rbac;
+mod readme;
 mod recovery;
 mod regressions;
 mod rollouts;
