@@ -13,7 +13,7 @@ help: ## Show this list
 setup: ## Install what the build and make check need, and check that everything compiles
 	@hack/setup
 
-demo: ## Start a local Kubernetes and watch a three-member etcd form (root). CLUSTER=current uses your kubectl context
+demo: ## Start a local Kubernetes and watch a three-member etcd form (sudo). CLUSTER=current uses your kubectl context
 	@hack/demo up
 
 demo-draw: ## Draw docs/demo.svg from the recording of the last make demo
@@ -25,12 +25,12 @@ demo-down: ## Remove the demo
 check: ## Run format, lints, plain tests and a short simulation. Needs only Linux and Rust
 	@hack/test check
 
-test: ## Run what CI runs: check, real servers, and each feature once on Kubernetes. Without root, Go or conda, it runs check and says so
+test: ## Run the plain tests, real servers, and each feature once on Kubernetes. Without root, Go or conda, it runs the plain tests and says so
 	@hack/test all
 
 test-fast: check ## The same as check
 
-test-slow: ## Run all other tests, for hours. SHARD=name runs one shard (root)
+test-slow: ## Run all other tests, for hours. SHARD=name runs one shard. SEED=n repeats the delays of delayed-… (root)
 	@hack/test slow $(SHARD)
 
 shards: ## List the shards of test-slow

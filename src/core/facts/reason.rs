@@ -408,7 +408,7 @@ reasons! {
     /// Create the EtcdSnapshot, EtcdPrefixRestore or EtcdDefrag again with the right name. An EtcdSnapshotSchedule waits for
     /// the cluster, and deletes no snapshot meanwhile.
     Warning ClusterNotFound,
-    /// The operator does not know its own image, which helper Pods run. It runs outside of a Pod, or RBAC does not let it
+    /// The operator does not know its own image, which helper Pods run. It runs outside of a Pod, its image lacks the agent, or RBAC does not let it
     /// read its Pod.
     ///
     /// Start the operator with --operator-image.

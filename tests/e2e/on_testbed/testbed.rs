@@ -194,7 +194,7 @@ async fn an_image_made_here_runs_on_every_node() {
     let namespace = Namespace::fresh(&testbed, "own-image").await.unwrap();
     let archive = std::env::temp_dir().join(format!("{}.tar", namespace.name()));
     Image::new("testbed-own-image:dev")
-        .file("/bin/busybox", "/bin/busybox", 0o755)
+        .file("/bin/busybox", etcd_operator_testbed::layout::busybox(), 0o755)
         .entrypoint(["/bin/busybox", "true"])
         .user("65532:65532")
         .write(&archive)

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{
-    server::{Server, version},
+    server::{Server, has, version},
     support::{Folder, fill, restore, save, shell, volume, with},
 };
 
@@ -33,8 +33,10 @@ async fn a_snapshot_that_cannot_be_restored_is_refused_by_name_and_a_corrected_o
     fs::remove_file(&file).unwrap();
     assert!(restore(&restored, version("3.6"), &place).unwrap_err().contains("there is no snapshot at"));
     fs::write(&file, good).unwrap();
-    let older = restore(&restored, version("3.5"), &place).unwrap_err();
-    assert!(older.contains("is from etcd 3.6") && older.contains("3.6 or newer"), "{older}");
+    if has("3.5") {
+        let older = restore(&restored, version("3.5"), &place).unwrap_err();
+        assert!(older.contains("is from etcd 3.6") && older.contains("3.6 or newer"), "{older}");
+    }
     restore(&restored, version("3.6"), &place).unwrap();
 }
 

@@ -6,7 +6,7 @@ use etcd_client::{AlarmAction, AlarmType};
 use etcd_operator_core::etcd::Probe;
 
 use super::{
-    server::{Server, version},
+    server::{Server, has, minors, version},
     support::{Env, Folder, fill, fill_with, restore, save, volume, with},
 };
 
@@ -32,8 +32,10 @@ async fn a_snapshot_begins_at_the_revision_that_is_asked_for_and_never_turns_aut
     let place = in_place(&folder, "one.db");
     let refused = attempt("3.6", &with(place.clone(), "ETCD_USERNAME", "root")).unwrap_err();
     assert!(refused.contains("without authentication"), "{refused}");
-    let refused = attempt("3.5", &place).unwrap_err();
-    assert!(refused.contains("Set version 3.6 or newer"), "{refused}");
+    if has("3.5") {
+        let refused = attempt("3.5", &place).unwrap_err();
+        assert!(refused.contains("Set version 3.6 or newer"), "{refused}");
+    }
     let mut restored = Server::new(version("3.6"), "b", &[]);
     restore(&restored, version("3.6"), &place).unwrap();
     restored.spawn("existing", &restored.itself());
@@ -44,7 +46,7 @@ async fn a_snapshot_begins_at_the_revision_that_is_asked_for_and_never_turns_aut
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_from_under_the_alarm_corrupt_is_marked_and_starts_only_a_new_cluster() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let (folder, server) = (Folder::new(), Server::seed(version(minor), &[]).await);
         let place = volume(&folder.0, "");
         assert!(!save(&server, &place, "good", "uid-1").unwrap().contains("CORRUPT"));
@@ -78,7 +80,7 @@ async fn a_snapshot_is_refused_unless_the_operator_has_the_password_that_root_ha
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_refused_if_its_keys_exceed_the_quota_but_not_for_its_history() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let (folder, server) = (Folder::new(), Server::seed(version(minor), &[]).await);
         // 2 MB of keys in 8 MB of history.
         for _ in 0..4 {

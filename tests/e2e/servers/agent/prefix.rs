@@ -8,7 +8,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::{
-    server::{Server, version},
+    server::{Server, minors, version},
     support::{self, Env, Folder, volume},
 };
 
@@ -110,7 +110,7 @@ fn fails(outcome: Result<Value, String>, words: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_comes_back_once_with_its_leases_and_its_neighbours_are_not_touched() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let mut etcd = Shared::start(minor, &["--max-txn-ops=8"]).await;
         let few = ("MAX_TXN_OPS", "8");
         let neighbours = ["/a", "/a.", "/a0", "/ab/key"];

@@ -6,7 +6,7 @@ use etcd_client::{AlarmAction, AlarmType};
 use sha2::{Digest, Sha256};
 
 use super::{
-    server::{Server, version},
+    server::{Server, minors, version},
     support::{Folder, fill, save, verify, volume},
 };
 
@@ -17,7 +17,7 @@ fn checksum(said: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_of_each_minor_version_with_authentication_passes_without_its_password() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let (folder, server) = (Folder::new(), Server::seed(version(minor), &[]).await);
         fill(&server, 20).await;
         let mut client = server.raw().await;

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     queries::OF_OTHERS,
-    server::{Server, version},
+    server::{Server, minors, version},
 };
 
 fn get(server: &Server, path: &str) -> String {
@@ -20,7 +20,7 @@ fn get(server: &Server, path: &str) -> String {
 
 #[tokio::test]
 async fn every_minor_answers_the_liveness_probe_without_reading_its_database() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let server = Server::seed(version(minor), &[]).await;
         assert!(get(&server, "/livez?verbose").contains("[+]serializable_read"), "{minor}");
         let page = get(&server, "/livez?exclude=serializable_read&verbose");

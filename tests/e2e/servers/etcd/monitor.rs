@@ -12,7 +12,7 @@ use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
 
 use super::{
     certificates::Ca,
-    server::{Server, version},
+    server::{Server, minors, version},
     tls::serves,
 };
 
@@ -44,7 +44,7 @@ async fn end(task: JoinHandle<EtcdFailure>) -> String {
 
 #[tokio::test]
 async fn etcd_ends_the_connection_when_it_has_lost_its_quorum() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let [mut a, mut b] = ["a", "b"].map(|name| Server::new(version(minor), name, &[]));
         let both = format!("{},{}", a.itself(), b.itself());
         a.spawn("new", &both);
@@ -67,8 +67,7 @@ async fn etcd_ends_the_connection_when_it_has_lost_its_quorum() {
 // etcd would wait for the open stream, and stay the leader meanwhile.
 #[tokio::test]
 async fn the_connection_ends_as_soon_as_etcd_begins_to_terminate() {
-    for (minor, secure) in ["3.5", "3.6", "3.7"].into_iter().flat_map(|minor| [(minor, false), (minor, true)])
-    {
+    for (minor, secure) in minors().flat_map(|minor| [(minor, false), (minor, true)]) {
         let (mut server, ca) = (Server::new(version(minor), "a", &[]), Ca::new("ca"));
         let own = ca.sign(&["*.c.ns.svc"]);
         if secure {

@@ -8,7 +8,7 @@ use etcd_operator_core::etcd::{EtcdFailure, Probe};
 use etcd_operator_etcd::EtcdMaintenance;
 use etcd_operator_testbed::eventually;
 
-use super::server::{Server, etcd, version};
+use super::server::{Server, etcd, minors, version};
 
 async fn recounted(server: &mut Server) -> u64 {
     etcd().recount_free_pages(&[server.target()]).await;
@@ -18,7 +18,7 @@ async fn recounted(server: &mut Server) -> u64 {
 
 #[tokio::test]
 async fn a_recount_shows_what_a_compaction_has_freed_and_drops_no_history_itself() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let mut server = Server::seed(version(minor), &["--quota-backend-bytes=4194304"]).await;
         let mut client = server.raw().await;
         let mut keys = 0;
@@ -71,7 +71,7 @@ fn has_copy(server: &Server) -> bool {
 #[tokio::test]
 async fn a_member_that_is_killed_during_its_defragmentation_keeps_every_key_and_the_next_one_succeeds() {
     let limit = Duration::from_secs(60);
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let mut server = Server::seed(version(minor), &[]).await;
         let target = server.in_list(&etcd().into_reader().list(&[server.target()]).await.unwrap());
         let (mut client, adapter) = (server.raw().await, etcd());
@@ -109,7 +109,7 @@ async fn the_derived_quota_stops_writes_while_the_default_volume_has_room_for_a_
     let volume = 1 << 30;
     let quota = disk::quota_for(volume, etcd_operator_api::EtcdOptions::wal_bytes(None)).unwrap();
     let quota = format!("--quota-backend-bytes={quota}");
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         let server = Server::seed(version(minor), &[&quota]).await;
         let (mut client, mut keys) = (server.raw().await, 0);
         let refusal = loop {

@@ -38,9 +38,19 @@ pub(crate) struct Server {
 
 /// The version that the testbed builds of this minor: its oldest supported patch if [`layout::oldest`].
 pub(crate) fn version(minor: &str) -> &'static str {
-    layout::etcd_versions()
-        .find(|v| v.starts_with(&format!("{minor}.")))
-        .unwrap_or_else(|| panic!("tests/testbed/versions.env names no etcd {minor}"))
+    layout::etcd_versions().find(|v| v.starts_with(&format!("{minor}."))).unwrap_or_else(|| {
+        panic!("this run has no etcd {minor}. Put 3_5 into the name of a test that needs 3.5")
+    })
+}
+
+/// Whether this run has etcd of this minor. `make test` has no 3.5.
+pub(crate) fn has(minor: &str) -> bool {
+    layout::etcd_versions().any(|v| v.starts_with(&format!("{minor}.")))
+}
+
+/// The minors of etcd that this run has.
+pub(crate) fn minors() -> impl Iterator<Item = &'static str> {
+    ["3.5", "3.6", "3.7"].into_iter().filter(|minor| has(minor))
 }
 
 /// `$ETCD_OPERATOR_ETCD_BIN_DIR/<version>/etcd`, or the one the testbed built.

@@ -9,7 +9,7 @@ use etcd_operator_core::{
 
 use super::{
     certificates::Ca,
-    server::{Server, etcd, patiently, version},
+    server::{Server, etcd, has, minors, patiently, version},
     tls::serves,
 };
 
@@ -99,7 +99,7 @@ async fn etcd_3_7_goes_from_plain_to_tls_on_the_same_ports() {
 #[tokio::test]
 async fn with_auto_tls_etcd_presents_the_certificate_that_it_finds_and_a_verifying_peer_accepts_it() {
     let ca = Ca::new("ca");
-    for version in ["3.5", "3.7"].map(version) {
+    for version in ["3.5", "3.7"].into_iter().filter(|minor| has(minor)).map(version) {
         let (mut a, mut b) = (with_files(version, "a", &ca), verifying(version, "b", &ca));
         let own = a.data().join("fixtures/peer");
         fs::create_dir_all(&own).unwrap();
@@ -119,7 +119,8 @@ async fn with_auto_tls_etcd_presents_the_certificate_that_it_finds_and_a_verifyi
 #[tokio::test]
 async fn a_member_of_another_cluster_is_refused_although_the_same_authority_has_signed_for_it() {
     let ca = Ca::new("ca");
-    for (minor, prefix) in [("3.5", "experimental-"), ("3.7", "")] {
+    for (minor, prefix) in [("3.5", "experimental-"), ("3.7", "")].into_iter().filter(|(minor, _)| has(minor))
+    {
         let [mut a, mut b, mut stranger] = ["a", "b", "s"].map(|name| verifying(version(minor), name, &ca));
         a.add_flags([
             "--peer-cert-allowed-hostname=a.c.ns.svc".to_owned(),
@@ -177,7 +178,7 @@ async fn a_member_whose_calls_are_refused_serves_and_has_no_active_peer(version:
 
 #[tokio::test]
 async fn a_member_whose_calls_are_refused_serves_and_has_no_active_peer_in_every_version() {
-    for minor in ["3.5", "3.6", "3.7"] {
+    for minor in minors() {
         a_member_whose_calls_are_refused_serves_and_has_no_active_peer(version(minor)).await;
     }
 }
