@@ -129,8 +129,7 @@ impl CacheEntry {
             None => Some(self.0.clone()),
         };
         let object = object.and_then(|object| object.downcast().ok());
-        #[cfg(test)]
-        assert!(object.is_some(), "the entry is not a {}", K::kind(&()));
+        debug_assert!(object.is_some(), "the entry is not a {}", K::kind(&()));
         object
     }
 
