@@ -230,6 +230,7 @@ fn cluster_of(voters: u64) -> ClusterSituation {
             has_retention: false,
             clients: Vec::new(),
             client_service_differs: false,
+            client_service_waits: false,
             client_service_excludes: None,
             client_service_keeps_selector: false,
             jwt: None,

@@ -103,6 +103,8 @@ pub struct ClusterView {
     pub clients: Vec<ClientView>,
     /// Whether the client Service exists, and differs from `spec.clientService`.
     pub client_service_differs: bool,
+    /// Whether the client Service keeps its type until the status says that the members check their clients.
+    pub client_service_waits: bool,
     /// The member that the client Service leaves out for its defragmentation.
     pub client_service_excludes: Option<MemberName>,
     /// Whether no member may be taken out of the client Service. With a traffic policy of Local, the clients on its node would

@@ -16,7 +16,6 @@ use crate::{
     topics::{
         auth::root_password,
         recovery::{from_snapshot, restore_in_place},
-        resources::owned_objects,
         rollout::{downgrade, drift, plan, rollback, upgrade, volume_expansion, volume_replacement},
         rollout_limit,
         tls::{rotation, transition},
@@ -176,7 +175,10 @@ fn tls_waits(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 /// A tool that waits for Ready expects the Service of the spec. Degraded reports a write that keeps failing.
 fn configuring_service(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let is_due = owned_objects::configure_service(case.s).is_some() && case.s.refused.is_none();
+    let cluster = &case.s.cluster;
+    // This very status may end the wait.
+    let is_next = cluster.client_service_waits && *case.record != cluster.recorded;
+    let is_due = (cluster.client_service_differs || is_next) && case.s.refused.is_none();
     (is_due && settled(case).is_some())
         .then(|| (Reason::InProgress, "applying spec.clientService to the client Service".into()))
 }

@@ -290,6 +290,7 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
                 cached.own.get(&Owned::Service(ServiceKind::Client)).and_then(OwnedObject::get::<Service>)
             {
                 view.client_service_differs = client_service::patch(&service, cluster).is_some();
+                view.client_service_waits = cluster.exposure_waits();
                 view.client_service_excludes = excluded(&service).map(Into::into);
                 view.client_service_keeps_selector = keeps_selector(&service);
                 view.warnings.splice(..0, client_service::warnings(&service, cluster));

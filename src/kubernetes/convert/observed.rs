@@ -98,6 +98,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         failing_backups: None,
         clients: Vec::new(),
         client_service_differs: false,
+        client_service_waits: false,
         client_service_excludes: None,
         client_service_keeps_selector: false,
         jwt: None,

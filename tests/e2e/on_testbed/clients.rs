@@ -51,10 +51,11 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
     scene
         .edit("db", json!({"spec": {"clientService": {"type": "NodePort", "ipAddresses": [address]}}}))
         .await;
+    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    scene.already("db-client", "Ready waits for the Service", has_type("NodePort")).await;
     eventually("the address in the certificate", LIMIT, async || put(&scene, &address, "/other").await)
         .await
         .unwrap();
-    scene.wait("db-client", "the Service is a NodePort", has_type("NodePort")).await;
 
     auth::wish(&scene, "r00t-passw0rd").await;
     let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"},

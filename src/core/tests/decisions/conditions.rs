@@ -14,13 +14,11 @@ fn an_edit_of_the_client_service_is_in_progress_until_it_is_written_or_refused()
     let mut s = healthy(3);
     s.cluster.client_service_differs = true;
     assert_eq!(report(&s).progressing.status, ConditionStatus::True);
-    let (mut failed, mut retried) = (s.clone(), s.clone());
-    hold_all(&mut failed);
-    retried.refused = Some("forbidden".into());
-    s.cluster.client_service_differs = false;
-    for s in [s, failed, retried] {
-        assert_eq!(report(&s).progressing.reason, Reason::Reconciled);
-    }
+    hold_all(&mut s);
+    assert_eq!(report(&s).progressing.status, ConditionStatus::True, "the first attempt has failed");
+    s.refused = Some("forbidden".into());
+    assert_eq!(report(&s).degraded.status, ConditionStatus::True);
+    assert_ne!(report(&s).progressing.status, ConditionStatus::True);
 }
 
 #[test]
