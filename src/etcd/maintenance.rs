@@ -126,6 +126,7 @@ impl EtcdMaintenance for Etcd {
         Box::pin(async move {
             let (target, limit) = (voters.first().ok_or_else(no_voter)?, self.deadlines().read);
             self.connect_verified(target, limit).await?;
+            failpoints::delay("pad-log").await;
             // Listing alarms goes through the raft log.
             let entry = |_| async move { self.alarms(target, limit).await.map(drop) };
             stream::iter((0..entries).map(Ok)).try_for_each_concurrent(PADDING_CONCURRENCY, entry).await
@@ -162,6 +163,7 @@ impl EtcdMaintenance for Etcd {
         Box::pin(async move {
             let limit = self.deadlines().read;
             let mut last = no_voter();
+            failpoints::delay("disarm").await;
             for target in voters {
                 let ended = async {
                     let alarms = self.alarms(target, limit).await?;

@@ -300,6 +300,19 @@ mod armed {
             }
         }
 
+        /// Runs itself again with the variable, which is read once for each process.
+        #[tokio::test(start_paused = true)]
+        async fn an_effect_of_a_slow_operator_starts_late() {
+            if std::env::var_os("ETCD_OPERATOR_SLOW_WRITES").is_none() {
+                let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+                let output = again.arg("starts_late").env("ETCD_OPERATOR_SLOW_WRITES", "1").output().unwrap();
+                return assert!(output.status.success(), "{output:?}");
+            }
+            let begin = tokio::time::Instant::now();
+            drop(crate::before(Failpoint::CreatePod).await);
+            assert!(!begin.elapsed().is_zero());
+        }
+
         #[test]
         fn a_typing_error_is_refused() {
             for text in

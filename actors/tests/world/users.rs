@@ -40,8 +40,13 @@ impl RootAccess for FakeUsers {
     fn set_password<'a>(
         &'a self,
         password: PasswordId,
-        _: MayWrite<'a>,
+        may_write: MayWrite<'a>,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
+        // As if a slow login had used up the Lease.
+        let ended = Some(self.0.lock().now());
+        let lease = std::mem::replace(&mut self.0.lock().leased_until, ended);
+        assert!(!may_write(), "root's password would be written without the Lease");
+        self.0.lock().leased_until = lease;
         self.0.lock().auth.login = Login::Accepted(password);
         Box::pin(async { Ok(()) })
     }

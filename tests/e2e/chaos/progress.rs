@@ -21,13 +21,14 @@ pub(crate) struct Progress {
     /// The limit for the number of those Pods.
     most: [usize; 3],
     last_new_pod: [Duration; 3],
+    last_right: [Duration; 3],
 }
 
 impl Progress {
     /// In a cluster that shrinks to its `wanted` size, the members that leave may need new Pods too.
     pub(crate) fn new(pods: Pods, wanted: [usize; 3]) -> Self {
         let most = std::array::from_fn(|n| pods[n].len() + PODS_PER_MEMBER * wanted[n].max(pods[n].len()));
-        Self { seen: pods, most, last_new_pod: [Duration::ZERO; 3] }
+        Self { seen: pods, most, last_new_pod: [Duration::ZERO; 3], last_right: [Duration::ZERO; 3] }
     }
 
     /// Records the Pods that exist now.
@@ -44,10 +45,19 @@ impl Progress {
     ///
     /// # Errors
     /// A cluster that is wrong is stuck, or in a loop.
-    pub(crate) fn check_clusters(&self, looks: &[Result<(), String>], now: Duration) -> Result<(), String> {
+    pub(crate) fn check_clusters(
+        &mut self,
+        looks: &[Result<(), String>],
+        now: Duration,
+    ) -> Result<(), String> {
         for (n, (cluster, look)) in CLUSTERS.into_iter().zip(looks).enumerate() {
-            let Err(error) = look else { continue };
-            if now > self.last_new_pod[n] + STUCK_AFTER {
+            let Err(error) = look else {
+                self.last_right[n] = now;
+                continue;
+            };
+            // While another cluster heals, one wrong look fails nothing. Afterwards a cluster that flaps fails too.
+            let others_heal = self.last_new_pod.iter().any(|last| now <= *last + STUCK_AFTER);
+            if !others_heal || now > self.last_new_pod[n].max(self.last_right[n]) + STUCK_AFTER {
                 return Err(format!("{cluster}: no new Pod in {} s: {error}", STUCK_AFTER.as_secs()));
             }
             if self.seen[n].len() > self.most[n] {
@@ -120,6 +130,7 @@ mod tests {
             Err("green: no new Pod in 420 s: wrong".to_owned())
         );
         assert_eq!(progress.check_clusters(&only_wrong(0), late), Ok(()));
+        assert_eq!(progress.check_clusters(&only_wrong(1), late), Ok(()), "green was right a moment ago");
         assert_eq!(progress.check_namespace("wrong", late), Ok(()));
 
         let later = late + STUCK_AFTER;
