@@ -43,7 +43,7 @@ impl RootAccess for FakeUsers {
         may_write: MayWrite<'a>,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         // As if a slow login had used up the Lease.
-        let ended = Some(self.0.lock().now());
+        let ended = Some(self.0.now());
         let lease = std::mem::replace(&mut self.0.lock().leased_until, ended);
         assert!(!may_write(), "root's password would be written without the Lease");
         self.0.lock().leased_until = lease;
