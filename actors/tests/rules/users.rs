@@ -37,6 +37,7 @@ async fn users_cost_no_write_when_idle_or_after_a_restart_and_one_that_left_mean
     until_reported(&world, Reason::UsersApplied).await;
     world.run_for(secs(60)).await;
     assert_eq!(users(&world), ["app"]);
+    assert!(world.at(|s| s.auth.writes_need_lease));
     let uid = world.key("c").uid;
     let versions = |w: &World| w.at(|s| (s.auth.store.revision, s.truth.clusters[&uid].rv));
     let before = versions(&world);

@@ -24,6 +24,8 @@ pub(crate) struct Auth {
     pub(crate) store: store::UserStore,
     /// Whether changes time out.
     pub(crate) stuck: bool,
+    /// Whether the last change of root's password would have stopped at the end of the Lease.
+    pub(crate) writes_need_lease: bool,
 }
 
 pub(super) struct FakeUsers(pub(super) Arc<Shared>);
@@ -45,9 +47,10 @@ impl RootAccess for FakeUsers {
         // As if a slow login had used up the Lease.
         let ended = Some(self.0.now());
         let lease = std::mem::replace(&mut self.0.lock().leased_until, ended);
-        assert!(!may_write(), "root's password would be written without the Lease");
-        self.0.lock().leased_until = lease;
-        self.0.lock().auth.login = Login::Accepted(password);
+        let needs_lease = !may_write();
+        let mut state = self.0.lock();
+        (state.leased_until, state.auth.writes_need_lease) = (lease, needs_lease);
+        state.auth.login = Login::Accepted(password);
         Box::pin(async { Ok(()) })
     }
 }
