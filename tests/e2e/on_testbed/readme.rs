@@ -1,12 +1,12 @@
 //! The screens of the README, from a run with its EtcdCluster. `UPDATE_DOCS=1` writes them.
 
-use etcd_operator_api::{EtcdSnapshotSchedule, conditions::AVAILABLE};
-use etcd_operator_test_support::ROOT;
-use kube::ResourceExt as _;
+use etcd_operator_api::EtcdSnapshotSchedule;
+use etcd_operator_test_support::{ROOT, program};
+use etcd_operator_testbed::eventually;
+use serde_json::json;
 
 use crate::continuous::{moment, run};
-use crate::plugin::plugin;
-use crate::support::converged::{converged, wait_condition};
+use crate::support::converged::converged;
 use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, etcd, snapshots};
 
@@ -31,10 +31,12 @@ fn screen(scene: &Scene, command: &str, output: &str, texts: &[&str]) {
 }
 
 #[tokio::test]
-async fn its_cluster_is_restored_to_a_second_and_the_doctor_explains_its_outage() {
+async fn its_cluster_is_restored_to_a_second_and_the_doctor_explains_a_bad_edit() {
     let mut scene = Scene::without_operator("readme").await;
     let store = snapshots::prepare(&scene).await;
     scene.start(&[snapshots::IMAGE]).await;
+    // As a program, so that its advice names no kubeconfig.
+    let plugin = format!("{} -n {}", program("kubectl-etcd").display(), scene.namespace.name());
     let kubectl = format!("kubectl -n {}", scene.namespace.name());
     sh(&scene, &format!("sed -n '/^apiVersion:/,/^```/{{/^```/q;p}}' README.md | {kubectl} apply -f -"))
         .await;
@@ -51,23 +53,16 @@ async fn its_cluster_is_restored_to_a_second_and_the_doctor_explains_its_outage(
     let restore = format!("restore example --in-place --at {} --yes", moment().await);
     etcd::ask(&scene, "example", &["del", "order"]).await.unwrap();
     let texts = ["Restore shop/example in place", "every write after that", "The data from before is in"];
-    screen(&scene, &restore, &run(&scene, &restore).await, &texts);
+    screen(&scene, &restore, &sh(&scene, &format!("{plugin} {restore}")).await, &texts);
     converged(&scene, "example", 3, LIMIT).await;
     assert_eq!(etcd::ask(&scene, "example", &["get", "order"]).await.unwrap()["count"], 1);
 
-    // Without an operator, which would replace the first member while the second still serves.
-    scene.stop().await;
-    let members = scene.members().await;
-    let lost = members[1..].iter().map(|member| format!("pod/{0} pvc/data-{0} ", member.name_any()));
-    sh(&scene, &format!("{kubectl} delete {}", String::from_iter(lost))).await;
-    scene.start(&[snapshots::IMAGE]).await;
-    wait_condition(&scene, "example", [AVAILABLE, "False", "QuorumLost", ""]).await;
-    let output = etcd_operator_testbed::eventually("both volumes in one finding", LIMIT, async || {
-        let (_, output) = plugin(&scene, &["doctor", "example"].map(str::to_owned)).await;
-        let names_both = |line: &str| members[1..].iter().all(|member| line.contains(&member.name_any()));
-        let is_explained = output.lines().any(|line| line.contains("PVC is gone") && names_both(line));
-        if is_explained { Ok(output) } else { Err(output) }
+    // 500 cores instead of 500m.
+    scene.edit("example", json!({"spec": {"resources": {"requests": {"cpu": "500"}}}})).await;
+    let explained = eventually("the doctor names the cause", LIMIT, async || {
+        let output = sh(&scene, &format!("{plugin} doctor example || [ $? = 2 ]")).await;
+        if output.contains("(PodUnschedulable)") { Ok(output) } else { Err(output) }
     });
-    screen(&scene, "doctor example", &output.await.unwrap(), &["OUTAGE", "(VolumeMissing)", "recover"]);
+    screen(&scene, "doctor example", &explained.await.unwrap(), &["No node fits", "Insufficient cpu"]);
     scene.finish().await;
 }
