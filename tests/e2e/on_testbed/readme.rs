@@ -53,7 +53,11 @@ async fn its_cluster_is_restored_to_a_second_and_the_doctor_explains_a_bad_edit(
     let restore = format!("restore example --in-place --at {} --yes", moment().await);
     etcd::ask(&scene, "example", &["del", "order"]).await.unwrap();
     let texts = ["Restore shop/example in place", "every write after that", "The data from before is in"];
-    screen(&scene, &restore, &sh(&scene, &format!("{plugin} {restore}")).await, &texts);
+    let output = sh(&scene, &format!("{plugin} {restore}")).await;
+    // Without the progress between the plan and the result.
+    let plan = &output[..output.find("Requested.").unwrap()];
+    let result = &output[output.rfind(&format!("\n{}/example: ", scene.namespace.name())).unwrap()..];
+    screen(&scene, &restore, &format!("{plan}…{result}"), &texts);
     converged(&scene, "example", 3, LIMIT).await;
     assert_eq!(etcd::ask(&scene, "example", &["get", "order"]).await.unwrap()["count"], 1);
 
