@@ -12,7 +12,7 @@ use crate::support::api_relay::ApiRelay;
 use crate::support::converged::{converged, wait_condition};
 use crate::support::rollout::Rollout;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, VERSION, etcd, membership_log, spec};
+use crate::support::{LIMIT, Scene, VERSION, membership_log, spec};
 
 /// Long enough for everything that the operator could conclude from silence.
 const SILENCE: Duration = Duration::from_secs(90);
@@ -57,15 +57,12 @@ async fn cut_off_from<const N: usize>(clusters: [&str; N], silence: Duration) {
         wait_condition(&scene, name, [conditions::AVAILABLE, "Unknown", "OperatorCutOff", ""]).await;
     }
 
-    let mut leaders = BTreeMap::new();
-    for name in clusters {
-        leaders.insert(name, etcd::leader(&scene, name).await.unwrap().0);
-    }
     cut.heal().unwrap();
     for (name, writer, roll) in watched {
         let cluster = converged(&scene, name, 3, LIMIT).await;
         assert_eq!(cluster.spec.version, "3.7.3");
-        roll.check(&leaders[name]);
+        // The operator may reach two members before the third. That one then comes first, and gets the version later.
+        roll.check_one_by_one();
         writer.finish(&scene).await;
         let counts = membership_log::check_cluster(&scene, name, &[]).unwrap();
         assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");

@@ -102,14 +102,19 @@ impl Rollout {
         assert!(holders.is_empty(), "the leave to restart was never given back: {holders:?}");
     }
 
-    /// Checks a roll of every member that has ended: each was restarted once, the others served meanwhile, and who led
-    /// when it began came last.
-    pub fn check(&self, leader: &str) {
+    /// Checks a finished rollout: every member was restarted, and the others served meanwhile.
+    pub fn check_one_by_one(&self) {
         let order = self.restarted();
         assert_eq!(order.len(), self.before.len(), "{order:?} of {:?}", self.before);
-        assert_eq!(order.last().map(String::as_str), Some(leader), "{order:?}");
-        assert_eq!(self.made(), self.before.len(), "each was restarted once");
         assert!(self.fewest_up() + 1 >= self.before.len(), "only {} were up", self.fewest_up());
         self.one_permit_at_a_time();
+    }
+
+    /// Also checks what holds if all members served at the start: each was restarted once, and the leader last.
+    pub fn check(&self, leader: &str) {
+        self.check_one_by_one();
+        let order = self.restarted();
+        assert_eq!(order.last().map(String::as_str), Some(leader), "{order:?}");
+        assert_eq!(self.made(), self.before.len(), "each was restarted once");
     }
 }
