@@ -300,6 +300,8 @@ impl MemberState {
                 self.last_probe = None;
             }
             Answer::Wait { again, .. } => {
+                // No write is due while the member waits for its turn.
+                self.requeue.idle();
                 // Each request costs a member list and a probe of every member.
                 let stretched = again.saturating_mul(1 << (self.waits / REQUESTS_PER_DOUBLING).min(6));
                 self.request_not_before = now + stretched.min(MAX_REQUEST_DELAY.max(*again));

@@ -1,5 +1,6 @@
 //! A write that is refused for 30 seconds is reported in the status, and so is a learner that makes no progress.
 
+use etcd_operator_core::etcd::Refusal;
 use etcd_operator_kubernetes::client::error::ApiFailure;
 
 use crate::world::{Fault, World, secs};
@@ -70,6 +71,20 @@ async fn a_refusal_ends_when_the_write_is_no_longer_wanted() {
     world.until("it is reported", secs(30), |w| w.degraded("c") == "ObjectRefused").await;
     world.edit_cluster("c", |c| c.paused = true);
     world.until("it is over", secs(120), |w| w.degraded("c") != "ObjectRefused").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_has_landed_is_not_reported_while_the_member_waits_for_its_turn() {
+    for verb in ["CreatePvc", "RecordJoin", "CreatePod", "WriteMemberStatus"] {
+        let world = World::with_formed(1).await;
+        world.fault(&["MemberAdd"], u32::MAX, Fault::Refuse(Refusal::UnhealthyCluster));
+        world.fault(&[verb], u32::MAX, Fault::LostAnswer(secs(1)));
+        world.scale("c", 2);
+        for second in 0..60 {
+            world.run_for(secs(1)).await;
+            assert_ne!(world.degraded("c"), "ObjectRefused", "{verb}, after {second} s");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,8 +15,6 @@ pub const REPORT_AFTER: Duration = Duration::from_secs(15);
 pub struct Refusal {
     /// Time of the first failure, and the message of the last.
     streak: Option<(Instant, String)>,
-    /// Whether the streak is a single conflict. That is ordinary, and the writer may then wait long for something else.
-    is_one_conflict: bool,
     /// The message that [`Refusal::take_unpublished`] returned last.
     published: Option<String>,
 }
@@ -34,7 +32,6 @@ impl Refusal {
             }
             other => other.to_string(),
         };
-        self.is_one_conflict = self.streak.is_none() && matches!(failure, ApiFailure::Conflict(_));
         let since = self.streak.take().map_or_else(Instant::now, |(since, _)| since);
         self.streak = Some((since, message));
     }
@@ -48,7 +45,7 @@ impl Refusal {
     pub fn message(&self) -> Option<&str> {
         self.streak
             .as_ref()
-            .filter(|(since, _)| !self.is_one_conflict && since.elapsed() >= REPORT_AFTER)
+            .filter(|(since, _)| since.elapsed() >= REPORT_AFTER)
             .map(|(_, message)| message.as_str())
     }
 
@@ -58,20 +55,5 @@ impl Refusal {
             self.message().filter(|message| self.published.as_deref() != Some(*message))?.to_owned();
         self.published = Some(message.clone());
         Some(message)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn one_conflict_is_not_reported_however_old_it_is() {
-        let (mut refusal, conflict) = (Refusal::default(), ApiFailure::Conflict("changed".into()));
-        refusal.failed(&conflict);
-        tokio::time::advance(2 * REPORT_AFTER).await;
-        assert_eq!(refusal.message(), None);
-        refusal.failed(&conflict);
-        assert!(refusal.message().is_some());
     }
 }
