@@ -156,8 +156,7 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
             .iter()
             .filter_map(|port| Some((*port, rotation::expires(s, *port)?)))
             .collect(),
-        auth_enabled: s.cluster.root.as_ref().is_some_and(|root| !root.is_withheld)
-            && s.login != Login::Unknown,
+        auth_enabled: is_auth_enabled(s),
         users: None,
         clients: clients::condition(s),
         available,
@@ -173,6 +172,10 @@ pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
         record,
     };
     (report, metrics)
+}
+
+fn is_auth_enabled(s: &ClusterSituation) -> bool {
+    s.cluster.root.as_ref().is_some_and(|root| !root.is_withheld) && s.login != Login::Unknown
 }
 
 /// The first warning gives the reason, and the message has all.

@@ -4,8 +4,8 @@
 
 use super::{
     Fact, ReasonMessage, StatusInput, adopting, all_members_lost, bootstrap_failed, certificates_missing,
-    cut_off, degraded, locked_out_before_it_formed, not_probed, paused, recovering, stuck::stuck,
-    trouble::trouble, voter_count_message,
+    cut_off, degraded, is_auth_enabled, locked_out_before_it_formed, not_probed, paused, recovering,
+    stuck::stuck, trouble::trouble, voter_count_message,
 };
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait},
@@ -177,7 +177,8 @@ fn tls_waits(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn configuring_service(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let cluster = &case.s.cluster;
     // This very status may end the wait.
-    let is_next = cluster.client_service_waits && *case.record != cluster.recorded;
+    let enables_auth = is_auth_enabled(case.s) && cluster.root.as_ref().is_some_and(|root| !root.was_enabled);
+    let is_next = cluster.client_service_waits && (enables_auth || *case.record != cluster.recorded);
     let is_due = (cluster.client_service_differs || is_next) && case.s.refused.is_none();
     (is_due && settled(case).is_some())
         .then(|| (Reason::InProgress, "applying spec.clientService to the client Service".into()))

@@ -96,6 +96,16 @@ fn a_complete_cluster_gets_its_password_after_the_operator_has_kept_it() {
 }
 
 #[test]
+fn the_status_that_lets_the_client_service_be_exposed_is_still_in_progress() {
+    let mut world = World::new(A);
+    world.settle();
+    world.s.cluster.recorded = report(&world.s).record;
+    assert_eq!(report(&world.s).progressing.reason, Reason::Reconciled);
+    world.s.cluster.client_service_waits = true;
+    assert_eq!(report(&world.s).progressing.status, ConditionStatus::True);
+}
+
+#[test]
 fn authentication_is_turned_on_as_soon_as_a_recorded_member_serves() {
     let turns_on = |members: Vec<MemberFacts>| {
         let mut s = with(SpecPassword::Usable(A));
