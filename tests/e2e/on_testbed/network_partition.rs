@@ -63,6 +63,7 @@ async fn cut_off_from<const N: usize>(clusters: [&str; N], silence: Duration) {
         assert_eq!(cluster.spec.version, "3.7.3");
         // The operator may reach two members before the third. That one then comes first, and gets the version later.
         roll.check_one_by_one();
+        assert!(roll.made() <= 4, "{} Pods were created", roll.made());
         writer.finish(&scene).await;
         let counts = membership_log::check_cluster(&scene, name, &[]).unwrap();
         assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
