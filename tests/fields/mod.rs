@@ -48,7 +48,7 @@ use edits::{CASES, DEFAULT_SEED, Field, all_fields, allows, any_matches, fields,
 use outcome::Outcome;
 use world::World;
 
-/// The fields that `make test` edits.
+/// The number of fields in a sample.
 const SAMPLE: usize = 4;
 
 /// Whether the CRD accepts the field's kind in this document, as a new object or as an edit of `old`.
