@@ -166,13 +166,9 @@ intended:
     page: docs/tls.md
     says: Delete leftover cert-manager Certificates yourself
   - edits: [EtcdCluster.tls*]
-    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved", "+*.problem=MutualTlsRemoved", "+*[SpecWarnings].status=*", "+*[SpecWarnings].type=*"]
+    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved", "-*.reason=CompactionNeedsRoot"]
     page: docs/tls.md
     says: "`SpecWarnings` says `MutualTlsRemoved` until this annotation gets a new value"
-  - edits: [EtcdCluster.tls*]
-    lines: ["+*.reason=FormerCATrusted", "+*.problem=FormerCATrusted", "-*.reason=CompactionNeedsRoot", "-*.problem=CompactionNeedsRoot"]
-    page: docs/tls.md
-    says: "With your own Secrets, `SpecWarnings` says `FormerCATrusted`"
 
 # The lines that are never compared.
 ignored:
