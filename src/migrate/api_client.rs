@@ -232,7 +232,7 @@ impl Api {
         let tls = security.tls;
         let peer = tls.peer_secret.clone();
         for secret in [tls.server_secret, tls.client_trusted_ca, tls.peer_secret, tls.peer_trusted_ca] {
-            if !secret.is_empty() && observed.successor().is_none() {
+            if !secret.is_empty() && !observed.secrets.contains_key(&secret) {
                 let content: Option<Secret> = self.get(&namespace, &secret).await?;
                 let public =
                     content.map(|content| CertificateInfo::of(&content, &name, &namespace, secret == peer));

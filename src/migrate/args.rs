@@ -13,8 +13,8 @@ use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::SignedDuration};
 /// Migrates etcd clusters of the old API (etcd.aenix.io/v1alpha1), of a StatefulSet or of the Bitnami chart to
 /// etcd-operator.cozystack.io/v1alpha2.
 ///
-/// The members keep running on the same volumes. Without --apply, the tool only shows the plan. Scale both operators to zero
-/// first.
+/// The members keep running on the same volumes. Without --apply, the tool only shows the plan. For clusters of the old API,
+/// scale both operators to zero first. With --statefulset, the operator may keep running.
 #[derive(Parser, Debug, Clone)]
 #[command(name = "etcd-migrate", disable_help_subcommand = true, args_conflicts_with_subcommands = true)]
 pub struct Arguments {
@@ -88,7 +88,7 @@ pub struct Options {
     /// Deployment of the new operator, which must be scaled to zero too [default: etcd-operator-system/etcd-operator]
     #[arg(long, value_name = "NAMESPACE/NAME")]
     pub new_controller: Option<String>,
-    /// Do not check that both operators are scaled to zero
+    /// Do not check that both operators are scaled to zero. --statefulset needs no such check
     #[arg(long, default_value = "false", default_missing_value = "true", num_args = 0..=1, require_equals = true,
           action = ArgAction::Set, value_parser = BoolishValueParser::new(), hide_default_value = true,
           hide_possible_values = true)]

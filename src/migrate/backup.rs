@@ -21,6 +21,7 @@ use crate::api_client::{Api, api_error, write};
 use crate::args::{Backup, Destination, Options};
 use crate::etcd::EtcdClient;
 use crate::observed::{EtcdState, Observed, is_headless};
+use crate::steps::Kind;
 
 /// For the status of the agent's Pod.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -67,6 +68,9 @@ async fn to_file(members: &impl EtcdClient, observed: &Observed, path: &Path) ->
 
 /// Creates an EtcdSnapshot, and the agent Pod that the operator would create if it were running. The operator later finds
 /// the snapshot complete.
+///
+/// A standalone StatefulSet gets only the Pod. A running operator would fail an EtcdSnapshot whose cluster does not exist yet,
+/// and delete its Pod.
 async fn with_agent(
     api: &Api,
     options: &Options,
@@ -88,7 +92,12 @@ async fn with_agent(
     let snapshots = kube::Api::<EtcdSnapshot>::namespaced(api.0.clone(), namespace);
     let (params, mut snapshot) = (PostParams::default(), EtcdSnapshot::new(name, spec));
     snapshot.metadata.namespace = Some(namespace.to_owned());
-    let snapshot = write(snapshots.create(&params, &snapshot)).await.map_err(failed())?;
+    let standalone = observed.legacy.standalone;
+    if standalone {
+        snapshot.metadata.uid = Some(format!("{:032x}", rand::random::<u128>()));
+    } else {
+        snapshot = write(snapshots.create(&params, &snapshot)).await.map_err(failed())?;
+    }
 
     let mut cluster = cluster.clone();
     // The agent authenticates by certificate, even if authentication is enabled. It needs the cluster ID to verify its peer.
@@ -106,8 +115,17 @@ async fn with_agent(
         variable.value = Some(format!("{scheme}://{service}.{namespace}.svc:2379"));
     }
     let pods = kube::Api::<Pod>::namespaced(api.0.clone(), namespace);
-    write(pods.create(&params, &pod)).await.map_err(failed())?;
-    wait(api, namespace, &pod.name_any()).await
+    if standalone {
+        pod.metadata.owner_references = None;
+    }
+    let pod = write(pods.create(&params, &pod)).await.map_err(failed())?;
+    let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
+    let saved = wait(api, namespace, &name).await;
+    if standalone {
+        let deleted = api.delete(Kind::Pod, namespace, &name, &uid, false).await;
+        deleted.map_err(api_error(format!("deleting Pod {name}")))?;
+    }
+    saved
 }
 
 /// The Service by which clients reach the old cluster.

@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 
 use crate::api_client::{Api, password};
 use crate::observed::{EtcdState, Observed, RootAuth};
-use crate::{args::Overrides, translate::tls};
+use crate::{args::Overrides, sources::statefulset, translate::tls};
 
 /// Recreating root takes a few Raft entries.
 const RENEW_ROOT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,6 +69,20 @@ impl PortForwarded {
 impl EtcdClient for PortForwarded {
     async fn probe(&self, observed: &Observed, secret: &str) -> Result<EtcdState, Failure> {
         let (connection, targets) = self.connect(observed).await?;
+        // A login with any password reveals whether authentication is enabled.
+        let password = self.password(observed, secret).await?.unwrap_or_else(|| "none".to_owned());
+        let root = match connection.etcd.log_in(&targets[0], "root", &password).await {
+            Ok(None) => Ok(RootAuth::AuthDisabled),
+            Ok(Some(_)) => Ok(RootAuth::Accepted),
+            Err(failure) => root_auth(failure),
+        };
+        // Without the login, etcd would answer the requests below with no more than "permission denied".
+        if let Ok(root @ (RootAuth::NoPassword | RootAuth::WrongPassword)) = &root
+            && observed.legacy.standalone
+            && let Some(why) = statefulset::check_root(observed, *root, &self.overrides)
+        {
+            return Err(Failure::Refused(why));
+        }
         let list = connection.etcd.list(&targets).await?;
         let ask = async |(name, target): (&String, &Endpoint)| {
             let status = connection.etcd.status(target).await.map_err(|failure| failure.to_string());
@@ -77,14 +91,7 @@ impl EtcdClient for PortForwarded {
         let statuses: BTreeMap<_, _> =
             join_all(connection.targets.iter().map(ask)).await.into_iter().collect();
         let revision = connection.etcd.revision(&targets[0]).await?;
-        // A login with any password reveals whether authentication is enabled.
-        let password = self.password(observed, secret).await?.unwrap_or_else(|| "none".to_owned());
-        let root = match connection.etcd.log_in(&targets[0], "root", &password).await {
-            Ok(None) => RootAuth::AuthDisabled,
-            Ok(Some(_)) => RootAuth::Accepted,
-            Err(failure) => root_auth(failure)?,
-        };
-        Ok(EtcdState { list, statuses, revision, root })
+        Ok(EtcdState { list, statuses, revision, root: root? })
     }
 
     async fn renew_root(&self, observed: &Observed, secret: &str) -> Result<(), Failure> {

@@ -28,7 +28,7 @@ const NOT_PROBED: &str = "etcd was not probed";
 pub(crate) struct Executor<'a, M> {
     pub(crate) api: Api,
     pub(crate) etcd: &'a M,
-    /// None with --skip-controller-check.
+    /// None if operators may run.
     pub(crate) operators: Option<&'a Operators>,
     pub(crate) overrides: &'a Overrides,
 }

@@ -4,6 +4,7 @@
 //! [`plan()`] is a pure function from the [`observed`] state to a [`Plan`] of [`steps`]. It uses `preflight`, `translate` and
 //! `resources`. The `executor` observes, runs one step, and observes again.
 
+mod addresses;
 mod api_client;
 mod args;
 mod backup;
@@ -17,6 +18,7 @@ pub mod observed;
 mod operators;
 mod output;
 mod plan;
+mod pod_user;
 mod preflight;
 mod resources;
 mod rollback;
@@ -166,9 +168,13 @@ async fn migrate(
     if failed > 0 {
         return Err(Failure::Refused(format!("{failed} of {} clusters failed. See above", clusters.len())));
     }
-    if !options.rollback {
-        let old = if options.statefulset.is_some() { "" } else { ". Keep the old operator scaled to zero" };
-        writeln!(out, "Now start the new operator{old}")?;
+    match (&options.namespace, &options.statefulset) {
+        _ if options.rollback => {}
+        (Some(namespace), Some(name)) => writeln!(
+            out,
+            "Now, with the operator running, give the members new Pods: kubectl etcd -n {namespace} restart {name}"
+        )?,
+        _ => writeln!(out, "Now start the new operator. Keep the old operator scaled to zero")?,
     }
     Ok(())
 }
@@ -199,7 +205,7 @@ async fn migrate_cluster(
     let differences = before.differences(&after);
     if !differences.is_empty() {
         return Err(Failure::Refused(format!(
-            "the cluster is migrated, but it has changed: {}. Check the cluster before you start the new operator",
+            "the cluster is migrated, but it has changed: {}. Check the cluster before you go on",
             differences.join("; ")
         )));
     }

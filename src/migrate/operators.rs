@@ -1,4 +1,4 @@
-//! Finds running operators, old or new. Either would interfere with a migration.
+//! Finds running operators, old or new. Either would interfere with the migration of a cluster of the old API.
 
 use etcd_operator_kubectl::Failure;
 use k8s_openapi::api::{
@@ -22,12 +22,13 @@ pub(crate) struct Operators {
 }
 
 impl Operators {
-    /// None with --skip-controller-check.
+    /// None with --skip-controller-check. None with --statefulset too: no old operator knows that StatefulSet, and the new
+    /// EtcdCluster is paused until the last step.
     ///
     /// # Errors
     /// If a name is not of the form namespace/name.
     pub(crate) fn of(options: &Options) -> Result<Option<Self>, Failure> {
-        if options.skip_controller_check {
+        if options.skip_controller_check || options.statefulset.is_some() {
             return Ok(None);
         }
         let defaults = ["etcd-operator-controller-manager", "etcd-operator"];

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted, labels, names};
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use crate::sources::{selectors, statefulset};
 use crate::steps::{
     Action, Kind, Step, controller, delete, patch, remaining, set_owners, shared_owner, step,
 };
-use crate::{args::Overrides, preflight, resources, translate::translate};
+use crate::{addresses, args::Overrides, preflight, resources, translate::translate};
 
 /// The plan for one cluster.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -99,12 +99,19 @@ fn plan_before_cutover(
     plan: &mut Plan,
 ) {
     plan.refusals = preflight::check_objects(observed);
+    plan.warnings = addresses::warnings(observed);
     let live = match live {
         Ok(live) => live,
+        // A refusal names the cause already. The error would be that of a plain connection to a TLS port.
+        Err(_)
+            if observed.legacy.standalone
+                && statefulset::hides_certificate(observed)
+                && !plan.refusals.is_empty() =>
+        {
+            return;
+        }
         Err(why) => {
-            let locked = observed.legacy.standalone && !observed.legacy.security().enable_auth;
-            let hint = if locked { ". If etcd requires a password, see --auth-secret" } else { "" };
-            plan.refusals.push(format!("cannot query etcd: {why}{hint}"));
+            plan.refusals.push(format!("cannot query etcd: {why}"));
             return;
         }
     };
@@ -133,7 +140,13 @@ fn plan_before_cutover(
                 .to_owned(),
         );
     }
+    if cluster.spec.pod_security_context.as_ref().is_some_and(|context| context.run_as_user == Some(0)) {
+        plan.security.push(
+            "members run as root, and new Pods will too. Unless the volumes are NFS or hostPath, remove spec.podSecurityContext after the migration".to_owned(),
+        );
+    }
     plan.manifest = manifest(&cluster);
+    retain_volumes(observed, &mut plan.manifest);
     let members: Vec<EtcdMember> = observed
         .ordinals()
         .iter()
@@ -150,8 +163,7 @@ fn plan_before_cutover(
     if observed.legacy.standalone {
         plan.refusals.extend(statefulset::refusals_of_etcd(observed, live, overrides));
         plan.warnings.extend(statefulset::warnings(observed));
-    }
-    if observed.legacy.security().enable_auth && live.root == RootAuth::WrongPassword {
+    } else if observed.legacy.security().enable_auth && live.root == RootAuth::WrongPassword {
         plan.refusals.push(format!(
             "etcd's root user has a password that is not in Secret {}. Put the password there under the key password, or into a Secret that you name with --auth-secret",
             observed.root_secret(overrides)
@@ -167,6 +179,9 @@ fn plan_before_cutover(
     plan.steps.extend(create(observed, live, &cluster, &members));
     plan.steps.extend(transfer_ownership(observed, &cluster, &members));
     plan.steps.extend(delete_statefulset(observed));
+    if observed.legacy.standalone {
+        plan.steps.extend(transfer_volumes(observed, &members, true));
+    }
     plan.steps.extend(finish(observed, &cluster));
 }
 
@@ -184,6 +199,17 @@ fn manifest(cluster: &EtcdCluster) -> Value {
         manifest["metadata"]["annotations"] = annotations;
     }
     manifest
+}
+
+/// The volumes would have outlived a standalone StatefulSet: any other is refused. Not for the old API, because Cozystack
+/// restores such a cluster by deleting it and creating it again.
+///
+/// The EtcdCluster gets this setting with the last step. Before that, it must own the Secrets that a running operator writes
+/// for it, or they would outlive a rollback.
+fn retain_volumes(observed: &Observed, cluster: &mut Value) {
+    if observed.legacy.standalone {
+        cluster["spec"]["storage"]["whenDeleted"] = json!(WhenDeleted::Retain);
+    }
 }
 
 /// The new operator logs in as root with a password. The old operator created root without one.
@@ -243,14 +269,38 @@ fn all(labels: BTreeMap<String, String>) -> Labels {
     labels.into_iter().map(|(key, value)| (key, Some(value))).collect()
 }
 
+/// The labels that a member's Pod and volume get together with their new owner.
+fn member_labels(observed: &Observed, member: &EtcdMember) -> Labels {
+    let name = observed.name();
+    all(if observed.legacy.standalone {
+        labels::cluster_selector(name)
+    } else {
+        labels::for_member(name, &member.name_any())
+    })
+}
+
+/// Labels the volumes. If they are to be `owned`, also gives them to their EtcdMembers.
+fn transfer_volumes(observed: &Observed, members: &[EtcdMember], owned: bool) -> Option<Step> {
+    let own_uids = observed.own_uids();
+    let claims = members.iter().filter_map(|m| {
+        let claim = observed.claim(&m.name_any())?;
+        let owners = Vec::from_iter(owned.then(|| controller(m)));
+        set_owners(
+            Kind::PersistentVolumeClaim,
+            &claim.metadata,
+            &own_uids,
+            owners,
+            &member_labels(observed, m),
+        )
+    });
+    step(if owned { "give each volume to its EtcdMember" } else { "label each volume" }, claims)
+}
+
 /// Moves the objects that members need to owners that outlive the migration.
 fn transfer_ownership(observed: &Observed, cluster: &EtcdCluster, members: &[EtcdMember]) -> Vec<Step> {
     let (name, own_uids, none) = (observed.name(), observed.own_uids(), Labels::new());
     // For a standalone StatefulSet, Services, PDB and shared labels change after the point of no return: see `selectors`.
     let standalone = observed.legacy.standalone;
-    let of_member = |m: &EtcdMember| {
-        all(if standalone { labels::cluster_selector(name) } else { labels::for_member(name, &m.name_any()) })
-    };
     let state = observed.state.as_ref().and_then(|state| {
         let pods = members.iter().filter_map(|m| observed.pod(&m.name_any())).map(shared_owner).collect();
         let kept = set_owners(Kind::ConfigMap, &state.metadata, &own_uids, pods, &none);
@@ -289,21 +339,18 @@ fn transfer_ownership(observed: &Observed, cluster: &EtcdCluster, members: &[Etc
         let labels = all(labels::for_cluster(name));
         set_owners(Kind::PodDisruptionBudget, &pdb.metadata, &own_uids, vec![controller(cluster)], &labels)
     });
-    let claims = members.iter().filter_map(|m| {
-        let claim = observed.claim(&m.name_any())?;
-        let labels = of_member(m);
-        set_owners(Kind::PersistentVolumeClaim, &claim.metadata, &own_uids, vec![controller(m)], &labels)
-    });
     let pods = members.iter().filter_map(|m| {
         let pod = observed.pod(&m.name_any())?;
-        let mut labels = of_member(m);
+        let mut labels = member_labels(observed, m);
         labels.insert(labels::ROLE.to_owned(), Some(labels::ROLE_VOTER.to_owned()));
         set_owners(Kind::Pod, &pod.metadata, &own_uids, vec![controller(m)], &labels)
     });
     remaining([
         step(format!("keep ConfigMap {name}-cluster-state for as long as a Pod reads it"), state),
         step("keep the Services and the PodDisruptionBudget", services.chain(pdb)).filter(|_| !standalone),
-        step("give each volume to its EtcdMember", claims),
+        // A running operator releases the EtcdMembers of a deleted EtcdCluster, and with them all that they own. Giving up
+        // a migration in that way must not cost the StatefulSet its volumes.
+        transfer_volumes(observed, members, !standalone || observed.is_past_point_of_no_return()),
         step("give each Pod to its EtcdMember", pods),
     ])
 }
@@ -336,7 +383,9 @@ fn finish(observed: &Observed, cluster: &EtcdCluster) -> Vec<Step> {
     {
         services.push(Action::Create { kind: Kind::Service, object: json!(object) });
     }
-    let change = json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: null, CLIENT_SERVICE: null}}});
+    let mut change =
+        json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: null, CLIENT_SERVICE: null}}});
+    retain_volumes(observed, &mut change);
     let unpause = patch(Kind::EtcdCluster, &cluster.metadata, change, false);
     let what = if cluster.annotations().contains_key(CLIENT_SERVICE) {
         format!("move the cluster IP of Service {headless} to Service {client}, and make {headless} headless")

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_operator_api::{
-    AuthSpec, ClientTls, EtcdClusterSpec, EtcdClusterTls, EtcdOptions, PeerTls, WhenDeleted, bytes, labels,
+    AuthSpec, ClientTls, EtcdClusterSpec, EtcdClusterTls, EtcdOptions, PeerTls, bytes, labels,
 };
 use etcd_operator_core::version::EtcdVersion;
 use etcd_operator_kubernetes::resources::flags::KNOWN;
@@ -16,16 +16,17 @@ use serde_json::{Map, Value, json};
 
 use crate::observed::{EtcdState, Observed, etcd};
 use crate::sources::{selectors, statefulset::is_for_scripts};
-use crate::{args::Overrides, etcd_flags::flags, jwt, legacy::Security};
+use crate::{args::Overrides, etcd_flags::flags, jwt, legacy::Security, pod_user};
 
 /// The default image of both operators.
 const IMAGE: &str = "quay.io/coreos/etcd";
 /// Parts of a PodSpec that the new API has too.
-const CARRIED: [&str; 6] = [
+const CARRIED: [&str; 7] = [
     "affinity",
     "imagePullSecrets",
     "nodeSelector",
     "priorityClassName",
+    "securityContext",
     "tolerations",
     "topologySpreadConstraints",
 ];
@@ -84,9 +85,6 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
         ));
     }
     spec.storage.size = size(observed);
-    // The volumes would have outlived the StatefulSet: any other is refused. Not for the old API, because Cozystack
-    // restores such a cluster by deleting it and creating it again.
-    spec.storage.when_deleted = observed.legacy.standalone.then_some(WhenDeleted::Retain);
     let claim = set.and_then(|set| set.volume_claim_templates.as_ref()?.first()?.spec.clone());
     spec.storage.storage_class_name = claim.and_then(|claim| claim.storage_class_name);
     spec.resources = container.resources.clone().filter(|r| *r != ResourceRequirements::default());
@@ -96,6 +94,7 @@ pub(crate) fn translate(observed: &Observed, live: &EtcdState, overrides: &Overr
     spec.priority_class_name = template.priority_class_name.clone();
     spec.tolerations = template.tolerations.clone().unwrap_or_default();
     spec.node_selector = template.node_selector.clone().unwrap_or_default();
+    spec.pod_security_context = pod_user::translate(template, container, &mut warnings);
     let mut extra = observed.legacy.spec.pod_template.metadata.clone();
     extra.labels = labels::merged(BTreeMap::new(), &extra.labels);
     extra.annotations = labels::merged(BTreeMap::new(), &extra.annotations);
@@ -238,9 +237,10 @@ fn untranslated_fields(observed: &Observed) -> Vec<String> {
                     paths.push(format!("container {name}"));
                     continue;
                 }
-                let known = ["name", "image", "resources", "args", "command"];
+                let known = ["name", "image", "resources", "args", "command", "securityContext"];
                 let fields = container.as_object().into_iter().flatten().map(|(field, _)| field);
                 let more = fields.filter(|field| !known.contains(&field.as_str()));
+                let more = more.cloned().chain(pod_user::lost(&container["securityContext"]));
                 paths.extend(more.map(|field| format!("{field} of container etcd")));
             }
         } else if !CARRIED.contains(&field.as_str()) {

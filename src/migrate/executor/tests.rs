@@ -459,6 +459,15 @@ async fn an_operator_that_is_started_meanwhile_ends_the_run_before_its_next_writ
     assert!(api.take_log().iter().all(|seen| seen.method == Method::GET));
 }
 
+#[test]
+fn a_statefulset_needs_no_operator_to_stop() {
+    use clap::Parser as _;
+    for flag in [None, Some("--skip-controller-check")] {
+        let words = ["etcd-migrate", "-n", "tenant", "--statefulset", "db"].into_iter().chain(flag);
+        assert!(Operators::of(&crate::Arguments::parse_from(words).options).unwrap().is_none());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_deployment_that_a_person_names_must_exist() {
     use clap::Parser as _;

@@ -80,8 +80,10 @@ fn what_members_run_with_becomes_the_spec_also_what_nobody_has_written() {
     );
     assert_eq!(plan.manifest["metadata"]["annotations"], json!({labels::PEER_AUTO_TLS: "true"}));
     assert!(plan.security[0].contains("--peer-auto-tls"));
+    assert!(plan.warnings[0].contains("db-0.db-headless stops working"), "{:?}", plan.warnings);
+    assert!(plan.warnings[1].contains("New Pods run as user 65532"), "{:?}", plan.warnings);
     assert_eq!(
-        plan.warnings,
+        plan.warnings[2..],
         [
             "the new API has no field for --enable-v2, podTemplate.spec.terminationGracePeriodSeconds. A member keeps these settings until its Pod is replaced"
         ]
@@ -289,7 +291,7 @@ fn every_field_of_the_old_spec_is_carried_over_or_named() {
     spec["somethingNew"] = json!({});
     let warnings = planned(&all).warnings;
     assert_eq!(
-        warnings,
+        warnings[2..],
         [
             "the new API has no field for --enable-v2, env of container etcd, livenessProbe of container etcd, container exporter, podTemplate.spec.hostNetwork, podTemplate.spec.initContainers, podTemplate.spec.volumes, spec.somethingNew. A member keeps these settings until its Pod is replaced"
         ]

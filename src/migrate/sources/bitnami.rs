@@ -18,8 +18,11 @@ pub(super) const SCRIPT_VARIABLES: [&str; 10] = [
     "start-from-snapshot",
 ];
 
+/// The user of the image.
+pub(crate) const USER: i64 = 1001;
+
 /// Whether the container is from the chart. Images are mirrored under any name, so a variable decides.
-pub(super) fn made(container: &Container) -> bool {
+pub(crate) fn made(container: &Container) -> bool {
     container.env.iter().flatten().any(|variable| variable.name == "ETCD_ON_K8S")
 }
 

@@ -1,6 +1,6 @@
 //! Derives etcd's settings from a StatefulSet, and refuses what cannot be read or migrated.
 
-use etcd_operator_api::{AdditionalMetadata, labels};
+use etcd_operator_api::{AdditionalMetadata, labels, names};
 use etcd_operator_kubectl::connect::secret_with;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use kube::ResourceExt as _;
@@ -13,6 +13,9 @@ use crate::{args::Overrides, etcd_flags::flags};
 
 /// On an object that Helm has installed: the name of its release.
 pub(crate) const RELEASE: &str = "meta.helm.sh/release-name";
+
+/// The recipes for the charts that ship an etcd.
+const CHARTS: &str = "docs/migration-charts.md";
 
 fn template(observed: &Observed) -> Pod {
     let spec = observed.statefulset.as_ref().and_then(|set| set.spec.as_ref());
@@ -98,7 +101,7 @@ pub(crate) fn refusals(observed: &Observed) -> Vec<String> {
     }
     if let Some(release) = &observed.release {
         refusals.push(format!(
-            "Helm release {release} has StatefulSet {name}. A later helm upgrade or uninstall would break the migrated cluster. If the release is etcd alone, let Helm forget it, which destroys its history and values: kubectl -n {namespace} delete secret -l owner=helm,name={release}. Else see docs/migration-statefulset.md"
+            "Helm release {release} has StatefulSet {name}. A later helm upgrade or uninstall would break the migrated cluster. If the release is etcd alone, let Helm forget it, which destroys its history and values: kubectl -n {namespace} delete secret -l owner=helm,name={release}. Else see {CHARTS}"
         ));
     }
     let pod = template(observed);
@@ -168,33 +171,70 @@ fn check_security(observed: &Observed, pod: &Pod) -> Vec<String> {
             "members do not use mTLS between peers, but restarted members will. Set --peer-trusted-ca-file first",
         ),
     ]);
+    let mut hidden = Vec::new();
     for flag in ["cert-file", "peer-cert-file", "trusted-ca-file", "peer-trusted-ca-file"] {
         let Some(file) = flags.get(flag) else { continue };
         if secret_with(pod, &format!("--{flag}")).is_none() {
-            refusals.push(format!(
-                "the file of --{flag} is not in a volume of one Secret. Mount it from one first"
-            ));
+            hidden.push(format!("--{flag}"));
         } else if flag.ends_with("ca-file") && !file.ends_with("/ca.crt") {
             refusals.push(format!(
                 "--{flag} is {file}, and restarted members will trust ca.crt. Use that key first"
             ));
         }
     }
+    if !hidden.is_empty() {
+        refusals.push(format!(
+            "the file of {} is not in a volume of one Secret. A projected volume does not count. Mount each Secret as a volume of its own first, with the keys tls.crt, tls.key and ca.crt. For kamaji-etcd, see {CHARTS}",
+            hidden.join(", ")
+        ));
+    }
+    refusals.extend(check_server_names(observed));
     refusals
 }
 
-/// Refusals based on what etcd reports. A migration never changes the authentication of these clusters.
+/// Whether etcd serves TLS with a certificate that is in no known Secret.
+pub(crate) fn hides_certificate(observed: &Observed) -> bool {
+    flags(&container(&template(observed))).contains_key("cert-file")
+        && observed.legacy.security().tls.server_secret.is_empty()
+}
+
+/// This tool and the operator verify a member by its name without the cluster domain.
+fn check_server_names(observed: &Observed) -> Option<String> {
+    let (secret, namespace) = (observed.legacy.security().tls.server_secret, observed.namespace());
+    let certificate = observed.secrets.get(&secret)?.as_ref().filter(|found| !found.names.is_empty())?;
+    observed.member_pods().find_map(|pod| {
+        let service = pod.spec.as_ref()?.subdomain.as_ref()?;
+        let host = names::host(&pod.name_any(), service, namespace);
+        (!certificate.is_for(&host)).then(|| {
+            format!("tls.crt of Secret {secret} is not valid for {host}, which the operator verifies. Add the SAN *.{service}.{namespace}.svc first")
+        })
+    })
+}
+
+/// Why the operator could not log in as root. A migration never changes the authentication of these clusters.
+pub(crate) fn check_root(observed: &Observed, root: RootAuth, overrides: &Overrides) -> Option<String> {
+    let secret = observed.root_secret(overrides);
+    match (observed.legacy.security().enable_auth, root) {
+        (false, RootAuth::AuthDisabled) | (true, RootAuth::Accepted) => None,
+        (true, RootAuth::AuthDisabled) => Some(
+            "etcd has authentication disabled. If it should be on, run etcdctl auth enable. Else leave out --auth-secret".to_owned(),
+        ),
+        (_, RootAuth::NoPassword) => Some(format!(
+            "etcd's root user was created without a password, and the operator logs in with one. etcdctl user passwd does not change that. Disable authentication, create root again with a password, and enable authentication. Then name a Secret with that password in --auth-secret. {CHARTS} has the commands, under kamaji-etcd"
+        )),
+        (true, RootAuth::WrongPassword) => Some(format!(
+            "etcd rejects the password in Secret {secret}. Put root's password there under the key password"
+        )),
+        (false, RootAuth::WrongPassword | RootAuth::Accepted) => Some(format!(
+            "the operator needs the password of etcd's root user. Put it into Secret {secret} under the key password, and name that Secret with --auth-secret"
+        )),
+    }
+}
+
+/// Refusals based on what etcd reports.
 pub(crate) fn refusals_of_etcd(observed: &Observed, live: &EtcdState, overrides: &Overrides) -> Vec<String> {
     let security = observed.legacy.security();
-    let mut refusals = Vec::new();
-    match (security.enable_auth, live.root) {
-        (true, RootAuth::AuthDisabled) => refusals.push("etcd has authentication disabled. Leave out --auth-secret".to_owned()),
-        (true, RootAuth::NoPassword) | (false, RootAuth::NoPassword | RootAuth::WrongPassword | RootAuth::Accepted) => refusals.push(format!(
-            "the operator needs the password of etcd's root user. Put it into Secret {} under the key password, and name that Secret with --auth-secret",
-            observed.root_secret(overrides)
-        )),
-        _ => {}
-    }
+    let mut refusals = Vec::from_iter(check_root(observed, live.root, overrides));
     for secret in [&security.tls.server_secret, &security.tls.peer_secret] {
         let Some(Some(certificate)) = observed.secrets.get(secret) else { continue };
         let mut hosts = live.list.members.iter().flat_map(|m| &m.peer_urls).map(|url| url.host());
@@ -213,7 +253,7 @@ pub(crate) fn warnings(observed: &Observed) -> Vec<String> {
             "nothing may apply or prune the manifests of StatefulSet {name} and its Services again. Take them out of Argo CD, Flux or the like first, without deleting the objects"
         ),
         format!(
-            "a container that restarts in its old Pod starts as before, and on an empty volume it may form a new cluster. When the operator runs, give the members new Pods: kubectl etcd -n {namespace} restart {name}"
+            "a container that restarts in its old Pod starts as before, and on an empty volume it may form a new cluster. Right after the migration, give the members new Pods: kubectl etcd -n {namespace} restart {name}"
         ),
     ];
     all.extend(selectors::warnings(observed));

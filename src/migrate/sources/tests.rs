@@ -17,7 +17,7 @@ use crate::{
     },
     fake_api::{FakeApi, Fault},
     fixtures::{items, live, of, server},
-    observed::{EtcdState, Observed},
+    observed::{EtcdState, Observed, RootAuth},
 };
 
 /// The manifests of a source, and what follows a member's name in its peer URL.
@@ -295,4 +295,86 @@ async fn tokens_that_new_pods_would_not_accept_are_refused() {
         let refused = BITNAMI.plan(&server(&all), &overrides).await.refusals.concat();
         assert_eq!(refused.contains("--auth-token"), is_refused, "{refused}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_keep_their_user_and_root_is_never_kept_silently() {
+    let ids =
+        |user: i64, group: i64, files: i64| json!({"runAsUser": user, "runAsGroup": group, "fsGroup": files});
+    let restricted =
+        json!({"runAsUser": 7, "runAsGroup": 8, "runAsNonRoot": true, "capabilities": {"drop": ["ALL"]}});
+    for (source, of_pod, of_container, wanted) in [
+        (BITNAMI, ids(1, 2, 3), restricted, ids(7, 8, 3)),
+        (BITNAMI, json!({"fsGroup": 1001}), json!({}), json!({"runAsUser": 1001, "fsGroup": 1001})),
+        (
+            PLAIN,
+            json!({"runAsUser": 5, "supplementalGroups": [6]}),
+            json!({}),
+            json!({"runAsUser": 5, "fsGroup": 5, "supplementalGroups": [6]}),
+        ),
+        (PLAIN, json!({"fsGroup": 3}), json!({}), ids(65532, 65532, 3)),
+        (PLAIN, json!({}), json!({}), Value::Null),
+        (BITNAMI, ids(1, 2, 3), json!({"runAsUser": 0}), ids(0, 2, 3)),
+    ] {
+        let mut all = source.objects();
+        set(&mut all)["spec"]["template"]["spec"]["securityContext"] = of_pod;
+        container(&mut all)["securityContext"] = of_container;
+        let plan = source.plan(&server(&all), &Overrides::default()).await;
+        assert_eq!(plan.manifest["spec"]["podSecurityContext"], wanted);
+        let (warnings, user) = (plan.warnings.concat(), wanted["runAsUser"].as_i64().unwrap_or(65532));
+        assert!(!warnings.contains("securityContext"), "{warnings}");
+        assert_eq!(warnings.contains("hostPath"), user == 65532, "{warnings}");
+        assert_eq!(plan.security.concat().contains("run as root"), user == 0);
+    }
+    let added = json!({"runAsUser": 1, "capabilities": {"add": ["SYS_NICE"]}});
+    assert_eq!(crate::pod_user::lost(&added), ["securityContext.capabilities"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_names_an_address_that_outlives_the_members_and_that_the_certificate_covers() {
+    let warnings = BITNAMI.plan(&server(&BITNAMI.objects()), &Overrides::default()).await.warnings;
+    assert!(
+        warnings[0].contains("db-0.db-headless stops") && warnings[0].ends_with("db-client.tenant.svc:2379"),
+        "{warnings:?}"
+    );
+    for (san, host, count) in [
+        ("db-client.tenant.svc", "db-client.tenant.svc", 1),
+        ("db-client.tenant.svc.cluster.local", "db-client.tenant.svc.cluster.local", 1),
+        ("*.tenant.svc.example", "db-client.tenant.svc.example", 1),
+        ("*.db.tenant.svc.cluster.local", "db-client.tenant.svc", 2),
+    ] {
+        let mut observed = crate::fixtures::observed(&crate::fixtures::objects());
+        observed.legacy.spec.security.get_or_insert_default().tls.server_secret = "server".to_owned();
+        let names = vec![san.to_owned()];
+        let certificate =
+            CertificateInfo { names, trusts: Ok(Default::default()), verifies_leaf: true, wrong: vec![] };
+        observed.secrets.insert("server".to_owned(), Some(certificate));
+        let warnings = crate::addresses::warnings(&observed);
+        assert!(warnings[0].ends_with(&format!("{host}:2379")) && warnings.len() == count, "{warnings:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_statefulset_keeps_its_volumes_if_the_new_cluster_is_deleted_beside_an_operator() {
+    let api = server(&BITNAMI.objects());
+    api.faults(|seen| {
+        let last = seen.path.contains("/statefulsets/") && seen.method == http::Method::DELETE;
+        if last { Fault::Refuse(403) } else { Fault::None }
+    });
+    BITNAMI.migrate(&api, false).await.unwrap_err();
+    // The operator removes the finalizers of EtcdMembers without a cluster.
+    api.with(|objects| objects.retain(|_, object| object["apiVersion"] != etcd_operator_api::API_VERSION));
+    collect(&api);
+    assert_eq!(state(&api).iter().filter(|object| object["kind"] == "PersistentVolumeClaim").count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_refusals_of_kamaji_etcd_name_their_cause() {
+    let kamaji = Source(include_str!("../fixtures/kamaji-etcd.yaml"), "");
+    let (api, overrides) = (Api(server(&kamaji.objects()).client()), Overrides::default());
+    let observed = api.observe(&api.statefulset("tenant", "db").await.unwrap(), &overrides).await.unwrap();
+    let refusals = crate::plan(&observed, Err("connection reset"), &overrides).refusals;
+    assert!(refusals.len() == 1 && refusals[0].contains("projected volume"), "{refusals:?}");
+    let refusal = super::statefulset::check_root(&observed, RootAuth::NoPassword, &overrides).unwrap();
+    assert!(refusal.contains("create root again with a password"), "{refusal}");
 }
