@@ -1,5 +1,7 @@
 //! Clusters of each source are migrated by the commands of their guide, while a client writes to them.
 
+mod charts;
+mod session;
 pub(crate) mod sources;
 
 use std::io::{self, Write};
@@ -51,18 +53,21 @@ pub(crate) async fn tool(scene: &Scene, line: &str, breaks: bool) -> Result<Stri
     let (namespace, kubeconfig) = (scene.namespace.name(), scene.testbed.kubeconfig());
     // Two backups within a second would have the same name.
     let backups = scene.testbed.folder(&format!("{namespace}-{breaks}")).unwrap();
-    let line = format!(
-        "{} -n {namespace} --yes --skip-controller-check -k {} --backup-dir {}",
-        line.replace("-n shop", ""),
-        kubeconfig.display(),
-        backups.display()
-    );
+    let mut line =
+        format!("{} -n {namespace} --yes -k {}", line.replace("-n shop", ""), kubeconfig.display());
+    if !line.contains("--statefulset") {
+        line += " --skip-controller-check";
+    }
+    let is_local = !line.contains("--backup-");
+    if is_local {
+        line += &format!(" --backup-dir {}", backups.display());
+    }
     let mut out = Terminal { text: String::new(), breaks };
     // On the heap: a debug build copies the future into the frame of each caller, which overflows the stack.
     let result = Box::pin(run(Arguments::try_parse_from(line.split_whitespace()).unwrap(), &mut out)).await;
     println!("$ {line}\n{}{result:?}", out.text);
     assert!(!out.text.contains(sources::PASSWORD));
-    if out.text.contains("is migrated") {
+    if is_local && !breaks && out.text.contains("saved the data") {
         assert_eq!(std::fs::read_dir(&backups).unwrap().count(), 1, "one backup");
     }
     if result.is_ok() { Ok(out.text) } else { Err(out.text) }
@@ -81,7 +86,10 @@ async fn there_back_and_there(scene: &Scene, apply: &str, back: &str) {
     scene.already_all::<Pod>("the Pods are as they were", |pods| metadata(pods) == before).await;
     scene.already_all::<EtcdMember>("no EtcdMember is left", <[_]>::is_empty).await;
     let said = tool(scene, apply, false).await.unwrap();
-    assert!(said.contains("checked: same cluster ID, members and data"), "{said}");
+    assert!(
+        said.contains("saved the data") && said.contains("checked: same cluster ID, members and data"),
+        "{said}"
+    );
     scene.already_all::<StatefulSet>("the StatefulSet is gone", <[_]>::is_empty).await;
 }
 

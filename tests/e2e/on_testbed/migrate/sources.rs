@@ -67,14 +67,22 @@ pub(super) async fn make(scene: &Scene, source: Source, secure: bool) {
     }
 }
 
-/// Adds what the Bitnami chart has by default: root's password, JWT and a NetworkPolicy.
-async fn with_chart_defaults(scene: &Scene, objects: &mut Vec<Value>) {
+fn statefulset(objects: &mut [Value]) -> &mut Value {
+    &mut objects.iter_mut().find(|object| object["kind"] == "StatefulSet").unwrap()["spec"]
+}
+
+fn push(list: &mut Value, entry: Value) {
+    *list = list.as_array().into_iter().flatten().cloned().chain([entry]).collect();
+}
+
+fn secret(name: &str, key: &str, value: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {key: value}})
+}
+
+/// Adds JWT, as the Bitnami chart has it even without a password.
+pub(super) async fn with_jwt(scene: &Scene, objects: &mut Vec<Value>) {
     const KEYS: &str = "/opt/bitnami/etcd/certs/token/";
-    let set = &mut objects.last_mut().unwrap()["spec"];
-    let push = |list: &mut Value, entry: Value| {
-        *list = list.as_array().into_iter().flatten().cloned().chain([entry]).collect();
-    };
-    let pod = &mut set["template"]["spec"];
+    let pod = &mut statefulset(objects)["template"]["spec"];
     push(
         &mut pod["volumes"],
         json!({"name": "jwt", "secret": {"secretName": "db-jwt-token", "defaultMode": 256}}),
@@ -83,17 +91,20 @@ async fn with_chart_defaults(scene: &Scene, objects: &mut Vec<Value>) {
     push(&mut etcd["volumeMounts"], json!({"name": "jwt", "mountPath": KEYS}));
     let token = format!("jwt,priv-key={KEYS}jwt-token.pem,sign-method=RS256,ttl=1h");
     push(&mut etcd["env"], json!({"name": "ETCD_AUTH_TOKEN", "value": token}));
+    let key = sh(scene, "openssl genrsa -traditional 2048").await;
+    objects.push(secret("db-jwt-token", "jwt-token.pem", &key));
+}
+
+/// Adds what the Bitnami chart has by default: root's password, JWT and a NetworkPolicy.
+async fn with_chart_defaults(scene: &Scene, objects: &mut Vec<Value>) {
+    with_jwt(scene, objects).await;
+    let set = statefulset(objects);
     let password = json!({"secretKeyRef": {"name": "db", "key": "etcd-root-password"}});
+    let etcd = &mut set["template"]["spec"]["containers"][0];
     push(&mut etcd["env"], json!({"name": "ETCD_ROOT_PASSWORD", "valueFrom": password}));
     let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "db"},
         "spec": {"podSelector": set["selector"], "ingress": [{"ports": [{"port": 2379}, {"port": 2380}]}]}});
-    let secret = |name: &str, data: Value| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data});
-    let key = sh(scene, "openssl genrsa -traditional 2048").await;
-    objects.extend([
-        policy,
-        secret("db", json!({"etcd-root-password": PASSWORD})),
-        secret("db-jwt-token", json!({"jwt-token.pem": key})),
-    ]);
+    objects.extend([policy, secret("db", "etcd-root-password", PASSWORD)]);
 }
 
 /// A fixture without what only its own Kubernetes and version have.
@@ -108,7 +119,7 @@ pub(crate) fn runnable(scene: &Scene, text: &str) -> String {
 }
 
 /// As JSON: our YAML would have `yes` without quotes, which Helm takes for a boolean.
-fn documents(objects: &[Value]) -> String {
+pub(super) fn documents(objects: &[Value]) -> String {
     objects.iter().map(Value::to_string).collect::<Vec<_>>().join("\n---\n")
 }
 
