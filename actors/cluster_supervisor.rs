@@ -28,6 +28,7 @@ use etcd_operator_core::{
     situation::ClusterSituation,
     status::{Report, report_and_metrics, stuck_in},
     time::{Time, timeouts::GUARD_STOP},
+    topics::halt::is_unexplained,
     topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
     view::Presence,
 };
@@ -364,7 +365,10 @@ impl SupervisorState {
             Err(failure) => return self.requeue.failed(now, &failure),
         };
         let situation = self.shared.with(|memory| {
-            memory.members_read(at);
+            // Otherwise the cache lags, and must not count as confirmed.
+            if memory.situation(&live, now).is_some_and(|s| is_unexplained(&s)) {
+                memory.members_read(at);
+            }
             memory.situation(&live, now)
         });
         match in_flight {

@@ -121,7 +121,9 @@ impl RequeueTimer {
                 }
                 other => Some(LastError::Failing(format!("writes to the API server fail: {}", other.kind()))),
             };
-            self.failures.failed(now)
+            let is_refusal = matches!(self.last_failure, Some(LastError::Refused(_)));
+            // No event tells that a quota or a policy has changed, and the alarm lasts until the next attempt.
+            self.failures.failed(now).min(if is_refusal { MAX_INTERVAL } else { Duration::MAX })
         };
         self.not_before = now + delay.max(failure.retry_after());
     }

@@ -114,6 +114,18 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_in_place: Option<RestoreInPlaceStatus>,
 
+    /// The request in spec.restoreInPlace, until it has acted or is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_request: Option<RequestStatus>,
+
+    /// The request in the annotation recover-from, until it has acted, is refused or is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_request: Option<RequestStatus>,
+
+    /// Whether the cluster was created with auth, and has let no client in yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub auth_pending: bool,
+
     /// Expiry of the members' current certificates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates: Option<CertificatesStatus>,
@@ -410,6 +422,25 @@ pub enum RecoveryPhase {
     Recovered,
     /// The recovery was cancelled before anything was changed.
     Cancelled,
+}
+
+/// A request that discards writes. It expires if it stays blocked, or if no operator works on it.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct RequestStatus {
+    /// Identifies the request. Any edit makes a new request.
+    pub id: String,
+
+    /// When an operator last recorded that it works on the request.
+    pub seen_at: Time,
+
+    /// When the current step was first blocked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_since: Option<Time>,
+
+    /// Why the request has expired. Absent while it may act.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired: Option<String>,
 }
 
 /// A refused recovery request.

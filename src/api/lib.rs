@@ -70,7 +70,7 @@ pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
     BrokenLinkStatus, CertificatesStatus, ClientCaStatus, DriftMode, EtcdClusterStatus, LastGoodStatus,
     MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus, RefusedRecovery,
-    RejectedCertificate, RetryStatus, RollbackStatus, StalePodStatus, TlsPass, TlsRepair,
+    RejectedCertificate, RequestStatus, RetryStatus, RollbackStatus, StalePodStatus, TlsPass, TlsRepair,
     VolumeReplacementStatus,
 };
 pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};

@@ -15,7 +15,8 @@ use crate::{
 };
 
 /// Reasons for which an EtcdCluster does not reach its spec until a user intervenes.
-const STALL_A_CLUSTER: [Reason; 10] = [
+const STALL_A_CLUSTER: [Reason; 11] = [
+    Reason::RequestExpired,
     Reason::StorageChangeRefused,
     Reason::QuotaChangeRefused,
     Reason::RolledBack,

@@ -14,6 +14,9 @@ fn ask(world: &World, name: &str, snapshot: Option<SnapshotState>, stop_first: b
     world.edit_cluster("c", |c| {
         let (replaces, names) = (c.recorded.cluster_id, vec![name.into()]);
         c.in_place = Some(Box::new(InPlaceRequest {
+            id: "a".into(),
+            made: None,
+            is_saving: false,
             replaces,
             source: "a.db".into(),
             names,

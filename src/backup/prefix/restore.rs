@@ -5,7 +5,7 @@
 
 use std::{slice, sync::Arc};
 
-use etcd_operator_core::kinds::prefix_restore::{Limits, Load, TOMBSTONE, unfinished};
+use etcd_operator_core::kinds::prefix_restore::{EXPIRED, Limits, Load, TOMBSTONE, unfinished};
 use etcd_operator_etcd::{Edit, Entry, Keys};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -65,6 +65,8 @@ pub(crate) async fn restore() -> Result<Value, Failure> {
         },
         location: location::source(env())?,
     };
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let is_late = optional("RESTORE_EXPIRES").is_some() && now >= number::<u64>("RESTORE_EXPIRES")?;
     let mut record = Record::read(
         &connect().await?,
         &restore.uid,
@@ -78,6 +80,10 @@ pub(crate) async fn restore() -> Result<Value, Failure> {
         Stage::Superseded => Err(Failure::Permanent(format!(
             "another EtcdPrefixRestore has taken over keys under {}, so this one was left unfinished",
             restore.prefix
+        ))),
+        // The kubelet starts a Pod whenever it can, also while no operator runs.
+        Stage::New if is_late => Err(Failure::Permanent(format!(
+            "{EXPIRED}, because it could not begin in time. Nothing was changed. If you still want it, create another EtcdPrefixRestore"
         ))),
         _ => {
             let outcome = restore.run(&mut record).await;

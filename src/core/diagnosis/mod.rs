@@ -17,6 +17,7 @@ use crate::{
     reason::Reason,
     situation::ClusterSituation,
     status::{ISOLATED, REACHES_NO_PEER, UNBOUND},
+    topics::membership::adoption,
 };
 
 /// How serious a finding is.
@@ -123,8 +124,20 @@ pub fn diagnose(
     let mut all = observed::faults(s, surroundings);
     all.extend(reported);
     all.extend(observed::others(s, surroundings));
-    ranked(all)
+    if adoption::is_migrating(s) {
+        all.retain(|finding| finding.reason == Reason::ReconcilePaused);
+    }
+    let mut all = ranked(all);
+    // A cluster that starts or stops on request does not serve either. That is an outage only if something else is wrong.
+    let is_planned = |f: &Finding| PLANNED.contains(&f.reason);
+    if all.iter().all(|f| is_planned(f) || f.rank >= Rank::Aside) {
+        all.iter_mut().filter(|f| is_planned(f)).for_each(|f| f.severity = Severity::Hint);
+        all.sort_by_key(|f| f.severity == Severity::Hint);
+    }
+    all
 }
+
+const PLANNED: [Reason; 4] = [Reason::WaitingForSeed, Reason::AuthPending, Reason::Dormant, Reason::MemberWoken];
 
 /// Sorts the findings, and drops each that an earlier one repeats or explains.
 fn ranked(mut all: Vec<Finding>) -> Vec<Finding> {

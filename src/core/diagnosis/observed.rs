@@ -178,7 +178,7 @@ fn no_quorum(s: &ClusterSituation) -> Option<Finding> {
             Reason::RestoringInPlace,
             "the old members and the restored one never run at the same time".to_owned(),
         ),
-        _ if voters == 0 => (Reason::WaitingForSeed, "no member is a voter".to_owned()),
+        _ if voters == 0 || !s.is_formed() => (Reason::WaitingForSeed, "no member is a voter".to_owned()),
         _ if running >= needed => (
             Reason::QuorumLost,
             format!(
@@ -187,6 +187,7 @@ fn no_quorum(s: &ClusterSituation) -> Option<Finding> {
         ),
         _ => (Reason::QuorumLost, format!("{running} of {voters} voters run, and a quorum needs {needed}")),
     };
+    let (reason, message) = pause::transition(s).unwrap_or((reason, message));
     Some(Finding::new(Rank::Symptom, Severity::Outage, reason, message))
 }
 
@@ -216,6 +217,7 @@ fn symptom(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Opti
         }
         // The operator has planned this.
         _ if is_new && s.serving() > 0 && (s.is_restarting(m) || !m.member.stays()) => None,
+        _ if is_new && (!s.is_formed() || pause::transition(s).is_some()) => None,
         // It only waits for the others.
         (_, Some(_)) if s.serving() == 0 => None,
         (Presence::Absent | Presence::Unknown, _) => down(format!("member {name} has no Pod")),

@@ -68,7 +68,8 @@ reasons! {
     ///
     /// Bring back the Pods and nodes of the missing members. Only if they are gone for good, [recover from one
     /// member](troubleshooting.md#quorum-is-lost) with `kubectl etcd recover <cluster>`. That loses the writes that only the
-    /// other members had.
+    /// other members had. If no member has data, [restore a backup](backup.md#restore) with `kubectl etcd restore <cluster>
+    /// --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning QuorumLost,
     /// etcd is down: no member answers the operator, and no Pod is Ready.
     ///
@@ -95,7 +96,8 @@ reasons! {
     Warning CertManagerNotInstalled,
     /// etcd requires a login, but the spec has no auth. The members keep running, and the operator does not change them.
     ///
-    /// Set spec.auth, with root's password in its Secret. Or run `etcdctl auth disable`, which lets every client in.
+    /// Put root's password into a Secret, under the key password, and name that Secret in spec.auth. Or run `kubectl etcd run
+    /// <cluster> --credentials-secret SECRET -- etcdctl auth disable`, which lets every client in.
     Warning AuthRequiredNotConfigured,
     /// etcd rejects the operator's root password. The members keep running, and the operator does not change them.
     ///
@@ -232,6 +234,10 @@ reasons! {
     ///
     /// Take the step that the message names.
     Warning CertificatesHeldBack,
+    /// The server certificate is not valid for the client Service, so clients that dial that Service reject it.
+    ///
+    /// Issue the certificate again with [the SAN](tls.md#your-own-secrets) that the message names. No member restarts.
+    Warning CertificateLacksName,
     /// Members accept any peer, although clients are checked, or they run with --peer-auto-tls.
     ///
     /// Set tls.peer to [give them certificates](tls.md#turning-tls-on-and-off).
@@ -239,7 +245,7 @@ reasons! {
     /// The next rollout that [turns TLS on or off](tls.md#turning-tls-on-and-off) cannot begin. The cluster keeps running
     /// unchanged.
     ///
-    /// Provide what the message names as missing.
+    /// Take the step that the message names.
     Warning TlsChangeHeldBack,
     /// A certificate expires soon and has not been renewed.
     ///
@@ -392,14 +398,19 @@ reasons! {
     Warning RestoringInPlace,
     /// The restore in place cannot continue. No data was changed.
     ///
-    /// Fix the cause that the message names, or remove restoreInPlace.
+    /// Fix the cause that the message names before the request expires, or remove restoreInPlace.
     Warning RestoreHeldBack,
+    /// A restore could not go on, and [has expired](restore-in-place.md#a-blocked-request-expires). It never acts.
+    ///
+    /// Remove restoreInPlace with `kubectl edit etcdcluster <cluster>`, or delete the EtcdPrefixRestore. If you still want
+    /// the restore, fix the cause that the message names and ask again.
+    Warning RequestExpired,
     /// The operator refuses the request in restoreInPlace. The message says why.
     ///
     /// Change or remove the field.
     Warning RestoreRefused,
-    /// The restore in place was cancelled, and the cluster keeps its data. If restoreInPlace is still set, the restore
-    /// starts again.
+    /// The restore in place was cancelled, and the cluster keeps its data. If restoreInPlace is still set and has not
+    /// expired, the restore starts again.
     Normal RestoreCancelled,
     /// The desired number of voters serve the data of the snapshot. You can remove restoreInPlace.
     Normal RestoredInPlace,
@@ -466,7 +477,8 @@ reasons! {
     Normal ScheduleSuspended,
     /// No snapshot was stored for two or more scheduled times. The message has the last error.
     ///
-    /// Fix the cause, or create an EtcdSnapshot by hand.
+    /// Fix the cause that the message names. The next snapshot of the schedule ends the warning. Until then, save the data with
+    /// `kubectl etcd backup now <cluster> --schedule <schedule>`.
     Warning StaleBackup,
     /// A scheduled snapshot was skipped, because the previous one was still being taken.
     ///
@@ -501,7 +513,7 @@ reasons! {
     /// The cluster continues with the data of one member, and scales up from there. Writes that only the lost members had
     /// are gone.
     Warning Recovered,
-    /// The recovery was cancelled before any data was changed, because the annotation was removed or the quorum returned.
+    /// The recovery was cancelled before any data was changed, because the annotation was removed, the request expired or the quorum returned.
     /// The stopped members start again.
     Normal RecoveryCancelled,
     /// The operator [refuses the recovery](troubleshooting.md#quorum-is-lost) that the annotation recover-from requests. The
@@ -563,15 +575,14 @@ reasons! {
 
     /// The member's PVC is gone, and its data with it. The operator replaces the member if the others hold a quorum.
     ///
-    /// With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one, [recover from a
-    /// member](troubleshooting.md#quorum-is-lost) that has data with `kubectl etcd recover <cluster>`, which loses the writes
-    /// that it lacks. If no member has data, [restore a backup](backup.md#restore) with `kubectl etcd restore <cluster>
-    /// --in-place --skip-snapshot`.
+    /// With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one, take the steps of
+    /// [QuorumLost](troubleshooting.md#quorum-is-lost).
     Warning VolumeMissing,
     /// The member's PVC is not the volume recorded for it, so its Pod does not start. The operator replaces the member if the
     /// others hold a quorum.
     ///
-    /// Follow the replacement with `kubectl etcd wait <cluster>`. Find out what replaced the PVC.
+    /// Find out what replaced the PVC. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one,
+    /// take the steps of [QuorumLost](troubleshooting.md#quorum-is-lost).
     Warning VolumeReplaced,
     /// The member's PVC is being deleted, and its data lasts only as long as the Pod. The operator replaces the member while
     /// it still serves.
@@ -660,11 +671,13 @@ reasons! {
     /// The member's data directory is empty, but it had data before. The member never votes again, and the operator replaces
     /// it if the others hold a quorum.
     ///
-    /// Find out what emptied PVC `data-<member>`.
+    /// Find out what emptied PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`.
+    /// Without one, take the steps of [QuorumLost](troubleshooting.md#quorum-is-lost).
     Warning DataDirectoryEmpty,
     /// etcd cannot read the member's data. The operator replaces the member if the others hold a quorum.
     ///
-    /// Check the disk of PVC `data-<member>`. Keep that PVC while there is no quorum.
+    /// Check the disk of PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without
+    /// one, keep that PVC, and take the steps of [QuorumLost](troubleshooting.md#quorum-is-lost).
     Warning DataDamaged,
     /// The member's node has been gone for longer than --replace-lost-node-after. The operator replaces the member if the
     /// others hold a quorum.
@@ -729,8 +742,9 @@ reasons! {
     /// The API server refused a write of the operator. The message has its error. The usual causes are an admission policy or
     /// webhook, a ResourceQuota, or a missing RBAC permission.
     ///
-    /// Change the rule that the message names, or make the spec meet it with `kubectl edit etcdcluster <cluster>`. A limit that
-    /// is not in spec.resources comes from a LimitRange: see `kubectl describe limitrange`.
+    /// Change the rule that the message names, or make the spec meet it with `kubectl edit etcdcluster <cluster>`. Members take
+    /// spec.resources, and the Pods of backups take spec.helperPods.resources. For quotas and default limits, see `kubectl
+    /// describe resourcequota,limitrange`.
     Warning ObjectRefused,
 
     // Joining and leaving.
@@ -757,11 +771,11 @@ reasons! {
     Warning LearnerNotAnswering,
     /// A change waits, because too few voters serve to keep the quorum.
     ///
-    /// Run `kubectl etcd doctor <cluster>` to see which voters are down.
+    /// Bring back the voters that `kubectl etcd health <cluster>` shows as down.
     Warning AwaitingQuorum,
     /// A change waits, because another voter does not serve.
     ///
-    /// Run `kubectl etcd doctor <cluster>` to see which voter is down.
+    /// Bring back the voter that `kubectl etcd health <cluster>` shows as down.
     Warning VoterNotServing,
     /// The operator refuses to remove the last voter.
     ///
@@ -815,7 +829,7 @@ reasons! {
     /// etcd lists another member ID at this peer URL than the recorded one. The operator has stopped all changes to the
     /// cluster.
     ///
-    /// Compare `etcdctl member list` with `kubectl get etcdmembers -o wide`.
+    /// Compare the IDs with `kubectl etcd members <cluster>`, and take the step that the message names.
     Warning MemberIdMismatch,
     /// The member is paused, because replicas is 0. Raise replicas to resume.
     Normal Dormant,
@@ -848,8 +862,8 @@ reasons! {
 
     /// A member's PVC gets no volume. The conditions report this under the Pod's reason, such as PodUnschedulable.
     ///
-    /// Compare storage.storageClassName with `kubectl get storageclass`, and correct it. If it is right, run `kubectl
-    /// describe pvc data-<member>`, and check the provisioner.
+    /// Compare storage.storageClassName with `kubectl get storageclass`, and correct it with `kubectl edit etcdcluster
+    /// <cluster>`. If it is right, run `kubectl describe pvc data-<member>`, and check the provisioner.
     Warning VolumeNotBound,
     /// A new member reaches no other member. It has never had data, so none is lost. The conditions report this as
     /// PodCrashLooping.
@@ -859,14 +873,13 @@ reasons! {
     Warning CannotJoin,
     /// Backups of the cluster fail. The message names the EtcdSnapshotSchedule and its own reason.
     ///
-    /// Correct what the message names, in the store, its Secret or `kubectl edit etcdsnapshotschedule <schedule>`. Then test
-    /// it with `kubectl etcd backup now <cluster>`.
+    /// Correct what the message names, in the store, its Secret or `kubectl edit etcdsnapshotschedule <schedule>`. Then test it
+    /// with `kubectl etcd backup now <cluster> --schedule <schedule>`.
     Warning BackupFailing,
     /// No schedule backs up the cluster.
     ///
-    /// [Set one up](backup.md) with `kubectl etcd backup schedule <cluster> --to s3://BUCKET/KEY --keep-days 7`.
-    /// If one is suspended, set its spec.suspend to
-    /// false.
+    /// [Set one up](backup.md) with `kubectl etcd backup schedule <cluster> --to s3://BUCKET/KEY --region REGION --secret
+    /// SECRET --keep-days 7`. If one is suspended, set its spec.suspend to false.
     Normal NoBackup,
     /// A member's node is down.
     ///
@@ -876,7 +889,8 @@ reasons! {
     Warning NodeNotReady,
     /// A Service does not lead to the members. The operator repairs that within seconds.
     ///
-    /// If it lasts, check that the operator runs, and stop the tool that edits or deletes the object.
+    /// If it lasts, check that the operator runs and that reconciliation is not paused, and stop the tool that edits or deletes
+    /// the object.
     Warning ServiceBroken,
     /// A member is far behind the others.
     ///

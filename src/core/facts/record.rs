@@ -51,6 +51,25 @@ pub struct ClusterRecord {
     pub refused_recovery: Option<RefusedRequest>,
     /// The last accepted restore in place.
     pub in_place: Option<Box<InPlace>>,
+    /// The request in `restoreInPlace`, until it has acted or is removed.
+    pub restore_request: Option<Request>,
+    /// The request in `recover-from`, until it has acted, is refused or is removed.
+    pub recovery_request: Option<Request>,
+    /// Whether the cluster was created with `auth`, and has let no client in yet.
+    pub auth_pending: bool,
+}
+
+/// A request that discards writes. See [`crate::topics::recovery::expiry`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Request {
+    /// What is asked for, as one comparable text.
+    pub id: String,
+    /// When an operator last recorded that it works on the request.
+    pub seen: Time,
+    /// When the current step was first blocked.
+    pub blocked_since: Option<Time>,
+    /// Why the request never acts. None while it may.
+    pub expired: Option<String>,
 }
 
 impl ClusterRecord {

@@ -49,6 +49,10 @@ pub struct ClusterView {
     pub uid: Uid,
     /// `metadata.generation`.
     pub generation: u64,
+    /// When it was created, by the API server's clock.
+    pub created: Time,
+    /// Whether its status says that no member has served since it was scaled to zero.
+    pub was_scaled_to_zero: bool,
     /// Whether it has a deletionTimestamp.
     pub deleting: bool,
     /// Whether the annotation `reconcile-paused` is set.
@@ -77,6 +81,8 @@ pub struct ClusterView {
     pub rolls: bool,
     /// The annotation `recover-from`: the member to recover the cluster from, and options.
     pub recover_from: Option<String>,
+    /// When that annotation was written at the latest, by the API server's clock. None if it is not known.
+    pub recover_from_made: Option<Time>,
     /// Whether the cluster must begin with the data of a snapshot: `bootstrap.restore` without `allowEmpty`.
     pub from_snapshot: bool,
     /// Whether the spec has `bootstrap.restore`, so that the size of the first data is unknown.
@@ -134,6 +140,10 @@ pub struct PreUpgradeSnapshot {
 /// A request to replace the data of a cluster by a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InPlaceRequest {
+    /// The whole request, as one comparable text.
+    pub id: String,
+    /// When it was written at the latest, by the API server's clock. None if it is not known.
+    pub made: Option<Time>,
     /// The cluster that is meant. None if the ID cannot be read.
     pub replaces: Option<ClusterId>,
     /// The source, as one comparable text.
@@ -142,6 +152,8 @@ pub struct InPlaceRequest {
     pub names: Vec<MemberName>,
     /// The snapshot of the present data. None if the request skips it.
     pub snapshot: Option<SnapshotState>,
+    /// Whether an attempt to take that snapshot runs.
+    pub is_saving: bool,
     /// Whether the old members may stop before the new one has its data.
     pub stop_first: bool,
     /// Whether the source is on the volume of a member.

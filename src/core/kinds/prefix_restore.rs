@@ -16,6 +16,9 @@ const OPERATIONS: usize = 128;
 /// Bytes by which a deleted key makes the database grow, until a compaction.
 pub const TOMBSTONE: u64 = 256;
 
+/// How the message about a restore that was blocked for too long begins, also that of the agent.
+pub const EXPIRED: &str = "the restore has expired and never acts";
+
 /// The reason and message for the status. The Pod has the same lifecycle as a snapshot's, so [`snapshot::next`] decides and
 /// only the messages differ.
 pub fn explain(cause: &Cause) -> (Reason, String) {
@@ -33,6 +36,7 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             Reason::PrefixRestoreFailed,
             "the PersistentVolumeClaim in source.pvc holds the data of a member. Create the EtcdPrefixRestore again with another PVC",
         ),
+        Cause::Refused(why) if why.starts_with(EXPIRED) => report(Reason::RequestExpired, why),
         Cause::Refused(why) => report(Reason::PrefixRestoreFailed, why),
         Cause::NodeLost | Cause::OutOfAttempts { node_lost: true, .. } => (
             Reason::PrefixRestoreFailed,
@@ -50,7 +54,22 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             Reason::Paused,
             "the cluster is scaled to zero. The keys are restored after you raise replicas",
         ),
-        Cause::Trouble(_) | Cause::ImageUnknown | Cause::FromBackup => snapshot::explain(cause),
+        Cause::Expired(cause) => {
+            let why = match &**cause {
+                Cause::Trouble(trouble) => trouble.message().trim_end_matches('.'),
+                Cause::PodRefused(why) => why,
+                Cause::Paused => "the cluster is scaled to zero",
+                Cause::Forming => "the cluster has not formed",
+                _ => "the operator does not know its own image",
+            };
+            let message = format!(
+                "{EXPIRED}: {why}. If you still want it, correct that and create another EtcdPrefixRestore. If an attempt had begun, keep the clients of the prefix stopped until then"
+            );
+            (Reason::RequestExpired, message)
+        }
+        Cause::Trouble(_) | Cause::ImageUnknown | Cause::FromBackup | Cause::PodRefused(_) => {
+            snapshot::explain(cause)
+        }
     }
 }
 

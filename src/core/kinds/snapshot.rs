@@ -43,6 +43,8 @@ pub struct SnapshotView {
     pub writes_keys: bool,
     /// Whether a backup tool has created the object again.
     pub from_backup: bool,
+    /// When it expires if it is blocked. None if it discards no writes.
+    pub expires: Option<Time>,
 }
 
 /// Whether a cluster has data that can be read.
@@ -205,13 +207,17 @@ pub enum Cause {
     },
     /// The node of the Pod does not answer.
     NodeLost,
+    /// It would discard writes, and this has blocked it for too long.
+    Expired(Box<Cause>),
+    /// The API server refuses the Pod with this message.
+    PodRefused(String),
 }
 
 impl Cause {
     /// The phase that follows from it.
     pub fn phase(&self) -> Phase {
         match self {
-            Cause::Forming | Cause::Paused | Cause::ImageUnknown => Phase::Pending,
+            Cause::Forming | Cause::Paused | Cause::ImageUnknown | Cause::PodRefused(_) => Phase::Pending,
             Cause::Starting | Cause::Trouble(_) | Cause::Running | Cause::Retried(_) => Phase::Started,
             Cause::Succeeded => Phase::Complete,
             Cause::NoCluster
@@ -219,8 +225,17 @@ impl Cause {
             | Cause::FromBackup
             | Cause::Refused(_)
             | Cause::OutOfAttempts { .. }
+            | Cause::Expired(_)
             | Cause::NodeLost => Phase::Failed,
         }
+    }
+
+    /// This cause, or the expiry that it leads to. After a failed attempt the agent decides: only it knows whether it has begun.
+    #[must_use]
+    pub fn or_expired(self, snapshot: &SnapshotView, now: Time) -> Self {
+        let is_blocked = self.phase() == Phase::Pending || matches!(self, Cause::Trouble(_));
+        let is_late = snapshot.expires.is_some_and(|at| at <= now);
+        if is_blocked && is_late { Cause::Expired(Box::new(self)) } else { self }
     }
 }
 
@@ -293,6 +308,10 @@ pub fn explain(cause: &Cause) -> (Reason, String) {
             Reason::SnapshotFailed,
             "the Pod that takes the snapshot has been terminating for more than 5 minutes: its node does not answer",
         ),
+        Cause::Expired(cause) => explain(cause),
+        Cause::PodRefused(why) => {
+            (Reason::ObjectRefused, format!("the API server refuses the Pod: {why}. Trying again"))
+        }
         Cause::Retried(why) => (Reason::SnapshotRetried, format!("{why}. The operator tries again")),
         Cause::Trouble(trouble) => (
             trouble.reason(),
@@ -341,6 +360,7 @@ mod tests {
 
     fn view(pod: Option<AgentView>) -> SnapshotView {
         SnapshotView {
+            expires: None,
             ended: false,
             cluster: ClusterState::Formed,
             pod,

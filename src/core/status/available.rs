@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::{
     Fact, ReasonMessage, SILENCE, StatusInput, adopting, all_members_lost, bootstrap_failed,
-    certificates_missing, clients_refused, cut_off, locked_out_before_it_formed, no_quorum_by_pod_readiness,
-    not_probed, paused, quorum_by_pod_readiness, recovering, stopped_for_restore, trouble::alarm, unknown,
-    voter_count_message,
+    certificates_missing, clients_refused, cut_off, locked_out_before_it_formed, migrating,
+    no_quorum_by_pod_readiness, not_probed, paused, pauses_or_resumes, quorum_by_pod_readiness, recovering,
+    stopped_for_restore, trouble::alarm, unknown, voter_count_message,
 };
 use crate::{
     condition::ConditionStatus,
@@ -26,6 +26,8 @@ const ELECTION: Duration = Duration::from_secs(4);
 
 pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, paused),
+    (ConditionStatus::False, pauses_or_resumes),
+    (ConditionStatus::Unknown, migrating),
     (ConditionStatus::False, halted_before_it_formed),
     (ConditionStatus::False, no_certificates_to_form_with),
     (ConditionStatus::False, locked_out_before_it_formed),
@@ -98,9 +100,13 @@ fn too_few_run(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let is_late =
         |m: &MemberFacts| matches!(m.probe, Probe::Unknown { since } if s.now.since(since) >= ELECTION);
     let is_lost = s.serving() == 0 && !s.is_quorum(|m| !m.is_down());
-    let message =
-        "too few voters run for a quorum, so etcd accepts no writes. Check the Pods with kubectl etcd doctor";
-    (is_lost && s.voters().any(|m| !m.is_down() && is_late(m))).then(|| (Reason::QuorumLost, message.into()))
+    let message = || {
+        format!(
+            "too few voters run for a quorum, so etcd accepts no writes. Check the Pods with `kubectl etcd doctor {}`",
+            s.cluster.name
+        )
+    };
+    (is_lost && s.voters().any(|m| !m.is_down() && is_late(m))).then(|| (Reason::QuorumLost, message()))
 }
 
 /// Holds right after the operator starts, and briefly after a Pod was created. The condition is not rewritten for that.
@@ -148,14 +154,23 @@ fn minority_without_leader(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 }
 
 fn quorum_lost(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let message = "etcd has no quorum and accepts no writes. The operator removes no member. Bring the missing members back. If they are gone for good, recover from one member with kubectl etcd recover or the annotation etcd-operator.cozystack.io/recover-from. That loses the writes that only the others had";
+    let message = || {
+        format!(
+            "etcd has no quorum and accepts no writes. The operator removes no member. Bring the missing members back. If they are gone for good, recover from one member with `kubectl etcd recover {}` or the annotation etcd-operator.cozystack.io/recover-from. That loses the writes that only the others had",
+            case.s.cluster.name
+        )
+    };
     let answers = case.s.voters().any(|m| m.probe.status().is_some());
-    answers.then(|| (Reason::QuorumLost, message.into()))
+    answers.then(|| (Reason::QuorumLost, message()))
 }
 
 fn no_member_answers(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let voters = case.s.voters().next().is_some();
     voters.then(|| {
-        (Reason::ClusterUnreachable, "no member answers, and none has a Ready Pod. Check the Pods with kubectl etcd doctor or kubectl describe pod".into())
+        let message = format!(
+            "no member answers, and none has a Ready Pod. Check the Pods with `kubectl etcd doctor {}` or `kubectl describe pod`",
+            case.s.cluster.name
+        );
+        (Reason::ClusterUnreachable, message)
     })
 }

@@ -2,8 +2,8 @@
 
 use super::{
     Fact, ReasonMessage, StatusInput, adopting, all_members_lost, certificates_missing, clients_refused,
-    cut_off, locked_out_before_it_formed, no_quorum_by_pod_readiness, paused, recovering,
-    stopped_for_restore,
+    cut_off, locked_out_before_it_formed, migrating, no_quorum_by_pod_readiness, paused, pauses_or_resumes,
+    recovering, stopped_for_restore,
     stuck::stuck,
     trouble::{alarm, isolated, trouble},
     unknown, voter_count_message,
@@ -19,6 +19,7 @@ use crate::{
 };
 
 const FACTS: &[(ConditionStatus, Fact)] = &[
+    (ConditionStatus::Unknown, migrating),
     (ConditionStatus::True, halted_by_problem),
     (ConditionStatus::True, certificates_missing),
     (ConditionStatus::True, operator_fault),
@@ -32,6 +33,7 @@ const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, clients_refused),
     (ConditionStatus::True, member_in_trouble),
     (ConditionStatus::False, paused),
+    (ConditionStatus::False, pauses_or_resumes),
     (ConditionStatus::True, too_few_adopted),
     (ConditionStatus::Unknown, adopting),
     (ConditionStatus::True, locked_out_before_it_formed),

@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     action::{ClusterDecision, Wait},
-    certificates::Port,
+    certificates::{Issuer, Port, Source},
     cluster::next,
     condition::{Condition, ConditionStatus, ReasonMessage},
     etcd::{Probe, quorum},
@@ -42,7 +42,7 @@ use crate::{
         resources::pdb,
         rollout::budget,
         target::{self, Resolution},
-        tls::{mtls_removal, repair, rotation},
+        tls::{mtls_removal, repair, rotation, self_signed},
     },
     version::EtcdVersion,
 };
@@ -180,7 +180,8 @@ fn is_auth_enabled(s: &ClusterSituation) -> bool {
 
 /// The first warning gives the reason, and the message has all.
 fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Condition> {
-    let mut all = rotation::warnings(s);
+    let mut all = Vec::from_iter(restore_in_place::expired(record));
+    all.extend(rotation::warnings(s));
     all.extend(mtls_removal::warning(s, &record.mtls));
     all.extend(record.refused_recovery.iter().map(|r| (Reason::RecoveryRefused, r.why.clone())));
     all.extend(restore_in_place::refused(s).map(|why| (Reason::RestoreRefused, why.to_owned())));
@@ -192,6 +193,7 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     all.extend(clients::warning(s));
     all.extend(record.target.iter().flat_map(|target| budget::warnings(s, &target.blueprint)));
     all.extend(placement::warning(s));
+    all.extend(rotation::lacks_client_service(s));
     let messages: Vec<&str> = all.iter().map(|(_, message)| message.as_str()).collect();
     Some(Condition { status: ConditionStatus::True, reason: all.first()?.0, message: messages.join(". ") })
 }
@@ -210,6 +212,16 @@ fn is_broken(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 fn paused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     pause::is_paused(case.s).then(|| (Reason::Paused, pause::message(case.s)))
+}
+
+/// The only member stops or starts, because replicas was set to zero or raised from it.
+fn pauses_or_resumes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    pause::transition(case.s).filter(|_| case.halt.is_none() && trouble::trouble(case.s).is_none())
+}
+
+/// `etcd-migrate` is still handing the members over, so what is missing proves nothing.
+fn migrating(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    case.halt.clone().filter(|_| adoption::is_migrating(case.s))
 }
 
 fn all_members_lost(case: &StatusInput<'_>) -> Option<ReasonMessage> {
@@ -255,7 +267,18 @@ fn certificates_missing(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let waits = case.next == ClusterDecision::Wait(Wait::CertificatesUnusable);
     // Nothing is issued for a cluster in the queue.
     let forms = case.record.cluster_id.is_none() && case.next != ClusterDecision::Wait(Wait::CreationQueued);
-    (waits || forms).then(|| rotation::problem(case.s)).flatten()
+    (waits || forms).then(|| rotation::problem(case.s)).flatten().filter(|_| !is_issuing(case.s))
+}
+
+/// How long the certificates of a new cluster may take without an alarm. cert-manager needs seconds.
+const ISSUANCE: Duration = Duration::from_secs(60);
+
+/// Whether the first certificates are on their way.
+fn is_issuing(s: &ClusterSituation) -> bool {
+    let mut ports = Port::ALL.iter().filter_map(|port| s.cluster.tls.port(*port));
+    let is_issued = ports.all(|view| view.issuer != Issuer::User || matches!(view.source, Source::Usable(_)));
+    let is_early = s.now.since(s.cluster.created) < ISSUANCE || self_signed::decide(s).is_some();
+    s.members.is_empty() && !s.is_formed() && is_issued && is_early
 }
 
 fn clients_refused(case: &StatusInput<'_>) -> Option<ReasonMessage> {

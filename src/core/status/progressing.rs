@@ -37,6 +37,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, restore_held_back),
     (ConditionStatus::True, restoring_in_place),
     (ConditionStatus::True, recovering),
+    (ConditionStatus::False, restore_expired),
     (ConditionStatus::False, refused),
     (ConditionStatus::True, pre_upgrade_snapshot),
     (ConditionStatus::False, outside_window),
@@ -88,6 +89,10 @@ fn restoring_in_place(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let (reason, message) = restore_in_place::progress(case.s, case.record)?;
     let grows = case.record.in_place.as_ref()?.stage == RestoreStage::Growing && case.s.staged.is_none();
     Some((reason, if grows { format!("{message}: {}", progress_message(case)) } else { message }))
+}
+
+fn restore_expired(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    restore_in_place::expired(case.record)
 }
 
 fn held_for(case: &StatusInput<'_>, reasons: &[Reason]) -> Option<ReasonMessage> {
@@ -216,7 +221,7 @@ fn settled_message(case: &StatusInput<'_>) -> String {
     }
     let outdated: Vec<&str> = outdated.iter().map(|m| m.member.name.as_str()).collect();
     format!(
-        "these members run an older spec: {}. The operator does not restart these members until the next edit. They differed when it took the cluster over, and kubectl etcd restart keeps their spec",
+        "these members run an older spec: {}. The operator does not restart these members until the next edit. They differed when it took the cluster over, and a requested restart keeps their spec",
         outdated.join(" ")
     )
 }

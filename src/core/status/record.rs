@@ -12,6 +12,7 @@ use crate::{
     situation::ClusterSituation,
     spec::{Blueprint, Drift, Target},
     topics::{
+        auth::client_service,
         clients,
         membership::adoption,
         recovery::{quorum_loss, restore_in_place},
@@ -30,6 +31,8 @@ pub(super) fn record(
 ) -> ClusterRecord {
     let mut record = s.cluster.recorded.clone();
     (record.mtls, record.broken_links) = (mtls_removal::record(s), health::broken_links(s));
+    (record.restore_request, record.recovery_request) =
+        (restore_in_place::request(s), quorum_loss::request(s));
     if halted {
         // An earlier snapshot may be weeks old by the time a user resumes the cluster.
         record.upgrade_waits_since = None;
@@ -47,6 +50,7 @@ pub(super) fn record(
             drift,
             derived: budget::of_members(s),
             refused_recovery,
+            restore_request: restore_in_place::request_at_adoption(s, id),
             mtls,
             ..ClusterRecord::default()
         };
@@ -55,6 +59,7 @@ pub(super) fn record(
     record.recovered = record.last_recovered().or(s.cluster.recorded.last_recovered());
     restore_in_place::advance(s, &mut record);
     record.upgrade_waits_since = upgrade::waits_since(s);
+    record.auth_pending = client_service::is_pending(s);
     (record.clients, record.password_only) = (clients::record(s), clients::password_only(s));
     record.tls_repair = repair::record(s);
     (record.rejected, record.client_cas) = (canary::rejected(s), client_ca_grace::record(s));

@@ -8,7 +8,7 @@ use crate::{
     reason::Reason,
     running::time_to_load,
     situation::{ClusterSituation, MemberFacts},
-    topics::{resources::pdb, window},
+    topics::{recovery::expiry, resources::pdb, window},
     view::PodView,
 };
 
@@ -28,9 +28,9 @@ fn waiting(s: &ClusterSituation) -> impl Iterator<Item = (&MemberFacts, &PodView
     })
 }
 
-/// The time until a member or its restart counts as stuck, or until an evacuation or a rollout is due. No watch event marks that moment.
+/// The time until a member or its restart counts as stuck, or until an evacuation, a rollout or an expiry is due. No watch event marks that moment.
 pub fn stuck_in(s: &ClusterSituation) -> Option<Duration> {
-    let others = [pdb::reported_in(s), placement::due_in(s), window::opens_in(s)];
+    let others = [pdb::reported_in(s), placement::due_in(s), window::opens_in(s), expiry::due_in(s)];
     waiting(s)
         .filter_map(|(_, _, waited)| STUCK_AFTER.checked_sub(waited))
         .chain(others.into_iter().flatten())

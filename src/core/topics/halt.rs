@@ -83,7 +83,8 @@ fn listed_as_another(s: &ClusterSituation, m: &MemberFacts) -> Option<ReasonMess
         (s.list.at(&m.member.peer_url)?.id, m.member.recorded.member_id?, &m.member.name);
     let message = || {
         format!(
-            "etcd lists member ID {listed} at the peer URL of member {name}, but {id} is recorded. All changes have stopped. Remove the listed member with etcdctl member remove {listed}. A removed member can never rejoin with its data"
+            "etcd lists member ID {listed} at the peer URL of member {name}, but {id} is recorded. All changes have stopped. Remove the listed member with `kubectl etcd run {} -- etcdctl member remove {listed}`. A removed member can never rejoin with its data",
+            s.cluster.name
         )
     };
     (listed != id).then(|| (Reason::MemberIdMismatch, message()))
@@ -100,7 +101,7 @@ fn answers_as_another(m: &MemberFacts, recorded: ClusterId) -> Option<ReasonMess
     }
     let id = m.member.recorded.member_id.filter(|id| *id != status.member_id)?;
     let message = format!(
-        "member {name} reports member ID {}, but {id} is recorded. All changes have stopped. Compare etcdctl member list with the EtcdMembers",
+        "member {name} reports member ID {}, but {id} is recorded. All changes have stopped. Find out whose data the Pod runs on",
         status.member_id
     );
     Some((Reason::MemberIdMismatch, message))
@@ -122,7 +123,7 @@ fn confirmed(s: &ClusterSituation) -> bool {
 }
 
 /// Whether etcd lists a member that is not in the cache, and no live read has confirmed that yet.
-pub(crate) fn is_unexplained(s: &ClusterSituation) -> bool {
+pub fn is_unexplained(s: &ClusterSituation) -> bool {
     unknown_member(s).is_some() && !confirmed(s)
 }
 
@@ -133,11 +134,13 @@ fn unexplained_member(s: &ClusterSituation) -> Option<ReasonMessage> {
     // message.
     let brief = |text: &str| text.chars().take(300).collect::<String>();
     let message = format!(
-        "etcd lists {} {} (name {:?}) at {}, but no EtcdMember accounts for it. All changes have stopped. If that member is not needed, remove it with etcdctl member remove. A removed member can never rejoin with its data",
+        "etcd lists {} {} (name {:?}) at {}, but no EtcdMember accounts for it. All changes have stopped. If that member is not needed, remove it with `kubectl etcd run {} -- etcdctl member remove {}`. A removed member can never rejoin with its data",
         if unknown_member.is_learner { "learner" } else { "voter" },
         unknown_member.id,
         brief(&unknown_member.name),
         brief(&urls.join(" ")),
+        s.cluster.name,
+        unknown_member.id,
     );
     Some((Reason::UnexplainedMember, message))
 }

@@ -18,6 +18,8 @@ pub(super) struct CachedObjects {
     pub(super) cluster: Option<Arc<EtcdCluster>>,
     /// The EtcdSnapshot that a change of version or a restore in place waits for.
     pub(super) snapshot: Option<Arc<EtcdSnapshot>>,
+    /// Whether the agent of that snapshot runs.
+    pub(super) is_saving: bool,
     /// Whether the restore's source is the volume of an EtcdMember of any cluster.
     pub(super) from_member: bool,
     /// The cluster's Services, PDB and Certificates.
@@ -66,7 +68,7 @@ impl CachedObjects {
         };
         same(&self.cluster, &other.cluster, same_version)
             && same(&self.snapshot, &other.snapshot, same_version)
-            && self.from_member == other.from_member
+            && (self.from_member, self.is_saving) == (other.from_member, other.is_saving)
             && self.own == other.own
             && self.client_certificates == other.client_certificates
             && self.schedules == other.schedules
@@ -165,6 +167,7 @@ pub(super) mod tests {
             cluster: Some(Arc::new(cluster)),
             snapshot: None,
             from_member: false,
+            is_saving: false,
             client_certificates: vec![],
             schedules: vec![],
             own: BTreeMap::from([(HEADLESS, OwnedObject::Object(kept()))]),
@@ -186,6 +189,7 @@ pub(super) mod tests {
             cluster: of.cluster.clone(),
             snapshot: of.snapshot.clone(),
             from_member: of.from_member,
+            is_saving: of.is_saving,
             client_certificates: of.client_certificates.clone(),
             schedules: of.schedules.clone(),
             own: of.own.clone(),
@@ -286,6 +290,7 @@ pub(super) mod tests {
             cluster: None,
             snapshot: None,
             from_member: false,
+            is_saving: false,
             client_certificates: vec![],
             schedules: vec![],
             own: BTreeMap::new(),

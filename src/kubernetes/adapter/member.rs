@@ -238,7 +238,10 @@ impl Kubernetes {
         has_uid(&*found, uid).then_some(found)
     }
 
-    async fn live_pvc(&self, key: &MemberKey) -> Result<Option<PersistentVolumeClaim>, ApiFailure> {
+    pub(super) async fn live_pvc(
+        &self,
+        key: &MemberKey,
+    ) -> Result<Option<PersistentVolumeClaim>, ApiFailure> {
         self.0.reader.get(&key.cluster.namespace, &names::pvc(key.name.as_str())).await
     }
 
@@ -251,6 +254,7 @@ impl Kubernetes {
         let mut wanted = resources::pvc(member).map_err(build_failure)?;
         wanted.metadata = volume_record::wanted(&wanted.metadata, member, &cluster, false);
         let name = wanted.name_any();
+        self.check_room_for_restore(key, &cluster, &wanted).await?;
         match self.0.writer.create(Failpoint::CreatePvc, &wanted).await? {
             Created::New(_) => {
                 let message = format!("created PVC {name}");

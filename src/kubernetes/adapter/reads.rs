@@ -194,6 +194,11 @@ impl Kubernetes {
         let own = cluster.iter().flat_map(|cluster| owned::needed(cluster)).chain([Owned::Pdb]);
         let own = own.filter_map(|object| Some((object, self.own(key, object)?))).collect();
         let snapshot = cluster.as_deref().and_then(upgrade::awaited).map(|(name, _)| name);
+        let snapshot: Option<Arc<etcd_operator_api::EtcdSnapshot>> =
+            snapshot.and_then(|name| self.0.stores.get(&key.namespace, &name));
+        let agents = snapshot.iter().filter_map(|it| it.metadata.uid.clone());
+        let is_saving = (agents.flat_map(|uid| self.0.stores.owned_by::<Pod>(&uid.into())))
+            .any(|pod| crate::convert::helper_pod::agent(&pod, None).running);
         let source = cluster.as_deref().and_then(restore_in_place::source_member);
         let of_clients = cluster.iter().flat_map(|cluster| clients::certificate_names(cluster));
         CachedObjects {
@@ -207,7 +212,8 @@ impl Kubernetes {
             from_member: source
                 .is_some_and(|name| self.0.stores.get::<EtcdMember>(&key.namespace, name).is_some()),
             unprotected: cluster.as_deref().and_then(|cluster| self.0.protection.warning(cluster)),
-            snapshot: snapshot.and_then(|name| self.0.stores.get(&key.namespace, &name)),
+            snapshot,
+            is_saving,
             cluster,
             former,
             own,
@@ -268,8 +274,12 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
             let (snapshot, restores) =
                 (cached.snapshot.as_deref(), restore_in_place::saves(cluster).is_some());
             let pre_upgrade_snapshot = upgrade::view(cluster, snapshot.filter(|_| !restores));
-            let in_place =
-                restore_in_place::request(cluster, snapshot.filter(|_| restores), cached.from_member);
+            let in_place = restore_in_place::request(
+                cluster,
+                snapshot.filter(|_| restores),
+                cached.is_saving,
+                cached.from_member,
+            );
             let mut view = observed::cluster(cluster);
             let certificates: Vec<Arc<certificate::Certificate>> =
                 cached.client_certificates.iter().filter_map(CacheEntry::open).collect();

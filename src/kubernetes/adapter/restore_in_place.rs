@@ -1,15 +1,18 @@
 //! Creates the staged member that a restore in place fills with a snapshot, and checks when it may start.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember};
+use etcd_operator_api::{
+    EtcdCluster, EtcdMember,
+    conditions::{self, AVAILABLE},
+};
 use etcd_operator_core::topics::recovery::fencing;
 use etcd_operator_failpoints::Failpoint;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota};
 
 use super::{Kubernetes, build_failure};
 use crate::{
     access::writer::Created,
     client::error::ApiFailure,
-    convert::{observed, restore_in_place},
+    convert::{observed, resource_quota, restore_in_place},
     ports::{ActionResult, ClusterKey, MemberKey, Outcome},
 };
 
@@ -24,6 +27,30 @@ impl Kubernetes {
             Created::New(_) => Outcome::Done,
             Created::Exists => Outcome::Outdated,
         })
+    }
+
+    /// Refuses the PVC of a staged member while a ResourceQuota lacks room for those of all new members. The old volumes stay
+    /// until all new members serve, so the restore would never end. A cluster that does not serve gains from one member too.
+    pub(super) async fn check_room_for_restore(
+        &self,
+        key: &MemberKey,
+        cluster: &EtcdCluster,
+        pvc: &PersistentVolumeClaim,
+    ) -> Result<(), ApiFailure> {
+        let serves = cluster.status.as_ref().is_some_and(|it| conditions::is_true(&it.conditions, AVAILABLE));
+        if !serves || restore_in_place::staged(cluster).as_ref() != Some(&key.name) {
+            return Ok(());
+        }
+        let quotas = match self.0.reader.list_all::<ResourceQuota>(&key.cluster.namespace).await {
+            Err(ApiFailure::Forbidden(_)) => return Ok(()),
+            quotas => quotas?,
+        };
+        let exceeded = resource_quota::exceeded_by_volumes(&quotas, pvc, cluster.spec.replicas);
+        // The quota counts a PVC that the cache does not show yet.
+        match exceeded {
+            Some(why) if self.live_pvc(key).await?.is_none() => Err(ApiFailure::Forbidden(why)),
+            _ => Ok(()),
+        }
     }
 
     /// Whether a Pod of this member could run the restored etcd beside the old one. For a staged member this uses only live
@@ -52,7 +79,7 @@ impl Kubernetes {
                     target: LOG_TARGET,
                     namespace,
                     pod = name.as_str(),
-                    "the restore waits until this Pod is gone. If the Pod stays, delete it with kubectl delete pod"
+                    "the restore waits until this Pod is gone. If the Pod stays, delete it"
                 );
                 return Ok(true);
             }

@@ -15,7 +15,7 @@ mod queue;
 mod refusals;
 mod store;
 mod watch;
-mod watched;
+pub(crate) mod watched;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

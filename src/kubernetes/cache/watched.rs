@@ -53,7 +53,8 @@ pub trait Watched:
 }
 
 pub(crate) fn prune_metadata(meta: &mut ObjectMeta) {
-    meta.managed_fields = None;
+    // Only what `client::request_times` has left.
+    meta.managed_fields.take_if(|entries| entries.iter().any(|entry| entry.fields_v1.is_some()));
     if let Some(annotations) = &mut meta.annotations {
         annotations.retain(|key, _| !labels::NOT_KEPT.contains(&key.as_str()));
     }

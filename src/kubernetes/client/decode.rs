@@ -99,7 +99,7 @@ pub(crate) fn identity(metadata: ObjectMeta) -> ObjectMeta {
     }
 }
 
-/// Reads a value without `metadata.managedFields`, and adds its [`weight`] to `weight`. Once that exceeds [`MAX_BYTES`], all but the
+/// Reads a value without most of `metadata.managedFields`, and adds its [`weight`] to `weight`. Once that exceeds [`MAX_BYTES`], all but the
 /// object's identity is skipped: many small values take sixty times the memory of their JSON.
 #[derive(Clone, Copy)]
 struct PruningReader<'a> {
@@ -181,7 +181,13 @@ impl<'de> Visitor<'de> for PruningReader<'_> {
                     self.add(weight.get());
                     value
                 }
-                (part, key) if self.is_full() || (part, key) == (Part::Metadata, "managedFields") => {
+                (Part::Metadata, "managedFields") => {
+                    match super::request_times::reduce(entries.next_value()?) {
+                        Some(times) => times,
+                        None => continue,
+                    }
+                }
+                _ if self.is_full() => {
                     entries.next_value::<IgnoredAny>()?;
                     continue;
                 }

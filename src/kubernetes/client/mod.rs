@@ -12,6 +12,7 @@ pub mod patch;
 pub mod rbac;
 pub mod refusal;
 pub(crate) mod retry_after;
+pub(crate) mod request_times;
 pub mod supervisor;
 
 use std::{future::Future, path::Path, time::Duration};

@@ -1,9 +1,12 @@
 //! The EtcdPrefixRestore controller. It reconciles like the EtcdSnapshot controller, with another Pod and other messages.
 
-use etcd_operator_api::{EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation};
+use std::time::Duration;
+
+use etcd_operator_api::{EtcdCluster, EtcdPrefixRestore, EtcdSnapshotStatus, SnapshotLocation};
 use etcd_operator_core::{
     kinds::{prefix_restore, snapshot::Cause},
     reason::Reason,
+    time::Time,
 };
 
 use crate::{
@@ -39,6 +42,10 @@ impl AgentTask for EtcdPrefixRestore {
         self.status.as_ref()
     }
 
+    fn expires(&self, cluster: &EtcdCluster) -> Option<Time> {
+        resources::prefix_restore_expires(self, cluster, Duration::ZERO)
+    }
+
     fn location(&self) -> &SnapshotLocation {
         &self.spec.source
     }
@@ -48,7 +55,7 @@ impl AgentTask for EtcdPrefixRestore {
 mod tests {
     use std::sync::Arc;
 
-    use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdSnapshot};
+    use etcd_operator_api::{EtcdMember, EtcdSnapshot};
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
 
@@ -99,7 +106,11 @@ mod tests {
         assert!(has(&restore, "RESTORE_CREATED=60"), "{restore:?}");
         assert!(!has(&restore, "EXISTING_KEYS=Replace"));
         spec["existingKeys"] = json!("Replace");
-        assert!(has(&given::<EtcdPrefixRestore>(spec), "EXISTING_KEYS=Replace"));
+        let replace = given::<EtcdPrefixRestore>(spec);
+        assert!(
+            has(&replace, "EXISTING_KEYS=Replace") && has(&replace, "RESTORE_EXPIRES=660"),
+            "{replace:?}"
+        );
     }
 
     #[test]

@@ -4,12 +4,14 @@
 use std::sync::Arc;
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotStatus, SnapshotLocation, SnapshotPhase, labels,
+    EtcdCluster, EtcdMember, EtcdSnapshot, EtcdSnapshotStatus, SnapshotLocation, SnapshotPhase, conditions,
+    labels,
 };
 use etcd_operator_core::{
     ids::Uid,
-    kinds::snapshot::{Cause, ClusterState, Phase, SnapshotDecision, SnapshotView, explain, next},
+    kinds::snapshot::{Cause, ClusterState, SnapshotDecision, SnapshotView, explain, next},
     reason::Reason,
+    time::Time,
 };
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -63,6 +65,11 @@ pub(crate) trait AgentTask: Stored {
 
     fn current_status(&self) -> Option<&EtcdSnapshotStatus>;
 
+    /// See [`SnapshotView::expires`].
+    fn expires(&self, _: &EtcdCluster) -> Option<Time> {
+        None
+    }
+
     /// Where the file is or will be.
     fn location(&self) -> &SnapshotLocation;
 }
@@ -101,17 +108,18 @@ impl ControllerContext {
                 if let Some((pod, agent)) = pod.as_deref().zip(view.pod.as_ref()) {
                     self.set_cluster_label(snapshot, pod, agent.tries_cluster_label()).await?;
                 }
-                let (reason, message) = (K::EXPLAIN)(&cause);
-                let requeue =
-                    self.set_phase(snapshot, pod.as_deref(), cause.phase(), reason, message).await?;
-                let due =
-                    view.pod.as_ref().and_then(|pod| pod.due(now)).filter(|_| requeue == Requeue::OnChange);
-                Ok(if due.is_some() { Requeue::at(due, now) } else { requeue })
+                let requeue = self.set_phase(snapshot, pod.as_deref(), &cause.or_expired(&view, now)).await?;
+                let due = view.pod.as_ref().and_then(|pod| pod.due(now)).into_iter();
+                let due = due.chain(view.expires.filter(|at| *at > now)).min();
+                Ok(if due.is_some() && requeue == Requeue::OnChange {
+                    Requeue::at(due, now)
+                } else {
+                    requeue
+                })
             }
             SnapshotDecision::CreatePod => match self.create_pod(snapshot).await {
                 Err(ApiFailure::Forbidden(why) | ApiFailure::Invalid(why)) => {
-                    let message = format!("the API server refuses the Pod: {why}. Trying again");
-                    self.set_phase(snapshot, None, Phase::Pending, Reason::ObjectRefused, message).await?;
+                    self.set_phase(snapshot, None, &Cause::PodRefused(why).or_expired(&view, now)).await?;
                     Ok(Requeue::Backoff)
                 }
                 other => other,
@@ -134,6 +142,7 @@ impl ControllerContext {
             pod: pod.map(|pod| agent(pod, cluster.as_deref())),
             image_known: self.image.is_some(),
             writes_keys: K::WRITES_KEYS,
+            expires: cluster.as_deref().and_then(|cluster| snapshot.expires(cluster)),
             from_backup: snapshot.labels().contains_key(labels::VELERO_RESTORE),
             // The cache holds only the PVCs of members.
             into_member: snapshot.location().pvc.as_ref().is_some_and(|pvc| {
@@ -195,10 +204,9 @@ impl ControllerContext {
         &self,
         snapshot: &K,
         pod: Option<&Pod>,
-        phase: Phase,
-        reason: Reason,
-        message: String,
+        cause: &Cause,
     ) -> Result<Requeue, ApiFailure> {
+        let (phase, (reason, message)) = (cause.phase(), (K::EXPLAIN)(cause));
         let namespace = snapshot.namespace().unwrap_or_default();
         // This failure is final and the cache may be stale, so confirm with a live read.
         if reason == Reason::ClusterNotFound
@@ -207,7 +215,7 @@ impl ControllerContext {
             return Ok(Requeue::Backoff);
         }
         let (before, generation) = (snapshot.current_status(), snapshot.meta().generation);
-        let end = pod.and_then(last_termination);
+        let (end, message) = (pod.and_then(last_termination), conditions::qualify(&message, &namespace, ""));
         let status = status(before, generation, end, phase, reason, &message, &to_api(self.now()));
         let patch = diff_of(before, &status);
         let Some(patch) = patch.map_err(|error| ApiFailure::Other(error.to_string()))? else {

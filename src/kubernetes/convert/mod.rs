@@ -13,6 +13,7 @@ pub(crate) mod peer_sans;
 pub mod pod_status;
 pub(crate) mod recovery;
 pub(crate) mod resource_quota;
+pub(crate) mod request;
 pub(crate) mod restore_in_place;
 pub(crate) mod root_password;
 pub(crate) mod secret_names;

@@ -50,7 +50,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         object.invalid().into_iter().map(|i| RefusedField { field: i.field.to_owned(), why: i.why });
     let damaged = damaged_cluster_id(object).map(|id| RefusedField {
         field: "status.clusterID".to_owned(),
-        why: format!("{id:?} is not a cluster ID. Put back the one that etcdctl reports, or clear the field if the cluster never formed"),
+        why: format!("{id:?} is not a cluster ID. Put back the one that etcd reports, or clear the field if the cluster never formed"),
     });
     let paused = object.is_reconcile_paused();
     let restore = object.spec.bootstrap.as_ref().and_then(|bootstrap| bootstrap.restore.as_ref());
@@ -83,6 +83,9 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
             .annotations()
             .get(labels::RECOVER_FROM)
             .map(|request| request.chars().take(LONGEST_REQUEST + 1).collect()),
+        recover_from_made: super::request::made(object, crate::client::request_times::RECOVERY),
+        created: object.metadata.creation_timestamp.as_ref().map(from_api).unwrap_or_default(),
+        was_scaled_to_zero: was_scaled_to_zero(object),
         from_snapshot: restore.is_some_and(|r| r.source.target.as_ref().is_none_or(|t| !t.allow_empty)),
         restart: labels::restart(object.annotations()),
         mtls_acknowledgement: labels::mtls_acknowledgement(object.annotations()),
@@ -106,6 +109,13 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         progress_deadline_seconds: u64::try_from(object.spec.progress_deadline_seconds).unwrap_or_default(),
         recorded: cluster_record(object),
     }
+}
+
+fn was_scaled_to_zero(object: &EtcdCluster) -> bool {
+    use etcd_operator_api::conditions::{AVAILABLE, find};
+    let available = object.status.as_ref().and_then(|status| find(&status.conditions, AVAILABLE));
+    let reasons = [Reason::Dormant, Reason::Paused, Reason::MemberWoken].map(Reason::as_str);
+    available.is_some_and(|condition| reasons.contains(&condition.reason.as_str()))
 }
 
 /// The minor that `3.5` or one of its releases names.
@@ -206,6 +216,9 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         recovered: status.recovered_at.as_ref().map(from_api),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),
         in_place: restore_in_place::recorded(object),
+        restore_request: status.restore_request.as_ref().map(super::request::recorded),
+        recovery_request: status.recovery_request.as_ref().map(super::request::recorded),
+        auth_pending: status.auth_pending,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Whether ResourceQuotas have room for a member's next Pod once its running Pod is gone.
+//! Whether ResourceQuotas have room for a member's next Pod once its running Pod is gone, and for the volumes of a restore.
 //!
 //! A dry run cannot tell that: it counts both Pods, and names only the first ResourceQuota that it exceeds.
 
@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use etcd_operator_api::thousandths;
 use k8s_openapi::{
     api::core::v1::{
-        Container, LimitRange, PodSpec, ResourceQuota, ResourceQuotaStatus, ResourceRequirements,
+        Container, LimitRange, PersistentVolumeClaim, PodSpec, ResourceQuota, ResourceQuotaSpec,
+        ResourceQuotaStatus, ResourceRequirements,
     },
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta},
 };
@@ -110,6 +111,35 @@ fn counts(quota: &ResourceQuota, pod: &PodSpec) -> bool {
             && selected
                 .flatten()
                 .all(|one| matches(&one.scope_name, &one.operator, one.values.as_deref().unwrap_or_default()))
+    })
+}
+
+/// Why the quotas have no room for `count` more PVCs like this one. None if they have.
+pub(crate) fn exceeded_by_volumes(
+    quotas: &[ResourceQuota],
+    pvc: &PersistentVolumeClaim,
+    count: i32,
+) -> Option<String> {
+    let spec = pvc.spec.as_ref()?;
+    let size = amount(&spec.resources.as_ref()?.requests, "storage")?;
+    let class = spec.storage_class_name.iter().map(|class| format!("{class}.storageclass.storage.k8s.io/"));
+    let entries: Vec<(String, i128)> = (class.chain([String::new(), "count/".to_owned()]))
+        .flat_map(|of| {
+            [(format!("{of}persistentvolumeclaims"), 1_000), (format!("{of}requests.storage"), size)]
+        })
+        .collect();
+    // A scope selects Pods, or PVCs with a VolumeAttributesClass.
+    let is_scoped = |spec: &ResourceQuotaSpec| spec.scopes.is_some() || spec.scope_selector.is_some();
+    quotas.iter().filter(|quota| !quota.spec.as_ref().is_some_and(is_scoped)).find_map(|quota| {
+        let status = quota.status.as_ref()?;
+        let (entry, _) = entries.iter().find(|(entry, each)| {
+            let needed = amount(&status.used, entry).unwrap_or(0) + each * i128::from(count);
+            amount(&status.hard, entry).is_some_and(|hard| needed > hard)
+        })?;
+        Some(format!(
+            "exceeded quota: {} lacks {entry} for {count} more volumes. The old volumes stay until all new members serve, so raise that ResourceQuota",
+            quota.name_any()
+        ))
     })
 }
 

@@ -37,10 +37,11 @@ fn source_hash(request: &RestoreInPlace) -> String {
     resources::digest(&json!(request.source).to_string())
 }
 
-/// What the spec asks for. `snapshot` is the EtcdSnapshot that [`saves`] names.
+/// What the spec asks for. `snapshot` is the EtcdSnapshot that [`saves`] names, and `is_saving` whether its agent runs.
 pub(crate) fn request(
     cluster: &EtcdCluster,
     snapshot: Option<&EtcdSnapshot>,
+    is_saving: bool,
     from_member: bool,
 ) -> Option<Box<InPlaceRequest>> {
     let request = cluster.spec.restore_in_place.as_ref()?;
@@ -52,6 +53,9 @@ pub(crate) fn request(
     };
     let state = snapshot.map_or(SnapshotState::Running(None), snapshot::progress);
     Some(Box::new(InPlaceRequest {
+        id: resources::digest(&json!(request).to_string()),
+        made: super::request::made(cluster, crate::client::request_times::RESTORE),
+        is_saving,
         replaces: request.cluster_id.parse().ok(),
         source: source_hash(request),
         names: (0..3).map(name).collect(),

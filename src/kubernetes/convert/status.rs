@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use crate::{
-    convert::{diagnosis, recovery, restore_in_place, target, time::to_api, tls_status},
+    convert::{diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status},
     resources::spec_diff,
 };
 
@@ -66,6 +66,9 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     status.recovered_at = report.record.recovered.map(to_api);
     status.refused_recovery = report.record.refused_recovery.as_ref().map(recovery::refused_status);
     status.restore_in_place = report.record.in_place.as_deref().map(restore_in_place::status);
+    status.restore_request = report.record.restore_request.as_ref().map(request::status);
+    status.recovery_request = report.record.recovery_request.as_ref().map(request::status);
+    status.auth_pending = report.record.auth_pending;
     status.progress_deadline = report.record.progress_deadline.map(to_api);
     let generation = object.metadata.generation;
     for (kind, condition) in [
@@ -80,7 +83,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         if condition.keeps_previous() && conditions::find(&status.conditions, kind).is_some() {
             continue;
         }
-        set(&mut status.conditions, kind, condition, generation, now);
+        set(&mut status.conditions, kind, condition, object, now);
     }
     for (kind, condition) in [
         (conditions::USERS_READY, &report.users),
@@ -90,7 +93,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
     ] {
         match condition {
             Some(condition) if condition.keeps_previous() => {}
-            Some(condition) => set(&mut status.conditions, kind, condition, generation, now),
+            Some(condition) => set(&mut status.conditions, kind, condition, object, now),
             None => {
                 conditions::remove(&mut status.conditions, kind);
             }
@@ -120,7 +123,8 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
 pub(crate) fn pruned(change: &Value, stored: &EtcdCluster) -> Option<String> {
     let field = missing(change, &serde_json::to_value(&stored.status).ok()?)?;
     Some(format!(
-        "the API server drops status.{field}, because the CRDs are older than the operator. A failed change may not be rolled back or retried. Apply the CRDs of the operator's release, then run kubectl etcd restart if the cluster says RolledBack"
+        "the API server drops status.{field}, because the CRDs are older than the operator. A failed change may not be rolled back or retried. Apply the CRDs of the operator's release, then run `kubectl etcd restart {}` if the cluster says RolledBack",
+        stored.name_any()
     ))
 }
 
@@ -143,9 +147,10 @@ fn db_size(object: &EtcdCluster, status: &EtcdClusterStatus, now: Option<u64>) -
     Some(if moved || else_changed { now } else { before })
 }
 
-fn set(all: &mut Vec<v1::Condition>, kind: &str, condition: &Condition, generation: Option<i64>, now: Time) {
+fn set(all: &mut Vec<v1::Condition>, kind: &str, condition: &Condition, of: &EtcdCluster, now: Time) {
     let Condition { status, reason, message, .. } = condition;
-    conditions::upsert(all, kind, *status, *reason, message, generation, &to_api(now));
+    let message = conditions::qualify_for(&of.metadata, message);
+    conditions::upsert(all, kind, *status, *reason, message, of.metadata.generation, &to_api(now));
 }
 
 /// Keeps the previous status if only observedGeneration differs and the member is not Ready. The operator's own writes to
@@ -207,6 +212,7 @@ pub fn member(
         (false, _) => (Reason::NotJoined, "etcd in the member's Pod has not answered yet"),
     };
     let mut set = |kind, holds: bool, reason, message: &str| {
+        let message = conditions::qualify_for(&object.metadata, message);
         conditions::upsert(&mut status.conditions, kind, holds.into(), reason, message, generation, &at);
     };
     set(conditions::JOINED, joined && record.is_voter, joined_reason, joined_message);

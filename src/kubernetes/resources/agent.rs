@@ -16,6 +16,7 @@ use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, ExistingKeys, ObservedClusterSpec,
     RestoreSpec, bytes, labels, names,
 };
+use etcd_operator_core::{time::Time, topics::recovery::expiry};
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapKeySelector, Container, EnvVar, EnvVarSource, KeyToPath, Pod, PodSpec,
     SecretKeySelector, SecurityContext, Volume, VolumeMount,
@@ -242,11 +243,28 @@ pub fn prefix_restore_pod(
     if restore.spec.existing_keys == Some(ExistingKeys::Replace) {
         inputs.set("EXISTING_KEYS", "Replace");
     }
+    // The agent cannot tell a blocked start from a slow one, so it allows more time.
+    if let Some(at) = prefix_restore_expires(restore, cluster, expiry::UNATTENDED) {
+        inputs.set("RESTORE_EXPIRES", (at.0 / 1_000).to_string());
+    }
     let name = names::snapshot_pod(owner.name, owner.uid);
     let mut pod = agent_pod(&owner, name, inputs, "restore-prefix", cluster, image);
     // A restored Pod has no owner, and would run unseen.
     pod.labels_mut().insert(labels::VELERO_EXCLUDE.to_owned(), "true".to_owned());
     Ok(with_helper_spec(pod, cluster, Precedence::Spec))
+}
+
+/// When a restore that has not begun expires, `at_least` after its creation. None if it replaces no keys.
+pub(crate) fn prefix_restore_expires(
+    restore: &EtcdPrefixRestore,
+    cluster: &EtcdCluster,
+    at_least: std::time::Duration,
+) -> Option<Time> {
+    let created = restore.creation_timestamp()?.0.as_millisecond().unsigned_abs();
+    let patience =
+        expiry::patience(u64::try_from(cluster.spec.progress_deadline_seconds).unwrap_or_default());
+    (restore.spec.existing_keys == Some(ExistingKeys::Replace))
+        .then(|| Time(created) + patience.max(at_least))
 }
 
 /// A Pod in which the agent runs `command` until it succeeds.

@@ -42,6 +42,7 @@ pub(crate) use address::{
     DATA_DIR_FLAG, connects_with_tls, data_dir, data_dir_subpath, data_uid, withholds_password,
 };
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
+pub(crate) use agent::prefix_restore_expires;
 pub use agent::{
     AGENT, prefix_restore_pod,
     retention::{deletion_pod, finding_pod, location_key},

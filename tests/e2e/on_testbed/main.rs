@@ -55,6 +55,7 @@ mod slow;
 mod status;
 mod takeover;
 mod takeover_in_progress;
+mod tasks;
 mod testbed;
 mod tls;
 mod upgrades;

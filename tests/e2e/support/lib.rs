@@ -11,6 +11,7 @@
 )]
 #![allow(clippy::print_stdout, reason = "seeds, counts and times are part of a test's output")]
 
+pub mod alarms;
 pub mod api_relay;
 pub mod bulk;
 pub mod cert_manager;
@@ -76,6 +77,8 @@ pub struct Scene {
     pub operator: Option<OperatorProcess>,
     /// Logs of every Pod that has run in the namespace.
     pub logs: PodLogs,
+    /// What has raised an alarm in the namespace.
+    pub alarms: alarms::Alarms,
     /// Where the operators' Lease is: in the namespace itself, unless a test is about the end of that.
     lease_namespace: Option<String>,
     mark: Mark,
@@ -107,7 +110,8 @@ impl Scene {
             paths: Vec::new(),
         };
         let (operator, lease_namespace, refusals) = (None, None, false);
-        Self { testbed, namespace, operator, logs, lease_namespace, mark, operator_logs, refusals }
+        let alarms = alarms::Alarms::start(&testbed, namespace.name());
+        Self { testbed, namespace, operator, logs, alarms, lease_namespace, mark, operator_logs, refusals }
     }
 
     /// Loads `etcd-operator:dev` on every node: the test image, or the archive in `ETCD_OPERATOR_IMAGE_ARCHIVE`.
@@ -278,6 +282,7 @@ impl Scene {
 
     /// Ends the operator, checks what must be true of every run, and deletes the namespace.
     pub async fn finish(mut self) {
+        self.alarms.check().await;
         if let Some(operator) = &mut self.operator {
             let early = operator.wait(Duration::ZERO).await.ok();
             assert_eq!(early, None, "the operator ended by itself; its log is {:?}", operator.log_path());

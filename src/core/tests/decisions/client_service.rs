@@ -82,12 +82,26 @@ fn a_service_that_may_have_endpoints_is_never_closed() {
 }
 
 #[test]
-fn a_deleted_service_comes_back_closed_until_authentication_was_on() {
+fn a_deleted_service_comes_back_closed_only_in_a_cluster_that_has_never_let_a_client_in() {
+    assert!(report(&with_auth(unformed(vec![]), ObjectState::Absent)).record.auth_pending);
     let mut s = with_auth(running(), ObjectState::Absent);
+    assert_eq!((does(&s), report(&s).record.auth_pending), (Some(ClusterAction::Create(CLIENT)), false));
+    s.cluster.recorded.auth_pending = true;
     assert_eq!(does(&s), Some(ClusterAction::CloseService { exists: false }));
     // This process has not reached etcd, and may never.
     s.cluster.root.as_mut().unwrap().was_enabled = true;
-    assert_eq!(does(&s), Some(ClusterAction::Create(CLIENT)));
+    assert_eq!((does(&s), report(&s).record.auth_pending), (Some(ClusterAction::Create(CLIENT)), false));
+}
+
+#[test]
+fn no_state_of_the_service_turns_authentication_on_before_the_users_exist() {
+    for service in [ObjectState::Closed, ObjectState::Right] {
+        let mut s = with_auth(running(), service);
+        s.cluster.users = Some(Default::default());
+        assert_eq!(does(&s), None, "{service:?}");
+        s.cluster.root.as_mut().unwrap().users_ready = true;
+        assert_eq!(does(&s), Some(ClusterAction::SetPassword(PASSWORD)));
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@
 )]
 
 mod adoption;
+mod alarms;
 mod budget;
 mod canary;
 mod cert_manager;
@@ -25,6 +26,7 @@ mod defrag_policy;
 mod downgrade;
 mod dry_run;
 mod eviction;
+mod expiry;
 mod fencing;
 mod fixtures;
 mod from_snapshot;

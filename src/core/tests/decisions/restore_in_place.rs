@@ -27,9 +27,12 @@ use crate::fixtures::*;
 
 const RESTORED: ClusterId = ClusterId(8);
 
-fn asked() -> ClusterSituation {
+pub(crate) fn asked() -> ClusterSituation {
     let mut s = cluster(3, vec![voter(0), voter(1), voter(2)]);
     s.cluster.in_place = Some(Box::new(InPlaceRequest {
+        id: "a".into(),
+        made: None,
+        is_saving: false,
         replaces: Some(CLUSTER),
         source: "a.db".into(),
         names: vec!["m0".into(), "m8".into(), "m9".into()],
@@ -40,15 +43,15 @@ fn asked() -> ClusterSituation {
     s
 }
 
-fn request(s: &mut ClusterSituation) -> &mut InPlaceRequest {
+pub(crate) fn request(s: &mut ClusterSituation) -> &mut InPlaceRequest {
     s.cluster.in_place.as_mut().unwrap()
 }
 
-fn staged(s: &mut ClusterSituation) -> &mut MemberFacts {
+pub(crate) fn staged(s: &mut ClusterSituation) -> &mut MemberFacts {
     s.staged.as_mut().unwrap()
 }
 
-fn next(s: &ClusterSituation) -> Option<RestoreStage> {
+pub(crate) fn next(s: &ClusterSituation) -> Option<RestoreStage> {
     report(s).record.in_place.map(|r| r.stage)
 }
 
@@ -60,7 +63,7 @@ fn filled() -> MemberFacts {
 }
 
 /// A restore that has done all that this stage waits for.
-fn at(wanted: RestoreStage) -> ClusterSituation {
+pub(crate) fn at(wanted: RestoreStage) -> ClusterSituation {
     let mut s = asked();
     for stage in [
         RestoreStage::Preparing,
@@ -360,6 +363,8 @@ fn stop_first_stops_the_members_only_if_they_are_in_the_way() {
         (Some("3 Insufficient memory"), true),
         (Some("1 Insufficient cpu, 3 node(s) had volume node affinity conflict"), true),
         (Some("4 node(s) had volume node affinity conflict"), false),
+        (Some("3 node(s) didn't match Pod's node affinity/selector"), false),
+        (Some("3 node(s) had untolerated taint(s)"), false),
         (Some("persistentvolumeclaim \"snapshots\" not found"), false),
     ] {
         let mut s = at(RestoreStage::Preparing);
@@ -371,6 +376,21 @@ fn stop_first_stops_the_members_only_if_they_are_in_the_way() {
         staged(&mut s).refused = Some("exceeded quota".into());
         staged(&mut s).pod = Presence::Absent;
         assert_eq!(next(&s), Some(RestoreStage::Saving));
+        (staged(&mut s).pvc, staged(&mut s).member.recorded.pvc_uid) = (Presence::Absent, None);
+        assert_eq!(next(&s), Some(RestoreStage::Preparing), "stopping frees no volume");
+    }
+}
+
+#[test]
+fn a_cluster_that_serves_is_not_stopped_while_the_pod_of_a_member_may_never_end() {
+    for stage in [RestoreStage::Preparing, RestoreStage::Saving] {
+        let mut s = at(stage);
+        s.members[2] = dead(2);
+        let said = report(&s).progressing;
+        assert_eq!((next(&s), said.reason), (Some(stage), Reason::RestoreHeldBack));
+        assert!(said.message.contains("member m2 does not answer"), "{said:?}");
+        s.members = vec![dead(0), dead(1), dead(2)];
+        assert_ne!(next(&s), Some(stage));
     }
 }
 

@@ -152,6 +152,9 @@ impl World {
         let Some(id) = self.cluster_id().map(|id| if mistyped { ClusterId(1) } else { id }) else { return };
         let source = if damaged { DAMAGED.into() } else { format!("{}.db", self.server.new_version()) };
         let request = InPlaceRequest {
+            id: self.server.new_version().to_string(),
+            made: None,
+            is_saving: false,
             replaces: Some(id),
             source: source.clone(),
             names: vec![],
@@ -390,7 +393,8 @@ impl World {
             snapshot: request.snapshot.clone().filter(|_| has_quorum || !self.is_at(RestoreStage::Saving)),
             ..request.clone()
         };
-        if request.source == DAMAGED || crashes {
+        let recorded = self.server.cluster.as_ref().and_then(|c| c.view.recorded.restore_request.as_ref());
+        if request.source == DAMAGED || crashes || recorded.is_some_and(|r| r.expired.is_some()) {
             if self.chance.percent(50) { self.withdraw() } else { self.ask_restore(request.replaces) }
         } else if waived != request {
             self.log(|| format!("person: restoreInPlace {waived:?}"));

@@ -1,13 +1,11 @@
 //! Keeps the client Service of a cluster with `spec.auth` closed, selecting no Pod, until authentication is on.
 //!
-//! Invariant: a Service is closed only when it is created, or while its cluster has no member and none to adopt. So the
-//! Service never loses an endpoint. The Service itself records that it is closed, so a lost status neither opens nor closes
-//! it.
+//! Invariant: a Service is closed only while its cluster has never let a client in. The status records that, because anyone may
+//! delete the Service. If the status is lost, the Service stays as it is, and the cluster counts as one with clients.
 
 use crate::{
     action::{ClusterAction, ClusterDecision, act},
     condition::ReasonMessage,
-    login::Login,
     reason::Reason,
     situation::ClusterSituation,
     topics::auth::{enabling, root_password},
@@ -16,21 +14,24 @@ use crate::{
 
 const CLIENT: Owned = Owned::Service(ServiceKind::Client);
 
+fn is_empty(s: &ClusterSituation) -> bool {
+    !s.is_formed() && s.members.is_empty() && s.former.is_empty()
+}
+
+/// Whether authentication is yet to be turned on in a cluster that has never let a client in.
+pub(crate) fn is_pending(s: &ClusterSituation) -> bool {
+    enabling::is_off(s) && (is_empty(s) || s.cluster.recorded.auth_pending)
+}
+
 /// Closes or opens the Service.
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
-    // A failed login counts too: it shows that authentication is on, and clients must not depend on the operator's password.
-    let awaits_auth =
-        s.cluster.root.as_ref().is_some_and(|root| !root.was_enabled) && s.login == Login::Unknown;
-    let is_empty = !s.is_formed() && s.members.is_empty() && s.former.is_empty();
     let action = match s.objects.get(&CLIENT)? {
-        // Its clients were let in until now, and the change to TLS may take days.
-        ObjectState::Absent if s.is_formed() && enabling::moves_to_tls(s) => return None,
-        ObjectState::Absent if awaits_auth => ClusterAction::CloseService { exists: false },
+        ObjectState::Absent if is_pending(s) => ClusterAction::CloseService { exists: false },
         // Left by a former cluster of this name.
-        ObjectState::Right | ObjectState::Drifted if awaits_auth && is_empty => {
+        ObjectState::Right | ObjectState::Drifted if is_pending(s) && is_empty(s) => {
             ClusterAction::CloseService { exists: true }
         }
-        ObjectState::Closed if !awaits_auth => ClusterAction::OpenService,
+        ObjectState::Closed if !enabling::is_off(s) => ClusterAction::OpenService,
         _ => return None,
     };
     Some(act(action))

@@ -7,20 +7,20 @@ use crate::{
     running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
     topics::clients,
-    view::{ObjectState, Owned, ServiceKind},
 };
 
-fn is_off(s: &ClusterSituation) -> bool {
+/// A failed login shows that authentication is on too. Clients must not depend on the operator's password.
+pub(super) fn is_off(s: &ClusterSituation) -> bool {
     s.cluster.root.as_ref().is_some_and(|root| !root.was_enabled) && s.login == Login::Unknown
 }
 
 /// Whether authentication is yet to be turned on, and clients may be connected. A new cluster's Service is closed meanwhile.
 pub(super) fn is_under_way(s: &ClusterSituation) -> bool {
-    is_off(s) && s.objects.get(&Owned::Service(ServiceKind::Client)) != Some(&ObjectState::Closed)
+    is_off(s) && !s.cluster.recorded.auth_pending
 }
 
 /// Whether an EtcdMember lacks the client TLS of the spec.
-pub(super) fn moves_to_tls(s: &ClusterSituation) -> bool {
+fn moves_to_tls(s: &ClusterSituation) -> bool {
     let has_it = |m: &MemberFacts| {
         let tls = &m.member.blueprint.tls;
         tls.client.is_some() && !tls.also_plain && (tls.mutual || !s.cluster.tls.mutual)

@@ -316,7 +316,7 @@ fn other_minor(s: &ClusterSituation) -> Option<String> {
 
 fn taken<'a>(s: &ClusterSituation, members: impl Iterator<Item = &'a FormerMember>) -> String {
     format!(
-        "objects of a former cluster {} are being deleted or have another owner: {}. This cluster starts when they are gone, and adopts the PVCs that stay. If they do not go away, check their finalizers and owners with kubectl describe",
+        "objects of a former cluster {} are being deleted or have another owner: {}. This cluster starts when they are gone, and adopts the PVCs that stay. If they do not go away, check their finalizers and owners",
         s.cluster.name,
         objects(members)
     )
@@ -363,15 +363,27 @@ pub(crate) fn fewer_than_quorum(s: &ClusterSituation) -> bool {
         < quorum(s.cluster.replicas)
 }
 
+/// Whether the cluster has been paused since its creation with a cluster ID, as by `etcd-migrate`, and not all members serve.
+pub(crate) fn is_migrating(s: &ClusterSituation) -> bool {
+    let is_new = s.cluster.recorded.drift.is_none() && s.now.since(s.cluster.created) < MIGRATION;
+    s.cluster.paused && is_new && s.is_formed() && s.serving() < s.cluster.replicas
+}
+
+/// A migration takes minutes. One that was given up must not hide faults for ever.
+const MIGRATION: std::time::Duration = std::time::Duration::from_secs(3_600);
+
 /// The message while no adopted member serves yet.
 pub(crate) fn awaiting_quorum(s: &ClusterSituation) -> Option<String> {
     let names =
         list(adopted(s).filter(|m| !s.is_formed() || is_unconfirmed(m)).map(|m| m.member.name.to_string()));
     (!names.is_empty() && s.serving() == 0).then(|| {
         let last = if s.is_formed() || cluster_id(s).is_some() {
-            "recover from one member with kubectl etcd recover and --force, which loses the writes that only the others had"
+            format!(
+                "recover from one member with `kubectl etcd recover {} --from MEMBER --force`, which loses the writes that only the others had",
+                s.cluster.name
+            )
         } else {
-            "restore a snapshot into an EtcdCluster of another name"
+            "restore a snapshot into an EtcdCluster of another name".to_owned()
         };
         format!(
             "etcd has no quorum yet on the adopted members {names}. If the cluster had more members, put their PVCs back: that keeps all data. If they are gone for good, {last}"

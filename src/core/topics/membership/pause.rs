@@ -6,7 +6,9 @@
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
+    condition::ReasonMessage,
     reason::Reason,
+    running::STUCK,
     situation::{ClusterSituation, MemberFacts, ObservedList},
     view::Presence,
     volume::is_volume_doomed,
@@ -74,6 +76,19 @@ pub fn is_paused(s: &ClusterSituation) -> bool {
     let asleep =
         if s.is_formed() { own(s).next().is_some() && own(s).all(sleeps) } else { s.members.is_empty() };
     scales_to_zero(s) && asleep
+}
+
+/// The message while the last member stops for a pause, or starts after one and is not late.
+pub(crate) fn transition(s: &ClusterSituation) -> Option<ReasonMessage> {
+    let last = own(s).next().filter(|_| s.is_formed())?;
+    let name = &last.member.name;
+    if s.cluster.replicas == 0 {
+        let stops = own(s).all(|m| m.member.dormant);
+        return stops.then(|| (Reason::Dormant, format!("member {name} stops, because replicas is 0")));
+    }
+    let is_late = own(s).any(|m| m.pod.present().is_some_and(|pod| s.now.since(pod.created) >= STUCK));
+    (s.cluster.was_scaled_to_zero && s.serving() == 0 && !is_late)
+        .then(|| (Reason::MemberWoken, format!("member {name} starts with the data of the paused cluster")))
 }
 
 /// Says where the data of a paused cluster is.

@@ -17,7 +17,7 @@ use crate::{
     login::Login,
     lost::fatal_exit,
     reason::Reason,
-    record::{ClusterRecord, Phase, Recovery, RefusedRequest},
+    record::{ClusterRecord, Phase, Recovery, RefusedRequest, Request},
     running::known,
     situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList, RecoveryRole, RemovalCheck},
     time::{Time, timeouts},
@@ -27,6 +27,7 @@ use crate::{
             pause::resume,
             removal_check::departure,
         },
+        recovery::expiry::{self, Progress},
         resources::storage::volume,
         rollout::plan,
     },
@@ -194,12 +195,41 @@ fn act_in_role(s: &MemberSituation, role: RecoveryRole) -> MemberDecision {
     }
 }
 
+/// The next record of the request. None once it is refused, or past the phase in which it can be cancelled.
+pub(crate) fn request(s: &ClusterSituation) -> Option<Request> {
+    let (old, request) = (&s.cluster.recorded, s.cluster.recover_from.as_ref()?);
+    let begun = old.recovery.as_ref().filter(|r| r.request == *request);
+    let is_refused = old.refused_recovery.as_ref().is_some_and(|refused| refused.request == *request);
+    if is_refused || begun.is_some_and(|r| r.phase != Phase::Fencing) {
+        return None;
+    }
+    let has_pods = |r| others(s, r).any(|m| !matches!(m.pod, Presence::Absent));
+    let progress = || match begun {
+        Some(r) if has_pods(r) && s.now.since(r.begun) >= FENCING => Progress::Blocked(message(s, r)),
+        None if matches!(admit(s, request), RecoveryCheck::NotYet) => {
+            Progress::Blocked("the operator cannot tell whether the members have a quorum".to_owned())
+        }
+        Some(_) | None => Progress::Advanced,
+    };
+    let made = s.cluster.recover_from_made.filter(|_| begun.is_none());
+    Some(expiry::record(s, old.recovery_request.as_ref(), request, made, progress))
+}
+
 /// The recovery and the refused request that the next status records.
 pub(crate) fn records(s: &ClusterSituation) -> (Option<Recovery>, Option<RefusedRequest>) {
     let old = &s.cluster.recorded;
     let Some(request) = s.cluster.recover_from.as_ref() else {
         return (old.recovery.clone().map(|r| advance(s, cancelled(s, r))), None);
     };
+    let refuse = |why| {
+        let recovery = old.recovery.clone().map(|r| advance(s, cancelled(s, r)));
+        (recovery, Some(RefusedRequest { request: request.clone(), why }))
+    };
+    if let Some(why) = self::request(s).and_then(|request| request.expired) {
+        return refuse(format!(
+            "recover-from has expired, and no data was changed. To retry, set recover-from='<member> again'. The request expired because {why}"
+        ));
+    }
     let refused = old.refused_recovery.clone().filter(|refused| refused.request == *request);
     let used_up = old.recovery.as_ref().is_some_and(|r| r.request == *request);
     if used_up || refused.is_some() {
@@ -207,10 +237,7 @@ pub(crate) fn records(s: &ClusterSituation) -> (Option<Recovery>, Option<Refused
     }
     match admit(s, request) {
         RecoveryCheck::Accepted(recovery) => (Some(recovery), None),
-        RecoveryCheck::Refused(why) => {
-            let recovery = old.recovery.clone().map(|r| advance(s, cancelled(s, r)));
-            (recovery, Some(RefusedRequest { request: request.clone(), why }))
-        }
+        RecoveryCheck::Refused(why) => refuse(why),
         RecoveryCheck::NotYet => (old.recovery.clone().map(|r| advance(s, r)), None),
     }
 }
@@ -370,7 +397,7 @@ fn unfit(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     }
     if m.member.memory {
         return Some(format!(
-            "{name} keeps its data in its Pod's memory, which no other Pod can read. Save what it has with kubectl etcd snapshot save --pod {name}, because deleting its Pod or this cluster destroys that. Create a new EtcdCluster from a snapshot with bootstrap.restore"
+            "{name} keeps its data in its Pod's memory, which no other Pod can read. Save what it has with `kubectl etcd snapshot save {name}.db --pod {name}`, because deleting its Pod or this cluster destroys that. Create a new EtcdCluster from a snapshot with bootstrap.restore"
         ));
     }
     if m.member.dormant {
@@ -468,10 +495,10 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 Some((Some(trouble), _)) => format!(". Pod {name}: {}", trouble.message()),
                 // An alarm lasts through the recovery, and with CORRUPT no member is Ready.
                 Some((None, true)) => format!(
-                    ". The Pod has started but is not Ready. If that lasts, check for an alarm: kubectl exec {name} -- etcdctl alarm list. To continue with its data anyway: kubectl exec {name} -- etcdctl alarm disarm"
+                    ". The Pod has started but is not Ready. If that lasts, check for an alarm: `kubectl etcd alarm list --pod {name}`. To continue with its data anyway: `kubectl etcd alarm disarm --pod {name}`"
                 ),
                 Some((None, false)) if r.not_raised.is_none() => format!(
-                    ". The member first applies its log and raises the revision. If that lasts, see kubectl logs {name} --all-containers"
+                    ". The member first applies its log and raises the revision. If that lasts, see `kubectl logs {name} --all-containers`"
                 ),
                 _ => String::new(),
             };

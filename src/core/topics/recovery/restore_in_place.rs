@@ -4,24 +4,30 @@
 //! [`ClusterSituation::members`], so the cluster serves and heals as if it were not there. Its etcd starts only while all
 //! other members are stopped. When its Pod is Ready, one status write records its cluster ID and gives up the old members.
 //! Until that write, the request can be withdrawn. A request names the cluster ID that it replaces, so it never acts twice.
+//! A request that cannot act now [expires](expiry).
 
 use crate::{
     action::{ClusterAction, ClusterDecision, MemberDecision, Wait, delete, delete_pod, unless_held, wait},
     condition::ReasonMessage,
-    ids::MemberName,
+    ids::{ClusterId, MemberName},
     lost::lost_volume,
     reason::Reason,
-    record::{ClusterRecord, InPlace, Phase, RestoreStage},
+    record::{ClusterRecord, InPlace, Phase, Request, RestoreStage},
     revision,
     situation::{ClusterSituation, MemberFacts, MemberSituation, Owner, RecoveryRole, RemovalCheck},
     spec::Blueprint,
     topics::{
         membership::teardown,
-        recovery::{from_snapshot, quorum_loss::FENCING},
+        recovery::{
+            expiry::{self, Progress},
+            from_snapshot,
+            quorum_loss::FENCING,
+            restore_checks::{self, may_stop_members, problem, with_pods},
+        },
         resources::{pod, storage},
         rollout::{budget, drift},
     },
-    view::{InPlaceRequest, PodFailure, Presence, SnapshotState},
+    view::{InPlaceRequest, Presence, SnapshotState},
 };
 
 fn last(s: &ClusterSituation) -> Option<&InPlace> {
@@ -43,7 +49,7 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
         return r.stage.stops_members().then_some(RecoveryRole::Fenced);
     }
     Some(match r.stage {
-        RestoreStage::Starting if with_pods(s).is_empty() => RecoveryRole::Starts,
+        RestoreStage::Starting if with_pods(s).is_empty() && !is_expired(s) => RecoveryRole::Starts,
         RestoreStage::Withdrawing | RestoreStage::Cancelled => RecoveryRole::Discarded,
         _ => RecoveryRole::Fills,
     })
@@ -56,12 +62,6 @@ fn is_stray(s: &ClusterSituation, m: &MemberFacts) -> bool {
     m.restores
         && m.recorded.member_id.is_none()
         && s.cluster.recorded.cluster_id.is_some_and(|id| id != m.founds)
-}
-
-/// The members that may have a Pod.
-fn with_pods(s: &ClusterSituation) -> Vec<&str> {
-    let all = s.members.iter().filter(|m| !matches!(m.pod, Presence::Absent));
-    all.map(|m| m.member.name.as_str()).collect()
 }
 
 /// The cluster's part of a restore: creates and deletes EtcdMembers.
@@ -111,11 +111,48 @@ pub(crate) fn member(s: &MemberSituation) -> Option<MemberDecision> {
     Some(decision.unwrap_or(wait(Reason::RestoringInPlace)))
 }
 
-/// Why the request is refused. None if it is accepted or done.
+/// The next record of the request. None if there is none for this cluster.
+pub(crate) fn request(s: &ClusterSituation) -> Option<Request> {
+    let recorded = &s.cluster.recorded;
+    let request =
+        s.cluster.in_place.as_deref().filter(|r| r.replaces == recorded.cluster_id && s.is_formed())?;
+    let active = last(s).filter(|r| !is_over(r) && r.stage != RestoreStage::Withdrawing);
+    let progress = || match (obstacle(s, request), active) {
+        (Some(why), _) => Progress::Blocked(why.to_owned()),
+        (None, Some(r)) => restore_checks::progress(s, r, || stage_message(s, r).1),
+        (None, None) if accepted(s).is_some() => Progress::Works,
+        (None, None) => Progress::Blocked("the member of an earlier attempt is not gone".to_owned()),
+    };
+    // An earlier release has begun this restore without a record.
+    let made = request.made.filter(|_| active.is_none() || recorded.restore_request.is_some());
+    Some(expiry::record(s, recorded.restore_request.as_ref(), &request.id, made, progress))
+}
+
+/// The record of a request that comes with the manifest of a cluster that adopts its members. It may be of any age.
+pub(crate) fn request_at_adoption(s: &ClusterSituation, id: ClusterId) -> Option<Request> {
+    let request = s.cluster.in_place.as_deref().filter(|request| request.replaces == Some(id))?;
+    let why = "it was set before this cluster adopted its members";
+    Some(Request { expired: Some(why.to_owned()), ..expiry::new(&request.id, s.now) })
+}
+
+fn is_expired(s: &ClusterSituation) -> bool {
+    request(s).is_some_and(|request| request.expired.is_some())
+}
+
+/// The message about a request that has expired.
+pub(crate) fn expired(record: &ClusterRecord) -> Option<ReasonMessage> {
+    let why = record.restore_request.as_ref()?.expired.as_ref()?;
+    let message = format!(
+        "restoreInPlace has expired and never acts, so the cluster keeps its data. Remove the field, and set it again if you still want the restore. The request expired because {why}"
+    );
+    Some((Reason::RequestExpired, message))
+}
+
+/// Why the request is refused. None if it is accepted, done or expired.
 pub(crate) fn refused(s: &ClusterSituation) -> Option<&'static str> {
     let request = s.cluster.in_place.as_deref()?;
     let done = last(s).is_some_and(|r| r.staged().is_none() && Some(r.replaces) == request.replaces);
-    obstacle(s, request).filter(|_| !done)
+    obstacle(s, request).filter(|_| !done && !is_expired(s))
 }
 
 fn obstacle(s: &ClusterSituation, request: &InPlaceRequest) -> Option<&'static str> {
@@ -129,7 +166,7 @@ fn obstacle(s: &ClusterSituation, request: &InPlaceRequest) -> Option<&'static s
         )
     } else if s.cluster.replicas == 0 {
         Some(
-            "restoreInPlace waits, because the cluster is scaled to zero. The restore begins when you set replicas. If you do not want that, remove restoreInPlace first",
+            "restoreInPlace waits, because the cluster is scaled to zero. The restore begins if you raise replicas before the request expires",
         )
     } else {
         None
@@ -144,7 +181,7 @@ fn valid_request<'a>(s: &'a ClusterSituation, r: &InPlace) -> Option<&'a InPlace
     let staged = s.staged.as_deref().map_or(r.stage == RestoreStage::Preparing, good);
     let unsaved = r.stage.stops_members() && r.snapshot.is_none() && request.snapshot.is_some();
     let same = request.source == r.source && recovered_revision(s) <= r.revision;
-    (staged && !unsaved && same && obstacle(s, request).is_none()).then_some(request)
+    (staged && !unsaved && same && obstacle(s, request).is_none() && !is_expired(s)).then_some(request)
 }
 
 /// Whether the staged member matches the spec. It has none of the old data, so the spec counts even if the old members
@@ -173,22 +210,9 @@ fn recovered_revision(s: &ClusterSituation) -> u64 {
     recovery.map_or(0, |r| revision::at(r.ended.unwrap_or(r.begun)))
 }
 
-/// Whether the restore Pod cannot run because the old members use up the capacity.
-fn lacks_room(m: &MemberFacts) -> bool {
-    match m.pod.present().and_then(|pod| pod.trouble.as_ref()) {
-        Some(PodFailure::Unschedulable(why)) => {
-            // If a volume is bound to a member's node, the scheduler rejects the other nodes for the volume.
-            let taken = ["Insufficient", "Too many pods", "anti-affinity"];
-            !names_a_volume(why) || taken.iter().any(|part| why.contains(part))
-        }
-        // A ResourceQuota or the kubelet refuses the Pod.
-        _ => m.refused.is_some() || m.failed_pods.pods > 0,
-    }
-}
-
 /// Puts the next step into `record`.
 pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
-    if let Some(r) = accepted(s) {
+    if let Some(r) = accepted(s).filter(|_| !is_expired(s)) {
         record.in_place = Some(Box::new(r));
         return;
     }
@@ -198,9 +222,12 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
     r.restored = r.restored.take().or_else(|| s.staged.as_ref()?.member.restored.clone());
     let next = next_stage(s, r);
     let is_cancelled = matches!(next.unwrap_or(r.stage), RestoreStage::Withdrawing | RestoreStage::Cancelled);
-    r.requested.take_if(|_| is_cancelled && s.cluster.in_place.is_none());
+    r.requested.take_if(|_| is_cancelled && (s.cluster.in_place.is_none() || is_expired(s)));
     let Some(stage) = next else { return };
     (r.stage, r.since) = (stage, s.now);
+    if let Some(request) = record.restore_request.as_mut().filter(|_| !is_cancelled) {
+        request.blocked_since = None;
+    }
     let skips = s.cluster.in_place.as_ref().is_some_and(|request| request.snapshot.is_none());
     match (stage, &s.staged) {
         (RestoreStage::Saving, _) => r.snapshot = Some(format!("{}-before-restore", r.member)),
@@ -210,10 +237,15 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
             r.replaced_at = Some(s.now);
             record.cluster_id = Some(m.member.founds);
             // That recovery concerned the members that are given up now.
-            record.recovery = None;
+            (record.recovery, record.restore_request) = (None, None);
         }
         _ => {}
     }
+}
+
+/// Whether another restore may begin.
+fn is_over(r: &InPlace) -> bool {
+    matches!(r.stage, RestoreStage::Growing | RestoreStage::Restored | RestoreStage::Cancelled)
 }
 
 /// A restore that begins now. The staged member of the previous restore must be gone: only the record keeps it from
@@ -221,10 +253,7 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
 fn accepted(s: &ClusterSituation) -> Option<InPlace> {
     let request = s.cluster.in_place.as_deref().filter(|request| obstacle(s, request).is_none())?;
     let before = last(s);
-    let over = before.is_none_or(|r| {
-        matches!(r.stage, RestoreStage::Growing | RestoreStage::Restored | RestoreStage::Cancelled)
-    });
-    if !over || s.staged.is_some() || s.wanted().is_none() {
+    if !before.is_none_or(is_over) || s.staged.is_some() || s.wanted().is_none() {
         return None;
     }
     let unused =
@@ -255,10 +284,11 @@ fn next_stage(s: &ClusterSituation, r: &InPlace) -> Option<RestoreStage> {
         }
         (RestoreStage::Preparing, Some(request)) => {
             let next = if request.snapshot.is_some() { RestoreStage::Saving } else { RestoreStage::Fencing };
-            (!staged?.member.restores || (request.stop_first && lacks_room(staged?))).then_some(next)
+            may_stop_members(s).then_some(next)
         }
         (RestoreStage::Saving, Some(request)) => {
-            matches!(request.snapshot, None | Some(SnapshotState::Stored)).then_some(RestoreStage::Fencing)
+            let is_saved = matches!(request.snapshot, None | Some(SnapshotState::Stored));
+            (is_saved && may_stop_members(s)).then_some(RestoreStage::Fencing)
         }
         (RestoreStage::Fencing, Some(_)) => {
             (waited && with_pods(s).is_empty() && s.list.list().is_none()).then_some(RestoreStage::Starting)
@@ -290,56 +320,9 @@ pub(crate) fn progress(s: &ClusterSituation, record: &ClusterRecord) -> Option<R
     let Some(why) = problem(s, r) else { return Some(stage_message(s, r)) };
     let old = if r.stage.stops_members() { "are stopped" } else { "are not touched" };
     let message = format!(
-        "the restore is blocked: {why}. The old members {old}, and keep their data. Correct the cause, or remove restoreInPlace to continue with the old members"
+        "the restore is blocked: {why}. The old members {old}, and keep their data. Correct the cause before the request expires, or remove restoreInPlace to continue with the old members"
     );
     Some((Reason::RestoreHeldBack, message))
-}
-
-fn problem(s: &ClusterSituation, r: &InPlace) -> Option<String> {
-    let name = &r.member;
-    match r.stage {
-        RestoreStage::Preparing | RestoreStage::Starting => {
-            let m = s.staged.as_ref()?;
-            match m.pod.present().and_then(|pod| pod.trouble.as_ref()) {
-                // Stopping the old members would not help with a volume.
-                Some(PodFailure::Unschedulable(why)) if names_a_volume(why) => Some(format!(
-                    "Pod {name}: {why}. The Pod needs a node that suits a member and has the volumes of both the snapshot and the member"
-                )),
-                Some(PodFailure::Unschedulable(why)) if r.stage == RestoreStage::Preparing => Some(format!(
-                    "Pod {name}: {why}. If no node has room beside the old members, set restoreInPlace.stopFirst"
-                )),
-                Some(trouble) => Some(format!("Pod {name}: {}", trouble.message())),
-                None => match &m.refused {
-                    Some(why)
-                        if r.stage == RestoreStage::Preparing
-                            && why.contains("exceeded quota")
-                            && m.pvc.present().is_some() =>
-                    {
-                        Some(format!(
-                            "member {name}: {why}. If the quota has no room beside the old members, set restoreInPlace.stopFirst"
-                        ))
-                    }
-                    Some(why) => Some(format!("member {name}: {why}")),
-                    None => from_snapshot::stalled(m, s.now),
-                },
-            }
-        }
-        RestoreStage::Saving => match s.cluster.in_place.as_ref()?.snapshot.as_ref()? {
-            SnapshotState::Failed(why) | SnapshotState::Running(Some((_, why))) => Some(format!(
-                "EtcdSnapshot {} of the current data is not stored: {why}. If you delete the EtcdSnapshot, the operator takes another. A cluster without a quorum cannot be saved: replace restoreInPlace.snapshotBefore with skipSnapshot: true, which gives up the current data without a copy",
-                r.snapshot.as_ref()?
-            )),
-            SnapshotState::Running(None) | SnapshotState::Stored => None,
-        },
-        _ => None,
-    }
-}
-
-/// Whether the scheduler's message blames a volume or a PVC. A node's volume limit does not count.
-fn names_a_volume(why: &str) -> bool {
-    why.to_lowercase().split(", ").any(|part| {
-        (part.contains("volume") || part.contains("pvc(s)")) && !part.contains("max volume count")
-    })
 }
 
 fn stage_message(s: &ClusterSituation, r: &InPlace) -> ReasonMessage {

@@ -185,8 +185,9 @@ pub(crate) fn warnings(s: &ClusterSituation, target: &Blueprint) -> Vec<ReasonMe
 
 fn quota_exceeds(s: &ClusterSituation, target: &Blueprint, size: u64) -> Option<ReasonMessage> {
     let (quota, held) = (target.quota.div_ceil(MIB), disk::held(size, target.wal));
-    // The derived quota follows when the last volume is replaced.
-    if quota <= held / MIB || (s.cluster.recorded.volume_replacement.is_some() && !s.cluster.has_quota) {
+    // The derived quota follows when the last volume is replaced, or when the size of the restored data is known.
+    let follows = s.cluster.recorded.volume_replacement.is_some() || (s.cluster.restores && !s.is_formed());
+    if quota <= held / MIB || (follows && !s.cluster.has_quota) {
         return None;
     }
     let lower = match held {

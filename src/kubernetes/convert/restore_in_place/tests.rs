@@ -77,7 +77,10 @@ fn a_file_without_a_hash_is_allowed_only_by_the_source_and_that_begins_the_resto
 fn each_restore_gets_other_names() {
     let first = cluster("Cancelled");
     let second = edited(&first, json!({"status": {"restoreInPlace": {"revision": 78}}}));
-    assert_ne!(request(&first, None, false).unwrap().names, request(&second, None, false).unwrap().names);
+    assert_ne!(
+        request(&first, None, false, false).unwrap().names,
+        request(&second, None, false, false).unwrap().names
+    );
 }
 
 #[test]

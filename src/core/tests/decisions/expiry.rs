@@ -1,0 +1,115 @@
+//! A restore in place or a recovery acts now, or expires.
+
+use std::time::Duration;
+
+use etcd_operator_core::{
+    reason::Reason,
+    record::{Phase, RestoreStage},
+    situation::{ClusterSituation, ObservedList},
+    view::{PodFailure, PodView, Presence, Restore, SnapshotState},
+};
+
+use crate::{
+    fixtures::*,
+    restore_in_place::{asked, at, next, request, staged},
+};
+
+/// The operator writes the status twice a minute.
+fn pass(s: &mut ClusterSituation, minutes: u32) {
+    for _ in 0..2 * minutes {
+        s.cluster.recorded = report(s).record;
+        s.now = s.now + Duration::from_secs(30);
+    }
+}
+
+fn has_expired(s: &ClusterSituation) -> bool {
+    report(s).spec_warnings.is_some_and(|warning| warning.reason == Reason::RequestExpired)
+}
+
+fn restores(s: &mut ClusterSituation, restore: Restore, trouble: Option<PodFailure>) {
+    staged(s).member.restores = true;
+    staged(s).pod = Presence::Present(PodView { restore: Some(restore), trouble, ..idle_pod(8) });
+}
+
+#[test]
+fn a_blocked_restore_expires_and_only_another_request_acts() {
+    let cases: [(RestoreStage, fn(&mut ClusterSituation)); 8] = [
+        (RestoreStage::Preparing, |s| s.staged = None),
+        (RestoreStage::Preparing, |s| {
+            restores(s, Restore::Waiting, Some(PodFailure::Unschedulable("".into())))
+        }),
+        (RestoreStage::Preparing, |s| s.cluster.paused = true),
+        (RestoreStage::Preparing, |s| s.cluster.replicas = 0),
+        (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Running(None))),
+        (RestoreStage::Saving, |s| request(s).snapshot = Some(SnapshotState::Failed("full".into()))),
+        (RestoreStage::Fencing, |s| s.members[1].pod = Presence::Present(idle_pod(1))),
+        (RestoreStage::Starting, |s| staged(s).pod = Presence::Present(idle_pod(8))),
+    ];
+    for (n, (stage, block)) in cases.into_iter().enumerate() {
+        let mut s = at(stage);
+        block(&mut s);
+        pass(&mut s, 9);
+        assert!(!has_expired(&s), "case {n}");
+        pass(&mut s, 4);
+        let (recorded, now) = (s.cluster.recorded, s.now);
+        s = ClusterSituation { now, ..asked() };
+        s.cluster.recorded = recorded;
+        pass(&mut s, 2);
+        assert_eq!(next(&s), Some(RestoreStage::Cancelled), "case {n}");
+        assert_eq!(report(&s).progressing.reason, Reason::RequestExpired, "case {n}");
+        request(&mut s).id = "edited".into();
+        assert_eq!((next(&s), has_expired(&s)), (Some(RestoreStage::Preparing), false), "case {n}");
+    }
+}
+
+#[test]
+fn a_restore_that_runs_never_expires_and_one_that_keeps_failing_does() {
+    let failed = || Some(PodFailure::Restore("no such file".into()));
+    let mut s = at(RestoreStage::Preparing);
+    restores(&mut s, Restore::Waiting, failed());
+    pass(&mut s, 1);
+    restores(&mut s, Restore::Running, failed());
+    pass(&mut s, 24 * 60);
+    let mut fails = s.clone();
+    restores(&mut fails, Restore::Waiting, failed());
+    assert!(has_expired(&fails) && !has_expired(&s));
+
+    restores(&mut s, Restore::Done(None), None);
+    pass(&mut s, 1);
+    (staged(&mut s).member.restores, staged(&mut s).pod) = (false, Presence::Absent);
+    (request(&mut s).snapshot, request(&mut s).is_saving) = (Some(SnapshotState::Running(None)), true);
+    pass(&mut s, 24 * 60);
+    request(&mut s).snapshot = Some(SnapshotState::Stored);
+    assert_eq!(next(&s), Some(RestoreStage::Fencing));
+}
+
+#[test]
+fn a_request_expires_while_no_operator_runs() {
+    for (minutes, expires) in [(7, false), (24 * 60, true)] {
+        let mut unseen = asked();
+        request(&mut unseen).made = Some(NOW);
+        for mut s in [unseen, at(RestoreStage::Saving)] {
+            s.now = NOW + Duration::from_secs(minutes * 60);
+            let goes_on = matches!(next(&s), Some(RestoreStage::Preparing | RestoreStage::Fencing));
+            assert_eq!((has_expired(&s), goes_on), (expires, !expires));
+        }
+    }
+}
+
+#[test]
+fn a_recovery_whose_pods_do_not_end_is_cancelled_and_refused() {
+    let mut s = cluster(3, vec![voter(0), dead(1), dead(2)]);
+    (s.members[0].probe, s.members[0].pod) = (answers(0), Presence::Present(idle_pod(0)));
+    (s.list, s.cluster.recover_from) = (ObservedList::Unknown { since: NOW }, Some("m0".into()));
+    let phase = |s: &ClusterSituation| s.cluster.recorded.recovery.as_ref().unwrap().phase;
+    pass(&mut s, 9);
+    assert_eq!(phase(&s), Phase::Fencing);
+    pass(&mut s, 3);
+    (s.members[1].pod, s.members[2].pod) = (Presence::Absent, Presence::Absent);
+    pass(&mut s, 1);
+    assert_eq!(phase(&s), Phase::Cancelled);
+    assert!(s.cluster.recorded.refused_recovery.as_ref().unwrap().why.contains("has expired"));
+    s.cluster.recover_from = Some("m0 again".into());
+    pass(&mut s, 1);
+    assert_eq!(phase(&s), Phase::Rewriting);
+}

@@ -1,0 +1,135 @@
+//! What keeps a restore in place from going on, and whether it may stop the old members.
+
+use super::{expiry::Progress, from_snapshot};
+use crate::{
+    certificates::Port,
+    evidence::lost_copy,
+    record::{InPlace, RestoreStage},
+    running::has_ended,
+    situation::{ClusterSituation, MemberFacts},
+    time::timeouts::HELPER_SLOW,
+    view::{PodFailure, PodView, Presence, Restore, SnapshotState},
+};
+
+/// The members that may have a Pod.
+pub(super) fn with_pods(s: &ClusterSituation) -> Vec<&str> {
+    let all = s.members.iter().filter(|m| !matches!(m.pod, Presence::Absent));
+    all.map(|m| m.member.name.as_str()).collect()
+}
+
+/// Whether the new member needs nothing but the end of the old Pods, and nothing is known against the later stages.
+pub(super) fn may_stop_members(s: &ClusterSituation) -> bool {
+    let stop_first = s.cluster.in_place.as_ref().is_some_and(|request| request.stop_first);
+    let is_ready = |m: &MemberFacts| !m.member.restores || (stop_first && lacks_room(m));
+    s.staged.as_deref().is_some_and(is_ready) && later_obstacle(s).is_none()
+}
+
+/// What would block the restore once the old members are stopped. A cluster that does not serve has nothing to lose.
+fn later_obstacle(s: &ClusterSituation) -> Option<String> {
+    let staged = s.staged.as_ref().filter(|_| s.serving() > 0)?;
+    let hangs = |pod: &PodView| !has_ended(pod) && (pod.deleting || (pod.started && pod.trouble.is_none()));
+    if let Some(m) = s.members.iter().find(|m| m.probe.is_silent() && m.pod.present().is_some_and(hangs)) {
+        return Some(format!(
+            "member {} does not answer, so its Pod may never stop. If its node is down, make sure that the machine is off, then delete its Node",
+            m.member.name
+        ));
+    }
+    let lost = Port::ALL.iter().find_map(|port| {
+        let (view, secret) = (s.cluster.tls.port(*port)?, staged.member.blueprint.tls.port(*port));
+        secret.filter(|_| lost_copy::is_lost(view, secret))
+    });
+    let lost = lost.map(|secret| format!("the new member cannot start without Secret {secret}"));
+    lost.or_else(|| {
+        lost_copy::lacks_jwt_key(s)
+            .then(|| "the new member cannot start without the key of options.jwt".into())
+    })
+}
+
+/// Whether the restore Pod cannot run for lack of something that the old Pods take.
+fn lacks_room(m: &MemberFacts) -> bool {
+    // The scheduler names one cause for each node. The other nodes may be ruled out by a volume or a selector.
+    const TAKEN: [&str; 6] = [
+        "Insufficient",
+        "Too many pods",
+        "anti-affinity",
+        "max volume count",
+        "topology spread",
+        "free ports",
+    ];
+    let has_volume = m.member.memory || m.pvc.present().is_some();
+    match (m.pod.present().filter(|pod| !pod.ended), &m.refused) {
+        (Some(PodView { trouble: Some(PodFailure::Unschedulable(why)), .. }), _) => {
+            TAKEN.iter().any(|part| why.contains(part))
+        }
+        (Some(_), _) => false,
+        (None, Some(why)) => has_volume && why.contains("exceeded quota"),
+        // The kubelet has refused the Pod.
+        (None, None) => m.failed_pods.pods > 0,
+    }
+}
+
+/// The observed problem of the current stage.
+pub(super) fn problem(s: &ClusterSituation, r: &InPlace) -> Option<String> {
+    let staged = s.staged.as_deref()?;
+    match r.stage {
+        RestoreStage::Preparing => of_member(s, r, staged).or_else(|| later_obstacle(s)),
+        RestoreStage::Saving => {
+            let of_member = || of_member(s, r, staged).filter(|_| !may_stop_members(s));
+            of_snapshot(s, r).or_else(|| later_obstacle(s)).or_else(of_member)
+        }
+        RestoreStage::Starting => of_member(s, r, staged),
+        _ => None,
+    }
+}
+
+fn of_member(s: &ClusterSituation, r: &InPlace, m: &MemberFacts) -> Option<String> {
+    let name = &r.member;
+    let is_asked = s.cluster.in_place.as_ref().is_some_and(|request| request.stop_first);
+    let advice = match lacks_room(m) && !is_asked && r.stage != RestoreStage::Starting {
+        true => ". If there is no room beside the old members, set restoreInPlace.stopFirst",
+        false => "",
+    };
+    match (m.trouble(), &m.refused) {
+        (Some(PodFailure::Unschedulable(why)), _) if names_a_volume(why) => Some(format!(
+            "Pod {name}: {why}. The Pod needs a node that suits a member and has the volumes of both the snapshot and the member"
+        )),
+        (Some(trouble), _) => Some(format!("Pod {name}: {}{advice}", trouble.message())),
+        (None, Some(why)) => Some(format!("member {name}: {why}{advice}")),
+        (None, None) => from_snapshot::stalled(m, s.now),
+    }
+}
+
+fn of_snapshot(s: &ClusterSituation, r: &InPlace) -> Option<String> {
+    match s.cluster.in_place.as_ref()?.snapshot.as_ref()? {
+        SnapshotState::Failed(why) | SnapshotState::Running(Some((_, why))) => Some(format!(
+            "EtcdSnapshot {} of the current data is not stored: {why}. If you delete the EtcdSnapshot, the operator takes another. A cluster without a quorum cannot be saved: replace restoreInPlace.snapshotBefore with skipSnapshot: true, which gives up the current data without a copy",
+            r.snapshot.as_ref()?
+        )),
+        SnapshotState::Running(None) | SnapshotState::Stored => None,
+    }
+}
+
+/// Whether the scheduler's message blames a volume or a PVC. A node's volume limit does not count.
+fn names_a_volume(why: &str) -> bool {
+    why.to_lowercase().split(", ").any(|part| {
+        (part.contains("volume") || part.contains("pvc(s)")) && !part.contains("max volume count")
+    })
+}
+
+/// A process that runs may take any time. Without one, a problem blocks the restore, and so does a long silence.
+pub(super) fn progress(s: &ClusterSituation, r: &InPlace, step: impl FnOnce() -> String) -> Progress {
+    let pod = s.staged.as_ref().and_then(|m| m.pod.present()).filter(|pod| !pod.deleting && !pod.ended);
+    let is_saving = s.cluster.in_place.as_ref().is_some_and(|request| request.is_saving);
+    let opens_database = pod.is_some_and(|pod| pod.restore.is_none() && pod.running && !pod.started);
+    let since = pod.map_or(r.since, |pod| pod.created.max(r.since));
+    match (r.stage, pod.and_then(|pod| pod.restore)) {
+        (_, Some(Restore::Done(_))) => Progress::Advanced,
+        (RestoreStage::Preparing | RestoreStage::Saving | RestoreStage::Starting, Some(Restore::Running)) => {
+            Progress::Works
+        }
+        (RestoreStage::Saving, _) if is_saving => Progress::Works,
+        (RestoreStage::Starting, _) if opens_database => Progress::Works,
+        _ => (problem(s, r).or_else(|| (s.now.since(since) >= HELPER_SLOW).then(step)))
+            .map_or(Progress::Works, Progress::Blocked),
+    }
+}

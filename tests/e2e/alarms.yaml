@@ -1,0 +1,2 @@
+causes: {}
+tests: {}
