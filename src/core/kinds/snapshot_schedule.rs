@@ -25,6 +25,8 @@ const KEPT_FAILURES: usize = 3;
 const EXTRA_PAUSE: Duration = Duration::from_secs(600);
 /// A snapshot has the data of its last attempt, which begins at most this long after its creation.
 const LAST_ATTEMPT: Duration = Duration::from_secs(900);
+/// A snapshot that is created later than this after its time makes up for a missed one.
+const ON_TIME: Duration = Duration::from_secs(5);
 
 /// A cron schedule: returns its first time after the given time.
 pub type Cron<'a> = &'a dyn Fn(Time) -> Option<Time>;
@@ -40,6 +42,8 @@ pub struct ScheduleView {
     pub members_differ: bool,
     /// Whether a quorum serves. Without one, it is unknown whether members hold different data.
     pub serves: bool,
+    /// Whether the schedule has waited for its cluster to form or resume, and no member serves yet.
+    pub starts: bool,
     /// When the next snapshot is due, as the status says.
     pub promised: Option<Time>,
     /// Its snapshots in the order of their creation. No clock decides this order, because a deletion cannot be undone.
@@ -79,6 +83,8 @@ pub struct ScheduledSnapshot {
     pub elsewhere: bool,
     /// Its location, as one comparable string.
     pub location: String,
+    /// Whether its location is a PVC.
+    pub on_volume: bool,
     /// Whether it was taken under the alarm CORRUPT.
     pub corrupt: bool,
     /// Whether it was taken outside the schedule.
@@ -242,6 +248,10 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> Schedu
                 "the cluster is scaled to zero. If a snapshot is due meanwhile, it is taken when the cluster runs again",
             );
         }
+        // A snapshot would begin with attempts that fail.
+        ClusterState::Formed if schedule.starts => {
+            return waits(Reason::NotFormed, "no member serves yet. The schedule waits for the cluster");
+        }
         ClusterState::Formed => {}
     }
     // The new destination may be the fix.
@@ -259,11 +269,14 @@ fn take_or_expire(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> Schedu
             return ScheduleDecision::Take(due);
         }
     }
-    if !running && schedule.serves && is_extra_due(schedule, now) {
+    let is_corrected = schedule
+        .snapshots
+        .last()
+        .is_some_and(|last| last.elsewhere && matches!(last.state, SnapshotState::Failed(_)));
+    if !running && schedule.serves && (is_corrected || is_extra_due(schedule, now)) {
         return ScheduleDecision::TakeExtra;
     }
-    // Not while a snapshot runs: both may need a volume that only one node can mount.
-    if !running
+    if !needs_volume(schedule)
         && schedule.removal.is_none()
         && let Some(next) = expire(schedule, after)
     {
@@ -300,8 +313,7 @@ fn needs_lookup<'a>(schedule: &ScheduleView, next: &'a ScheduleDecision) -> Opti
 
 /// The deletion that may proceed now.
 fn deletion(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> {
-    // A snapshot that is being taken may need the volume.
-    let may = !schedule.suspended && !is_running(schedule) && schedule.cluster == ClusterState::Formed;
+    let may = !schedule.suspended && !needs_volume(schedule) && schedule.cluster == ClusterState::Formed;
     expire(schedule, after).filter(|_| may)
 }
 
@@ -358,6 +370,12 @@ pub(crate) fn latest(first: Time, now: Time, after: Cron<'_>) -> Time {
 
 fn is_running(schedule: &ScheduleView) -> bool {
     schedule.snapshots.iter().any(|snapshot| matches!(snapshot.state, SnapshotState::Running(_)))
+}
+
+/// Whether a snapshot is being written to a volume, which perhaps only one node can mount. One that fails does not count: it
+/// may wait for the room that a deletion makes.
+fn needs_volume(schedule: &ScheduleView) -> bool {
+    schedule.snapshots.iter().any(|taken| taken.on_volume && taken.state == SnapshotState::Running(None))
 }
 
 fn stored(schedule: &ScheduleView) -> impl DoubleEndedIterator<Item = &ScheduledSnapshot> {
@@ -425,13 +443,18 @@ pub fn stale_at(success: Time, after: Cron<'_>) -> Option<Time> {
 /// The reason and message of the schedule's condition.
 fn health(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> (Reason, String) {
     let passed = |time| after(time).filter(|due| *due <= now);
+    // A snapshot that began between two scheduled times gets a whole interval too.
+    let is_overdue = |taken: &ScheduledSnapshot| {
+        let is_on_time = !taken.extra && taken.created.since(taken.due) <= ON_TIME;
+        if is_on_time { Some(taken.due) } else { after(taken.created) }.and_then(passed).is_some()
+    };
     let newest = schedule.snapshots.last();
     let trouble = newest.and_then(|newest| match &newest.state {
         SnapshotState::Failed(why) => Some((Reason::SnapshotFailed, format!("EtcdSnapshot {}: {why}", newest.name))),
         SnapshotState::Running(Some((reason, why))) => {
             Some((*reason, format!("EtcdSnapshot {}: {why}", newest.name)))
         }
-        SnapshotState::Running(None) if passed(newest.due).is_some() => {
+        SnapshotState::Running(None) if is_overdue(newest) => {
             let message = "still running, so snapshots that are due meanwhile are skipped. If this lasts, take snapshots less often or \
                          use a faster store";
             Some((Reason::SnapshotSkipped, format!("EtcdSnapshot {}: {message}", newest.name)))
@@ -441,7 +464,10 @@ fn health(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> (Reason, Strin
     // A clock that was ahead may have put the time that it was due far into the future.
     let due = |snapshot: &ScheduledSnapshot| snapshot.due.min(snapshot.created + Duration::from_secs(60));
     let success = stored(schedule).next_back().map_or(schedule.since, due);
-    if stale_at(success, after).is_some_and(|at| at <= now) {
+    // Times that passed while the schedule was suspended or had no cluster to save are not its failure.
+    let mut since = schedule.snapshots.iter().rev().take_while(|taken| taken.state != SnapshotState::Stored);
+    let has_failed = since.any(|taken| matches!(taken.state, SnapshotState::Failed(_)) || is_overdue(taken));
+    if has_failed && stale_at(success, after).is_some_and(|at| at <= now) {
         let why = trouble.map_or_else(String::new, |(_, why)| format!(". {why}"));
         let message = format!(
             "no snapshot has been stored for two or more scheduled times{why}. Correct the cause before you need a backup"

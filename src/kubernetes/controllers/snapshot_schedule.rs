@@ -189,6 +189,12 @@ impl ScheduleReconciler {
         let serves = cluster.as_deref().and_then(|cluster| cluster.status.as_ref());
         let serves =
             serves.is_some_and(|status| conditions::is_true(&status.conditions, conditions::AVAILABLE));
+        let has_waited = status
+            .and_then(|status| conditions::find(&status.conditions, conditions::READY)?.reason.parse().ok())
+            .is_some_and(|reason| {
+                matches!(reason, Reason::ClusterNotFound | Reason::NotFormed | Reason::Paused)
+            });
+        let serving = cluster.as_deref().and_then(|cluster| Some(cluster.status.as_ref()?.ready_members));
         let retention = spec.retention.as_ref();
         let days = retention.and_then(|retention| u64::try_from(retention.keep_days?).ok());
         let success = status.and_then(|status| status.last_success.as_ref()?.stored_at.clone());
@@ -198,6 +204,7 @@ impl ScheduleReconciler {
             cluster: cluster.as_deref().map_or(ClusterState::Absent, cluster_state),
             members_differ,
             serves,
+            starts: has_waited && !serves && serving == Some(0),
             promised: status.and_then(|status| Some(from_timestamp(status.next_schedule_time.as_ref()?.0))),
             snapshots: snapshots
                 .iter()
@@ -300,6 +307,8 @@ impl ScheduleReconciler {
         report: ScheduleReport,
         now: etcd_operator_core::time::Time,
     ) -> Result<(), ApiFailure> {
+        let message = conditions::qualify_for(&schedule.metadata, &report.message);
+        let report = ScheduleReport { message, ..report };
         let mut status = status(schedule, snapshots, &report, &to_api(now));
         // A status that nothing refreshes would show a lag that is not true.
         status.continuous = recording.map(|recording| continuous_status(&recording.status(now)));
@@ -364,6 +373,7 @@ fn scheduled_snapshot(
         }),
         elsewhere: snapshot.spec.destination != schedule.spec.destination,
         location: resources::location_key(&snapshot.spec.destination),
+        on_volume: snapshot.spec.destination.pvc.is_some(),
         extra: snapshot.annotations().contains_key(labels::UNSCHEDULED),
         corrupt: artifact.is_some_and(|artifact| artifact.corrupt_alarm),
         verified: artifact.is_some_and(|artifact| artifact.verified_at.is_some()),

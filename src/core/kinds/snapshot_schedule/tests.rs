@@ -22,6 +22,7 @@ fn taken(hour: u64, state: SnapshotState) -> ScheduledSnapshot {
         former: false,
         elsewhere: false,
         location: String::new(),
+        on_volume: true,
         corrupt: false,
         extra: false,
         verified: false,
@@ -40,6 +41,7 @@ fn view(promised: u64, snapshots: Vec<ScheduledSnapshot>) -> ScheduleView {
         cluster: ClusterState::Formed,
         members_differ: false,
         serves: true,
+        starts: false,
         promised: Some(Time(promised * HOUR)),
         snapshots,
         since: Time(0),
@@ -154,7 +156,66 @@ fn a_suspended_schedule_does_nothing_and_makes_up_for_nothing() {
     let mut schedule = ScheduleView { suspended: true, keep_last: Some(1), ..view(10, stored_at([8, 9])) };
     assert_eq!(report(&schedule, past(20)), (None, Reason::ScheduleSuspended));
     (schedule.suspended, schedule.promised, schedule.keep_last) = (false, None, None);
-    assert_eq!(report(&schedule, past(20)), (Some(21), Reason::StaleBackup));
+    assert_eq!(report(&schedule, past(20)), (Some(21), Reason::ScheduleActive));
+    schedule.snapshots.push(taken(21, SnapshotState::Running(None)));
+    assert_eq!(report(&schedule, past(21)).1, Reason::ScheduleActive);
+    schedule.snapshots[2].state = SnapshotState::Failed("no such bucket".into());
+    assert_eq!(report(&schedule, past(21)).1, Reason::StaleBackup);
+}
+
+#[test]
+fn after_a_wait_for_its_cluster_a_schedule_is_stale_only_if_the_missed_snapshot_fails_or_hangs() {
+    for before in [stored_at([9]), vec![]] {
+        let mut schedule = ScheduleView { starts: true, serves: false, ..view(10, before) };
+        assert_eq!(report(&schedule, past(20)), (Some(10), Reason::NotFormed));
+        (schedule.starts, schedule.serves) = (false, true);
+        assert_eq!(next(&schedule, past(20), &hourly), ScheduleDecision::Take(Time(20 * HOUR)));
+        schedule.promised = None;
+        let with = |state, now| {
+            let mut schedule = schedule.clone();
+            schedule.snapshots.push(ScheduledSnapshot { created: past(20), ..taken(20, state) });
+            report(&schedule, now).1
+        };
+        assert_eq!(with(SnapshotState::Running(None), past(20)), Reason::ScheduleActive);
+        assert_eq!(with(SnapshotState::Running(None), Time(21 * HOUR)), Reason::ScheduleActive);
+        assert_eq!(with(SnapshotState::Stored, past(20)), Reason::ScheduleActive);
+        assert_eq!(with(SnapshotState::Running(None), Time(22 * HOUR)), Reason::StaleBackup);
+        assert_eq!(with(SnapshotState::Failed("no such bucket".into()), past(20)), Reason::StaleBackup);
+    }
+}
+
+#[test]
+fn a_corrected_destination_ends_a_stale_backup_without_waiting_for_the_next_time() {
+    let failed = |hour| taken(hour, SnapshotState::Failed("the file exists".into()));
+    let mut schedule = view(12, vec![taken(9, SnapshotState::Stored), failed(10), failed(11)]);
+    assert_eq!(report(&schedule, past(11)).1, Reason::StaleBackup);
+    schedule.snapshots.iter_mut().for_each(|snapshot| snapshot.elsewhere = true);
+    assert_eq!(next(&schedule, past(11), &hourly), ScheduleDecision::TakeExtra);
+    let running = taken(11, SnapshotState::Running(None));
+    schedule.snapshots.push(ScheduledSnapshot { extra: true, due: past(11), created: past(11), ..running });
+    assert_eq!(report(&schedule, past(11)).1, Reason::StaleBackup);
+    schedule.snapshots[3].state = SnapshotState::Stored;
+    assert_eq!(report(&schedule, past(11)).1, Reason::ScheduleActive);
+}
+
+#[test]
+fn retention_waits_only_for_a_snapshot_that_is_being_written_to_a_volume() {
+    let full = Some((Reason::SnapshotRetried, "no space left. Make room".to_owned()));
+    for (on_volume, trouble, deletes) in [(true, None, false), (true, full, true), (false, None, true)] {
+        let mut schedule = ScheduleView { keep_last: Some(1), ..view(11, stored_at([8, 9])) };
+        schedule
+            .snapshots
+            .push(ScheduledSnapshot { on_volume, ..taken(10, SnapshotState::Running(trouble)) });
+        let deletion = ScheduleDecision::DeleteFile { expired: "s8".into(), newest: "s9".into() };
+        assert_eq!(next(&schedule, past(10), &hourly) == deletion, deletes, "{schedule:?}");
+        let state = FilePodState::Starting;
+        schedule.removal = Some(FilePod { snapshot: Some("s8".into()), begun: past(10), state });
+        assert_eq!(
+            next(&schedule, past(10), &hourly) != ScheduleDecision::DeletePod,
+            deletes,
+            "{schedule:?}"
+        );
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use std::fmt::Debug;
 
-use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule, conditions};
 use etcd_operator_core::{
     kinds::{continuous::ContinuousRecord, snapshot_schedule::stale_at},
     time::Time,
@@ -70,6 +70,11 @@ fn schedule_metrics(schedule: &EtcdSnapshotSchedule, paused: bool, now: Time) ->
         .unwrap_or_default();
     let cron = CronSchedule::of_snapshots(schedule).ok();
     let limit = cron.and_then(|cron| stale_at(since, &|time| cron.after(time)));
+    // As after a suspension. This ends when the next snapshot is due, so also if the controller cannot write.
+    let is_on_track = status.is_some_and(|status| {
+        conditions::is_true(&status.conditions, conditions::READY)
+            && status.next_schedule_time.as_ref().is_some_and(|due| from_timestamp(due.0) > now)
+    });
     let failed = status.is_some_and(|status| status.failed_verification.is_some());
     ScheduleMetrics {
         namespace: schedule.namespace().unwrap_or_default(),
@@ -78,7 +83,7 @@ fn schedule_metrics(schedule: &EtcdSnapshotSchedule, paused: bool, now: Time) ->
         stored,
         verified: status
             .and_then(|status| Some(from_timestamp(status.last_verified.as_ref()?.finished_at.0))),
-        stale: !spec.suspend && !paused && limit.is_none_or(|limit| limit <= now),
+        stale: !spec.suspend && !paused && !is_on_track && limit.is_none_or(|limit| limit <= now),
         verification_failed: spec.verify.is_some().then_some(failed),
         continuous: status.and_then(|status| status.continuous.as_ref()).map(continuous::record),
     }
@@ -108,5 +113,16 @@ mod tests {
             let typed: EtcdSnapshotSchedule = serde_json::from_value(schedule.clone()).unwrap();
             assert_eq!(schedule_metrics(&typed, paused, now).stale, stale, "{schedule}");
         }
+    }
+
+    #[test]
+    fn a_schedule_that_was_suspended_is_not_stale_before_its_next_time() {
+        let schedule = json!({"metadata": {"name": "nightly", "creationTimestamp": "2026-01-01T00:00:00Z"},
+            "spec": {"clusterRef": {"name": "db"}, "schedule": "@daily", "destination": {}},
+            "status": {"nextScheduleTime": "2026-01-06T00:00:00Z", "conditions": [{"type": "Ready", "status": "True",
+                "reason": "ScheduleActive", "message": "", "lastTransitionTime": "2026-01-05T00:00:00Z"}]}});
+        let schedule: EtcdSnapshotSchedule = serde_json::from_value(schedule).unwrap();
+        let at = |time: &str| schedule_metrics(&schedule, false, from_timestamp(time.parse().unwrap())).stale;
+        assert!(!at("2026-01-05T12:00:00Z") && at("2026-01-06T00:00:01Z"));
     }
 }

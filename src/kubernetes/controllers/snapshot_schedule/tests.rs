@@ -173,8 +173,7 @@ async fn a_snapshot_that_is_not_kept_goes_after_its_file_and_leaves_no_pod() {
     assert_eq!(expired["status"]["artifact"]["deletionFailedAt"], "2026-02-01T00:00:00Z");
     assert!(matches!(scene.reconcile().await, Requeue::After(_)));
     let (reason, message) = scene.ready();
-    // Nothing was stored for a year.
-    assert_eq!(reason, "StaleBackup", "{message}");
+    assert_eq!(reason, "SnapshotNotDeleted", "{message}");
     scene.show::<Pod>(&path, |pod| pod["status"] = beside_a_sidecar("snapshot-agent"));
     assert_eq!(scene.reconcile().await, Requeue::Now);
     assert_eq!(scene.snapshots(), ["nightly-10", "nightly-11"]);
@@ -187,6 +186,25 @@ async fn a_snapshot_that_is_not_kept_goes_after_its_file_and_leaves_no_pod() {
         pod["metadata"]["uid"].as_str().unwrap(),
     );
     assert!(matches!(scene.reconcile().await, Requeue::After(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshot_that_a_pause_has_missed_waits_for_a_member_and_raises_no_alarm() {
+    let paused = json!({"nextScheduleTime": "2026-01-02T03:00:00Z", "conditions": [{"type": "Ready", "status": "False",
+        "reason": "Paused", "message": "", "lastTransitionTime": "2026-01-02T00:00:00Z"}]});
+    let scene = Scene::new(json!({"schedule": "0 3 * * *"}), paused, &[(4, "Complete")]).await;
+    let cluster = format!("{GROUP}/etcdclusters/db");
+    scene.show::<EtcdCluster>(&cluster, |cluster| cluster["status"] = says("False", "Paused"));
+    scene.reconcile().await;
+    assert_eq!((scene.ready().0.as_str(), scene.snapshots().len()), ("NotFormed", 1));
+    scene.show::<EtcdCluster>(&cluster, |cluster| cluster["status"] = says("True", "QuorumHealthy"));
+    scene.reconcile().await;
+    let name = scene.snapshots().into_iter().find(|name| name != "nightly-4").unwrap();
+    scene.show::<EtcdSnapshot>(&format!("{GROUP}/etcdsnapshots/{name}"), |snapshot| {
+        snapshot["metadata"]["creationTimestamp"] = json!(Timestamp::now().to_string());
+    });
+    scene.reconcile().await;
+    assert_eq!(scene.ready().0, "ScheduleActive");
 }
 
 const SAMPLE: &str = "/api/v1/namespaces/ns/pods/verify-nightly-1-nightly-";
