@@ -4,7 +4,7 @@
 //! only with stable messages: addresses, ports, counters and times belong in the log.
 
 pub use etcd_operator_core::condition::ConditionStatus as Status;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 
 use crate::Reason;
 
@@ -49,6 +49,33 @@ pub fn cut(mut text: String, most: usize) -> String {
         text.push_str("...");
     }
     text
+}
+
+/// Adds the namespace to each kubectl command in the text, so that it can be pasted. `flags` follow the namespace, each after
+/// a space. A command that has been qualified before gets nothing twice.
+#[must_use]
+pub fn qualify(text: &str, namespace: &str, flags: &str) -> String {
+    let mut parts = text.split("kubectl ");
+    let mut qualified = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        qualified += "kubectl ";
+        let is_verb = |word: &str| word.bytes().all(|letter| letter.is_ascii_lowercase());
+        let Some((verb, rest)) = part.split_once(' ').filter(|(verb, _)| is_verb(verb)) else {
+            qualified += part;
+            continue;
+        };
+        let (all, least) = (format!("-n {namespace}{flags} "), format!("-n {namespace} "));
+        let rest = rest.strip_prefix(&all).or(rest.strip_prefix(&least)).unwrap_or(rest);
+        // kubectl accepts no flag before the name of a plugin.
+        qualified.extend([verb, " ", &all, rest]);
+    }
+    qualified
+}
+
+/// The message for a condition of this object. See [`qualify`].
+#[must_use]
+pub fn qualify_for(object: &ObjectMeta, message: &str) -> String {
+    object.namespace.as_ref().map_or_else(|| message.to_owned(), |namespace| qualify(message, namespace, ""))
 }
 
 /// Sets the condition `kind`, and returns whether anything changed.
@@ -188,6 +215,20 @@ mod tests {
         let message = &conditions[0].message;
         assert!(message.len() <= LONGEST_MESSAGE && message.ends_with("ä..."), "{}", message.len());
         assert_eq!(cut("short".into(), 5), "short");
+    }
+
+    #[test]
+    fn a_command_gets_its_namespace_once_and_prose_gets_none() {
+        let text = "Run `kubectl etcd resume db`, or set --of for kubectl etcd. See `kubectl logs db-0`";
+        let once = qualify(text, "shop", "");
+        assert_eq!(
+            once,
+            "Run `kubectl etcd -n shop resume db`, or set --of for kubectl etcd. See `kubectl logs -n shop db-0`"
+        );
+        assert_eq!(qualify(&once, "shop", ""), once);
+        let in_context = qualify(text, "shop", " --context a");
+        assert_eq!(qualify(&once, "shop", " --context a"), in_context);
+        assert_eq!(qualify(&in_context, "shop", " --context a"), in_context);
     }
 
     #[test]

@@ -44,8 +44,8 @@ impl Destination {
 
     pub(crate) fn foreign_file(&self) -> Failure {
         Failure::Permanent(format!(
-            "{} exists and does not belong to this EtcdSnapshot. It was left as it is. Create the EtcdSnapshot under another \
-             name or with another key",
+            "{} exists and does not belong to this EtcdSnapshot. It was left as it is. Give each cluster its own folder \
+             in the store, or the EtcdSnapshot another name",
             self.location.uri()
         ))
     }

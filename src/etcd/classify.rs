@@ -105,7 +105,7 @@ pub(crate) const NO_PASSWORD: &str = "authentication failed, password was given 
 
 /// The error for a member list that is too long to read. It is treated as a refusal by etcd, because it proves that etcd
 /// answers.
-const LIST_TOO_LONG: &str = "etcd's member list is longer than 64 KiB and is not read. No member is added or removed meanwhile. Look for members that do not belong to the cluster with etcdctl member list, and remove them. A removed member can never rejoin with its data";
+const LIST_TOO_LONG: &str = "etcd's member list is longer than 64 KiB and is not read. No member is added or removed meanwhile. Look for members that do not belong to the cluster with `kubectl etcd run CLUSTER -- etcdctl member list`, and remove them. A removed member can never rejoin with its data";
 
 /// Replaces tonic's error for an oversized response, which would count as no answer.
 pub(crate) fn explain_oversized_list(status: Status) -> Status {

@@ -225,7 +225,7 @@ fn a_new_jwt_key_or_ca_is_announced_and_comes_into_force_on_request() {
     let first = tags();
     world.after(async |api| put(api, &key("second")).await);
     assert!(
-        warnings().contains("members still use the former one. Run kubectl etcd restart db"),
+        warnings().contains("members still use the former one. Run `kubectl etcd -n tenant restart db`"),
         "{}",
         warnings()
     );

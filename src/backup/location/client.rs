@@ -75,6 +75,10 @@ impl Provider {
 
 /// The store's own words, if the error ends with them as XML.
 fn answer(error: &str) -> Option<String> {
+    // rustls says this about a reply in plain HTTP.
+    if error.contains("InvalidContentType") {
+        return Some("the store answers without TLS".to_owned());
+    }
     let element = |name: &str| error.split_once(&format!("<{name}>"))?.1.split(['<', '\n']).next();
     let status = error.split_once("status code: ")?.1.split(':').next()?;
     let message = element("Message")?.trim_end_matches('.');
@@ -161,5 +165,7 @@ mod tests {
             <Error><Code>XAdminUserNotFound</Code><Message>No user exists.</Message><HostId>5brz</HostId></Error>";
         let shown = "the store answers 404 Not Found, XAdminUserNotFound: No user exists";
         assert_eq!(super::answer(error).as_deref(), Some(shown));
+        let error = "Generic S3 error: after 5 retries: received corrupt message of type InvalidContentType";
+        assert_eq!(super::answer(error).as_deref(), Some("the store answers without TLS"));
     }
 }

@@ -1,5 +1,7 @@
 //! The messages for a member with a problem in its Pod, volume or data, and what happens next.
 
+use std::borrow::Cow;
+
 use super::{
     ReasonMessage,
     stuck::{unbound, volume_full},
@@ -103,31 +105,36 @@ fn pod_message(m: &MemberFacts, trouble: &PodFailure) -> String {
 }
 
 /// What happens next to a member whose data is lost.
-fn next_step(s: &ClusterSituation, m: &MemberFacts) -> &'static str {
+fn next_step(s: &ClusterSituation, m: &MemberFacts) -> Cow<'static, str> {
     if adoption::awaiting_quorum(s).is_some() {
-        return "Put back a PVC that has the data. If there is none, restore a snapshot, or delete this EtcdCluster and its PVCs to begin without the former data";
+        return "Put back a PVC that has the data. If there is none, restore a snapshot, or delete this EtcdCluster and its PVCs to begin without the former data".into();
     }
     if !s.is_formed() {
         return if lost_volume(m).is_some() {
             "The cluster has not formed and has no data yet, so the member is replaced"
         } else {
             "The cluster has not formed and has no data yet. Delete this EtcdMember to start again"
-        };
+        }
+        .into();
     }
     if s.has_alarm("CORRUPT") {
-        return "No member is replaced while etcd has the CORRUPT alarm";
+        return "No member is replaced while etcd has the CORRUPT alarm".into();
     }
     if s.cluster.replicas == 0 && s.members.len() == 1 && m.probe.serves() {
-        return "No member is replaced while replicas is 0. Set replicas to 1, wait for the replacement, then set replicas to 0";
+        return "No member is replaced while replicas is 0. Set replicas to 1, wait for the replacement, then set replicas to 0".into();
     }
     // A member that still serves is replaced before it is removed, so it does not matter whether it is counted.
     if m.probe.serves() || may_have_quorum(s) {
         if s.replacement_held {
-            return "The limit --max-concurrent-replacements allows no more replacements now, so the member waits. To replace it now, delete this EtcdMember. That deletes its volume too";
+            return "The limit --max-concurrent-replacements allows no more replacements now, so the member waits. To replace it now, delete this EtcdMember. That deletes its volume too".into();
         }
-        "The member is replaced"
+        "The member is replaced".into()
     } else {
-        "There is no quorum, so no member is replaced. Bring other voters back, or recover from one member with kubectl etcd recover or the annotation etcd-operator.cozystack.io/recover-from, which loses the writes that only the others had. If none has data, restore a snapshot with restoreInPlace, or into a new EtcdCluster with bootstrap.restore. That loses all writes since the snapshot"
+        format!(
+            "There is no quorum, so no member is replaced. Bring back the missing members. If they are gone for good, recover from one member with `kubectl etcd recover {}` or the annotation etcd-operator.cozystack.io/recover-from, which loses the writes that only the other members had. If no member has data, restore a snapshot with restoreInPlace or bootstrap.restore, which loses all writes since that backup",
+            s.cluster.name
+        )
+        .into()
     }
 }
 

@@ -66,10 +66,52 @@ pub fn findings(observed: &Observation, environment: &Environment) -> Vec<Findin
             members,
         }
     };
-    diagnosis::diagnose(&s, &conditions, &surroundings::of(observed, environment))
-        .into_iter()
-        .map(present)
-        .collect()
+    let found = diagnosis::diagnose(&s, &conditions, &surroundings::of(observed, environment));
+    let all = Vec::from_iter(found.into_iter().map(present));
+    let once = |finding: &Finding| Finding { why: without_advice(&finding.why, &all), ..finding.clone() };
+    all.iter().map(once).collect()
+}
+
+/// A message has its own advice, for those without the plugin. This drops each sentence of it that a remedy repeats.
+fn without_advice(message: &str, findings: &[Finding]) -> String {
+    const OPENINGS: [&str; 13] = [
+        "Bring",
+        "Correct",
+        "Fix",
+        "If",
+        "Install",
+        "Or",
+        "Put",
+        "Raise",
+        "Reconciliation",
+        "Remove",
+        "Run",
+        "That",
+        "To",
+    ];
+    let words = |text: &str| {
+        let text = text.to_lowercase().replace("spec.", "");
+        let words = text.split_whitespace().map(|word| word.trim_matches(|c: char| !c.is_alphanumeric()));
+        Vec::from_iter(words.map(str::to_owned))
+    };
+    let has_digit = |word: &String| word.contains(|c: char| c.is_ascii_digit());
+    let repeats = |sentence: &str, advice: &str| {
+        let (mut said, advice) = (words(sentence), words(advice));
+        // The operator has added the namespace, and the remedy gets it later.
+        if let Some(at) = said.iter().position(|word| word == "n") {
+            said.drain(at..said.len().min(at + 2));
+        }
+        said.retain(|word| word.len() > 3 || has_digit(word));
+        let new =
+            Vec::from_iter(said.iter().filter(|word| !advice.iter().any(|known| known.starts_with(*word))));
+        // A number, a version or an ID is worth the repetition.
+        3 * new.len() <= said.len() && !new.into_iter().any(has_digit)
+    };
+    let is_new = |sentence: &&str| {
+        !OPENINGS.contains(&sentence.split(' ').next().unwrap_or_default())
+            || !findings.iter().any(|finding| repeats(sentence, &finding.advice))
+    };
+    Vec::from_iter(message.split(". ").filter(is_new)).join(". ")
 }
 
 /// The same, with commands that can be pasted.
@@ -111,12 +153,22 @@ fn remedy(
         ("<schedule>", schedules.max_by_key(|name| found.message.contains(&format!("Schedule {name} ")))),
         ("<ID>", listed.find(|id| is_named(id))),
     ];
-    let fallback = || format!("See kubectl etcd events {}", report.name);
+    let fallback = || format!("See `kubectl etcd events {}`", report.name);
     let fill = |text: String, (hole, name): &(&str, Option<String>)| match name {
         Some(name) => Some(text.replace(hole, name)),
         None => (!text.contains(hole)).then_some(text),
     };
-    found.reason.remedy().and_then(|remedy| names.iter().try_fold(remedy, fill)).unwrap_or_else(fallback)
+    let filled = |reason: Reason| names.iter().try_fold(reason.remedy()?, fill);
+    match found.reason {
+        // The store is not at fault.
+        Reason::BackupFailing if found.message.contains(" says ObjectRefused: ") => {
+            filled(Reason::ObjectRefused)
+        }
+        // The second is for an EtcdSnapshot without a schedule.
+        Reason::BackupFailing => filled(found.reason).or_else(|| filled(Reason::SnapshotFailed)),
+        reason => filled(reason),
+    }
+    .unwrap_or_else(fallback)
 }
 
 pub(crate) fn worst(findings: &[Finding]) -> Option<Severity> {

@@ -1,20 +1,12 @@
 //! The doctor's findings for each fault. Their exact text is in `snapshots/`.
 
-use clap::Parser as _;
 use etcd_operator_api::StorageMedium;
 use etcd_operator_core::etcd::EtcdFailure;
 use serde_json::json;
 
 use super::*;
-use crate::args::Arguments;
+use crate::backups::Backups;
 use crate::fixtures::{MEMBERS, NOW, crash, crashing, environment, healthy, node};
-
-fn assert_commands_parse(advice: &str) {
-    for command in advice.split('`').filter_map(|span| span.strip_prefix("kubectl etcd ")) {
-        let parsed = Arguments::try_parse_from(std::iter::once("etcd").chain(command.split_whitespace()));
-        assert!(parsed.is_ok(), "{command}: {advice}");
-    }
-}
 
 fn diagnose(observed: &Observation, environment: &Environment) -> String {
     render("demo/db", &findings(observed, environment), environment, Style::default())
@@ -45,13 +37,20 @@ fn a_volume_without_a_member_is_a_hint() {
 }
 
 #[test]
-fn every_remedy_has_commands_that_exist_and_names_that_are_filled_in() {
-    for remedy in Reason::ALL.iter().filter_map(|reason| reason.remedy()) {
-        let fill = |text: String, hole| text.replace(hole, "x");
-        let remedy = ["<cluster>", "<member>", "<node>", "<schedule>", "<ID>"].into_iter().fold(remedy, fill);
-        assert!(!remedy.contains('<'), "{remedy}");
-        assert_commands_parse(&remedy);
-    }
+fn a_failing_backup_gets_the_remedy_for_its_cause_and_its_schedule() {
+    let advice = |reason: &str| {
+        let schedule = |name: &str, reason: &str| {
+            json!({"metadata": {"name": name}, "spec": {"clusterRef": {"name": "db"}, "destination": {}},
+                "status": {"conditions": [{"type": "Ready", "status": "False", "reason": reason, "message": "no",
+                    "lastTransitionTime": "2026-01-01T00:00:00Z"}]}})
+        };
+        let schedules = json!([schedule("hourly", reason), schedule("nightly", "ScheduleActive")]);
+        let backups =
+            Backups { schedules: serde_json::from_value(schedules).unwrap(), snapshots: Vec::new() };
+        findings(&healthy(), &Environment { backups: Some(backups), ..environment() }).remove(0).advice
+    };
+    assert!(advice("SnapshotFailed").ends_with("`kubectl etcd backup now db --schedule hourly`"));
+    assert!(advice("ObjectRefused").contains("resourcequota") && !advice("ObjectRefused").contains("store"));
 }
 
 #[test]

@@ -244,7 +244,7 @@ fn missing_crd<K: Resource<DynamicType = ()>>() -> Option<String> {
     (K::group(&()) == GROUP).then(|| {
         let plural = K::plural(&());
         format!(
-            "CustomResourceDefinition {plural}.{GROUP} is not installed. Install it with: kubectl apply --server-side -f deploy/crds"
+            "CustomResourceDefinition {plural}.{GROUP} is not installed. Install it with `kubectl apply --server-side -f deploy/crds`"
         )
     })
 }

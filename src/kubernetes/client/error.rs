@@ -143,7 +143,7 @@ impl ApiFailure {
     pub(crate) fn of_eviction(self, namespace: &str) -> Self {
         match self {
             Self::Forbidden(message) if message.contains(SEVERAL_PDBS) => Self::Forbidden(format!(
-                "{message}. Delete the PDB that the EtcdCluster does not own, or exclude the members from its selector: kubectl describe pdb -n {namespace}"
+                "{message}. Delete the PDB that the EtcdCluster does not own, or exclude the members from its selector: `kubectl describe -n {namespace} pdb`"
             )),
             other => other,
         }
@@ -276,7 +276,7 @@ mod tests {
         let message = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
         let told = failure(500, "", message).of_eviction("ns").to_string();
         assert!(
-            told.contains("support. Delete the PDB") && told.ends_with("kubectl describe pdb -n ns"),
+            told.contains("support. Delete the PDB") && told.ends_with("`kubectl describe -n ns pdb`"),
             "{told}"
         );
         assert_eq!(write(403, "Forbidden").of_eviction("ns"), write(403, "Forbidden"));

@@ -5,7 +5,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use etcd_operator_api::conditions::cut;
+use etcd_operator_api::conditions::{cut, qualify};
 use etcd_operator_core::reason::Reason;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
@@ -111,6 +111,7 @@ impl Events {
         note: String,
     ) {
         let type_ = if reason.is_warning() { EventType::Warning } else { EventType::Normal };
+        let note = object.namespace.as_ref().map(|namespace| qualify(&note, namespace, "")).unwrap_or(note);
         let event = Event {
             type_,
             reason: reason.as_str().to_owned(),
@@ -144,13 +145,13 @@ mod tests {
     async fn an_event_names_its_object_its_reason_and_how_grave_it_is() {
         let api = FakeApi::default();
         let events = Events::start(api.client(), "pod-a".into());
-        events.publish(&pod("p"), Reason::VolumeMissing, "the claim is gone");
+        events.publish(&pod("p"), Reason::VolumeMissing, "the claim is gone. See `kubectl get pvc`");
         sleep(Duration::from_secs(1)).await;
         let sent = api.take_log().remove(0);
         assert_eq!(sent.path, "/apis/events.k8s.io/v1/namespaces/ns/events");
         assert_eq!(sent.body["reason"], "VolumeMissing");
         assert_eq!(sent.body["type"], "Warning");
-        assert_eq!(sent.body["note"], "the claim is gone");
+        assert_eq!(sent.body["note"], "the claim is gone. See `kubectl get -n ns pvc`");
         assert_eq!(sent.body["regarding"]["name"], "p");
         assert_eq!(sent.body["reportingController"], "etcd-operator");
     }

@@ -319,7 +319,14 @@ fn wanted(
     let service = format!("{}.{namespace}.svc", names::headless_service(&name));
     // Every member is a client of the others.
     let purpose = Purpose { server: true, client: sources.port == Port::Peer };
-    let found = read(&content, purpose, &[format!("*.{service}")])
+    let mut sans = vec![format!("*.{service}")];
+    let found = read(&content, purpose, &sans)
+        // The client Service's name alone causes only a warning. It is listed too, so that one new certificate is enough.
+        .or_else(|_| {
+            let client_service = format!("{}.{namespace}.svc", names::client_service(&name));
+            sans.extend((sources.port == Port::Client).then_some(client_service));
+            read(&content, purpose, &sans)
+        })
         .map_err(|problems| format!("Secret {secret}: {}", problems.join("; ")))?;
     let checked = sources.port == Port::Peer && !by_name(cluster.spec.options.as_ref()) && !is_alone(cluster);
     if checked && check_peer_sans(cluster, &found, None) == SanMatch::No {

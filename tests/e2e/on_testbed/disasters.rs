@@ -231,8 +231,7 @@ mod slow {
         let backup = Backup::take_and_lose(scene).await;
         velero::restore(scene, &backup.0[0], false).await;
         site.apply().await;
-        wait_condition(scene, "db", [conditions::DEGRADED, "True", "QuorumLost", "kubectl etcd recover"])
-            .await;
+        wait_condition(scene, "db", [conditions::DEGRADED, "True", "QuorumLost", "recover db --from"]).await;
         let request = format!("{} force", scene.members().await[0].name_any());
         site.survives("one volume of three", async {
             drop(scene.annotate("db", labels::RECOVER_FROM, Some(&request)).await)

@@ -65,7 +65,7 @@ fn without_cert_manager_a_new_cluster_waits_and_says_what_to_install() {
     s.objects.extend([(SERVER, ObjectState::Right), (PEER, ObjectState::Right)]);
     let said = report(&s).available;
     assert_eq!(said.reason, Reason::CertificatesUnusable);
-    assert!(said.message.ends_with("kubectl describe certificate c-server"), "{}", said.message);
+    assert!(said.message.ends_with("`kubectl describe certificate c-server`"), "{}", said.message);
 }
 
 #[test]

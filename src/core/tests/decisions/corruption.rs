@@ -31,7 +31,7 @@ fn told(s: &ClusterSituation) -> String {
 #[test]
 fn the_member_that_differs_from_the_majority_is_named_with_the_one_step_that_replaces_it() {
     let message = told(&alarmed(&[1, 1, 2]));
-    assert!(message.contains("m2 differs from the majority. To keep a copy of its data, run kubectl etcd snapshot save m2.db --pod m2. Delete EtcdMember m2: that destroys its data"), "{message}");
+    assert!(message.contains("m2 differs from the majority. To keep a copy of its data, run `kubectl etcd snapshot save m2.db --pod m2`. Delete EtcdMember m2: that destroys its data"), "{message}");
     assert!(message.contains("kubectl etcd alarm disarm c --corrupt"), "{message}");
     let message = told(&alarmed(&[1, 1, 1, 2, 3]));
     assert!(

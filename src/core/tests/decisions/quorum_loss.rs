@@ -644,7 +644,7 @@ fn a_survivor_that_starts_and_does_not_become_ready_is_told_with_the_remedy_for_
     assert!(!report(&s).available.message.contains("alarm"));
     s.members[0].pod = Presence::Present(recovery_pod(0));
     let told = report(&s).available.message;
-    assert!(told.contains("kubectl exec m0 -- etcdctl alarm disarm"), "{told}");
+    assert!(told.contains("kubectl etcd alarm disarm --pod m0"), "{told}");
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn remedy(s: &ClusterSituation) -> String {
     if s.members.iter().any(|m| m.member.memory) {
         return "Members in memory cannot change their key. Put the former key back, or copy the data to a new cluster".to_owned();
     }
-    format!("Run kubectl etcd restart {} while all members serve", s.cluster.name)
+    format!("Run `kubectl etcd restart {}` while all members serve", s.cluster.name)
 }
 
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {

@@ -76,7 +76,8 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
     let unchanged = "Members keep running, but the operator cannot add, replace or restart members";
     let Some(root) = &s.cluster.root else {
         let message = format!(
-            "etcd requires authentication, but spec.auth is not set. {unchanged}. Set spec.auth, with root's password in its Secret, and with allowPlaintext if the members have no client TLS. Or run etcdctl auth disable, which lets every client in"
+            "etcd requires authentication, but spec.auth is not set. {unchanged}. Set spec.auth, with root's password in its Secret, and with allowPlaintext if the members have no client TLS. Or run `kubectl etcd run {} --credentials-secret SECRET -- etcdctl auth disable` with that Secret, which lets every client in",
+            s.cluster.name
         );
         return refused.then_some((Reason::AuthRequiredNotConfigured, message));
     };

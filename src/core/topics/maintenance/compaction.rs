@@ -26,8 +26,9 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
         false => "Set options.autoCompactionRetention, for example to 1h, which destroys older revisions",
     };
     let message = format!(
-        "nothing compacts this cluster. At the present rate, old revisions fill its quota of {} MiB within {within}, and then etcd takes no writes. {advice}. kubectl etcd usage shows which keys grow",
-        m.quota() / MIB
+        "nothing compacts this cluster. At the present rate, old revisions fill its quota of {} MiB within {within}, and then etcd takes no writes. {advice}. `kubectl etcd usage {}` shows which keys grow",
+        m.quota() / MIB,
+        s.cluster.name
     );
     Some((Reason::HistoryNotCompacted, message))
 }

@@ -67,13 +67,13 @@ pub fn message(s: &ClusterSituation) -> Option<String> {
         return None;
     }
     let cluster = &s.cluster.name;
-    let disarm = format!("kubectl etcd alarm disarm {cluster} --corrupt");
+    let disarm = format!("`kubectl etcd alarm disarm {cluster} --corrupt`");
     let advice = match compare(s) {
         Comparison::Unknown => format!(
-            "Compare the members with kubectl etcd run --pod <member> -- etcdctl endpoint hashkv. Save the member that differs with kubectl etcd snapshot save --pod. Then delete the EtcdMember that differs, which destroys its data (if it is the leader, first run kubectl etcd move-leader), then disarm the alarm: {disarm}"
+            "Compare the members with `kubectl etcd run {cluster} -- etcdctl endpoint hashkv`. Save the member that differs with `kubectl etcd snapshot save MEMBER.db --pod MEMBER`. Then delete the EtcdMember that differs, which destroys its data (if it is the leader, first run `kubectl etcd move-leader {cluster}`), then disarm the alarm: {disarm}"
         ),
         Comparison::Same => format!("By now all members have the same data. Disarm the alarm: {disarm}"),
-        Comparison::Split => "No majority has the same data, so the operator cannot tell which is right. Save each member with kubectl etcd snapshot save --pod. Then delete the EtcdMembers with the wrong data, which destroys that data, or restore a backup".to_owned(),
+        Comparison::Split => "No majority has the same data, so the operator cannot tell which is right. Save each member with `kubectl etcd snapshot save MEMBER.db --pod MEMBER`. Then delete the EtcdMembers with the wrong data, which destroys that data, or restore a backup".to_owned(),
         Comparison::Differ(differ) => replace(s, &differ, &disarm),
     };
     Some(format!(
@@ -91,9 +91,9 @@ fn replace(s: &ClusterSituation, differ: &[&MemberFacts], disarm: &str) -> Strin
     let summary = format!("{} {verb} from the majority", names.join(" and "));
     if let Some(leader) = differ.iter().find(|m| s.is_leader(m)) {
         let candidate =
-            s.members.iter().find(is_candidate).map_or("MEMBER, another voter", |m| m.member.name.as_str());
+            s.members.iter().find(is_candidate).map_or("ANOTHER_VOTER", |m| m.member.name.as_str());
         return format!(
-            "{summary}. {} is the leader, and a replacement would copy its data. First transfer leadership: kubectl etcd move-leader {} --to {candidate}",
+            "{summary}. {} is the leader, and a replacement would copy its data. First transfer leadership: `kubectl etcd move-leader {} --to {candidate}`",
             leader.member.name, s.cluster.name
         );
     }
@@ -104,6 +104,6 @@ fn replace(s: &ClusterSituation, differ: &[&MemberFacts], disarm: &str) -> Strin
     };
     let name = &next.member.name;
     format!(
-        "{summary}. To keep a copy of its data, run kubectl etcd snapshot save {name}.db --pod {name}. Delete EtcdMember {name}: that destroys its data, and the replacement copies the leader's data, which matches the majority. Then disarm the alarm: {disarm}"
+        "{summary}. To keep a copy of its data, run `kubectl etcd snapshot save {name}.db --pod {name}`. Delete EtcdMember {name}: that destroys its data, and the replacement copies the leader's data, which matches the majority. Then disarm the alarm: {disarm}"
     )
 }

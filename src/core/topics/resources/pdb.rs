@@ -157,7 +157,7 @@ pub(crate) fn lasting_refusal(s: &ClusterSituation) -> Option<ReasonMessage> {
     s.pdb_awaited_since.filter(|since| s.now.since(*since) >= REPORT_AFTER)?;
     let (member, name) = (&awaited_by(s)?.member.name, &s.cluster.name);
     let message = format!(
-        "member {member} cannot be evicted for its restart: PodDisruptionBudget {name} allows no disruption, although all voters serve. The operator waits. Check that all Pods are Ready, that no other PDB selects them, and that kube-controller-manager keeps up: kubectl describe pdb"
+        "member {member} cannot be evicted for its restart: PodDisruptionBudget {name} allows no disruption, although all voters serve. The operator waits. Check that all Pods are Ready, that no other PDB selects them, and that kube-controller-manager keeps up: `kubectl describe pdb`"
     );
     Some((Reason::ObjectRefused, message))
 }

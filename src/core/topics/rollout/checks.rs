@@ -118,8 +118,8 @@ fn node_unschedulable(s: &ClusterSituation, step: &Step<'_>) -> Option<String> {
         step.urgency == Routine && (moves_anyway || !s.is_quorum(|other| other.member.name != m.member.name));
     ((s.nodes.usable_nodes == 0 || can_wait) && !drift::is_restart_requested(s, m)).then(|| {
         format!(
-            "its node {} is cordoned or tainted, so its next Pod may not start. Uncordon the node, or run kubectl etcd restart if its volume can move",
-            node.name
+            "its node {} is cordoned or tainted, so its next Pod may not start. Uncordon the node, or run `kubectl etcd restart {}` if its volume can move",
+            node.name, s.cluster.name
         )
     })
 }

@@ -180,8 +180,9 @@ pub(crate) fn message(s: &ClusterSituation, version: Option<EtcdVersion>) -> Opt
     let retries = s.cluster.recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
     let again = if retries { " The operator tries again later, while a voter can be spared." } else { "" };
     let message = format!(
-        "member {member} failed with this spec: {why}. It goes back to the last good spec{}, and the rollout pauses.{again} Correct the spec, or run kubectl etcd restart to try again now",
-        version.unwrap_or_default()
+        "member {member} failed with this spec: {why}. It goes back to the last good spec{}, and the rollout pauses.{again} Correct the spec, or run `kubectl etcd restart {}` to try again now",
+        version.unwrap_or_default(),
+        s.cluster.name
     );
     Some((Reason::RolledBack, message))
 }

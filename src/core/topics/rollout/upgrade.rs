@@ -273,7 +273,7 @@ pub fn progress(s: &ClusterSituation) -> Option<(Reason, String)> {
         SnapshotState::Running(None) if is_overdue(s) => (
             Reason::UpgradeHeldBack,
             format!(
-                "etcd stays at {from}: EtcdSnapshot {name}, which comes before the change to {to}, is not stored within progressDeadlineSeconds. See kubectl describe etcdsnapshot {name}, and the Events of this EtcdCluster. Or remove updateStrategy.snapshotBefore to continue without a backup"
+                "etcd stays at {from}: EtcdSnapshot {name}, which comes before the change to {to}, is not stored within progressDeadlineSeconds. See `kubectl describe etcdsnapshot {name}`, and the Events of this EtcdCluster. Or remove updateStrategy.snapshotBefore to continue without a backup"
             ),
         ),
         SnapshotState::Running(None) | SnapshotState::Stored => (

@@ -34,7 +34,7 @@ fn secret_taken(s: &ClusterSituation) -> Option<ReasonMessage> {
     let object = certificate_in(s, ObjectState::SecretTaken)?;
     let name = object.trim_start_matches("Certificate ");
     let message = format!(
-        "Secret {name}-tls exists and was not issued for {object}. The operator does not create the Certificate, because cert-manager would overwrite the Secret. If another application uses the Secret, rename the Secret or this cluster. To have it overwritten and renewed, run: kubectl annotate secret {name}-tls --overwrite cert-manager.io/certificate-name={name}"
+        "Secret {name}-tls exists and was not issued for {object}. The operator does not create the Certificate, because cert-manager would overwrite the Secret. If another application uses the Secret, rename the Secret or this cluster. To have it overwritten and renewed, run `kubectl annotate secret {name}-tls --overwrite cert-manager.io/certificate-name={name}`"
     );
     Some((Reason::ForeignObject, message))
 }

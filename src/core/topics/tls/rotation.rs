@@ -189,8 +189,19 @@ fn operator_refused(s: &ClusterSituation) -> Option<ReasonMessage> {
         }
         Source::Unknown | Source::Usable(_) => return None,
     };
-    let effect = "The operator and its helper Pods present the members' own certificate instead, if that allows client auth. kubectl etcd needs the operator's certificate. Correct the Secret";
+    let effect = "The operator and its helper Pods present the members' own certificate instead, if that allows client auth. The plugin needs the operator's certificate. Correct the Secret";
     Some((Reason::CertificatesUnusable, format!("{message}. {effect}")))
+}
+
+/// The warning about a server certificate that clients of the client Service reject. It refuses nothing: the clients of a
+/// cluster that was taken over may dial another name.
+pub(crate) fn lacks_client_service(s: &ClusterSituation) -> Option<ReasonMessage> {
+    let view = s.cluster.tls.client.as_ref().filter(|view| view.issuer == Issuer::User)?;
+    let Source::Usable(source) = &view.source else { return None };
+    let service = format!("{}-client.", s.cluster.name);
+    let host = view.hosts.iter().find(|host| host.starts_with(&service) && host.ends_with(".svc"))?;
+    let message = || format!("tls.crt in Secret {} is not valid for {host}. Add that SAN", view.secret);
+    (!source.covers(host)).then(|| (Reason::CertificateLacksName, message()))
 }
 
 fn next_server_ca(s: &ClusterSituation) -> Option<ReasonMessage> {
@@ -454,7 +465,7 @@ fn remedy(issuer: &Issuer, now: Time) -> String {
             format!("cert-manager reports for Certificate {certificate}: {message}")
         }
         Issuer::CertManager { certificate, trouble: None } => {
-            format!("cert-manager writes the Secret. If this lasts, see kubectl describe certificate {certificate}")
+            format!("cert-manager writes the Secret. If this lasts, see `kubectl describe certificate {certificate}`")
         }
         Issuer::Operator(signing) => match self_signed::not_yet_valid_ca(signing, now) {
             Some(ca) => format!(

@@ -164,7 +164,7 @@ fn held(s: &ClusterSituation, port: Port) -> Option<ReasonMessage> {
     };
     let name = &s.members.iter().find(|m| !covered(m))?.member.name;
     let message = format!(
-        "member {name} has a DNS name from before its migration, which certificates may not cover. The operator does not turn TLS on yet. Replace the member with kubectl delete etcdmember {name}. Its volume is deleted when the replacement has the data"
+        "member {name} has a DNS name from before its migration, which certificates may not cover. The operator does not turn TLS on yet. Replace the member with `kubectl delete etcdmember {name}`. Its volume is deleted when the replacement has the data"
     );
     Some((Reason::TlsChangeHeldBack, message))
 }

@@ -256,6 +256,11 @@ fn each_fault_of_a_secret_names_it_and_the_key_and_what_is_missing() {
             "Secret s: tls.crt is not valid for *.db.ns.svc",
         ),
         (
+            plain.clone(),
+            present(data(&ca, &["localhost"], &[]), None),
+            "Secret s: tls.crt is not valid for *.db.ns.svc and db-client.ns.svc",
+        ),
+        (
             peers(),
             present(data(&ca, &[MEMBERS], &[]), None),
             "Secret s: tls.crt needs the SAN db.ns.svc or the lower-case SAN *.db.ns.svc.<cluster domain>",

@@ -59,6 +59,7 @@ async fn there_and_back(tls: bool) {
     assert_eq!(save(&server, &store.at("prod/db/"), "one", "uid-1").unwrap(), said, "its answer was lost");
     let refused = save(&server, &store.at("prod/db"), "one", "uid-2").unwrap_err();
     assert!(refused.contains("does not belong to this EtcdSnapshot"), "{refused}");
+    assert!(refused.contains("Give each cluster its own folder"), "{refused}");
     assert!(fs::read(store.store.file("prod/db/one.db")).unwrap() == content, "it was replaced");
     let restored = Server::new(version("3.6"), "b", &[]);
     restore(&restored, version("3.6"), &store.at("prod/db/one.db")).unwrap();
