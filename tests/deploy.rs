@@ -15,6 +15,7 @@ use serde_json::Value;
 mod built;
 use etcd_operator_test_support::manifest;
 mod network;
+mod user_roles;
 use manifest::typed;
 
 const GROUP: &str = "etcd-operator.cozystack.io";
@@ -375,7 +376,8 @@ fn files_in(directory: &str) -> BTreeMap<String, Vec<u8>> {
 #[test]
 fn nothing_is_a_symbolic_link_and_the_copies_in_the_chart_equal_their_sources() {
     let all = files_in("deploy");
-    let manifest = all["helm/etcd-operator/files/operator.yaml"] == all["kustomize/base/operator.yaml"];
+    let manifest = all["helm/etcd-operator/files/operator.yaml"] == all["kustomize/base/operator.yaml"]
+        && all["helm/etcd-operator/files/user-roles.yaml"] == all["kustomize/base/user-roles.yaml"];
     let crds = files_in("deploy/helm/etcd-operator/files/crds") == files_in("deploy/crds");
     let policies = all["helm/etcd-operator/files/deletion-protection.yaml"]
         == all["kustomize/deletion-protection/deletion-protection.yaml"];

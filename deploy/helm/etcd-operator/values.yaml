@@ -42,6 +42,10 @@ deletionProtection:
   # Install the ValidatingAdmissionPolicies that enforce spec.deletionProtection. Skipped on Kubernetes 1.29.
   enabled: true
 
+userRoles:
+  # Add the ClusterRoles etcd-operator-view and etcd-operator-edit to Kubernetes' roles view, edit and admin. See docs/security.md.
+  aggregate: false
+
 metrics:
   # Labels that your Prometheus selects these objects by, such as release: prometheus.
   labels: {}

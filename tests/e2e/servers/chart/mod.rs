@@ -100,7 +100,7 @@ fn the_chart_grants_the_rights_of_the_plain_manifest_and_runs_the_same_pod() {
         assert_eq!(get(&rendered, kind, ours)["rules"], get(&plain, kind, theirs)["rules"], "{kind}");
     }
     let roles = rendered.keys().filter(|(kind, _)| kind.ends_with("Role")).count();
-    assert_eq!(roles, 2, "another role grants something");
+    assert_eq!(roles, 4, "another role grants something");
 
     let (mut ours, theirs) = (pod(&rendered), pod(&plain));
     let container = &mut ours.containers[0];
@@ -114,6 +114,25 @@ fn the_chart_grants_the_rights_of_the_plain_manifest_and_runs_the_same_pod() {
     assert_eq!(ours, theirs);
     let strategy = |objects| get(objects, "Deployment", "etcd-operator")["spec"]["strategy"].clone();
     assert_eq!(strategy(&rendered), strategy(&plain));
+}
+
+#[test]
+fn the_roles_for_users_are_those_of_the_plain_manifest_and_are_aggregated_only_on_request() {
+    let (helm, plain) = (tool("helm"), documents(&queries::read("deploy/kustomize/base/user-roles.yaml")));
+    for (values, is_on) in [(json!({}), false), (Value::Null, false), (json!({"aggregate": true}), true)] {
+        let rendered = render(&helm, &json!({"image": {"repository": "x"}, "userRoles": values})).unwrap();
+        for level in ["view", "edit"] {
+            let name = format!("etcd-operator-{level}");
+            let role = get(&rendered, "ClusterRole", &name);
+            assert_eq!(role["rules"], get(&plain, "ClusterRole", &name)["rules"]);
+            let labels = &role["metadata"]["labels"];
+            for into in ["view", "edit", "admin"] {
+                let is_aggregated =
+                    labels[format!("rbac.authorization.k8s.io/aggregate-to-{into}")] == "true";
+                assert_eq!(is_aggregated, is_on && [level, "admin"].contains(&into), "{name} into {into}");
+            }
+        }
+    }
 }
 
 #[test]
