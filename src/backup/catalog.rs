@@ -127,6 +127,8 @@ pub struct Catalog {
     pub(crate) chains: Chains,
     /// Any file or subfolder, whatever it is.
     pub(crate) anything: Option<String>,
+    /// The subfolders that are not its own, each with a slash at its end. They are not searched.
+    pub subfolders: Vec<String>,
     /// Whether the backups of other clusters are left out.
     filtered: bool,
 }
@@ -161,6 +163,11 @@ impl Catalog {
             !file.path.starts_with('.') && !file.path.ends_with(".uid") && file.path != "lost+found/"
         });
         let anything = files.iter().map(|file| file.path.clone()).min();
+        let is_foreign = |name: &str| name != "catalog" && name != crate::segment::FOLDER;
+        let paths = files.iter().map(|file| &file.path);
+        let mut subfolders =
+            Vec::from_iter(paths.filter(|it| it.strip_suffix('/').is_some_and(is_foreign)).cloned());
+        subfolders.sort();
         files.retain(|file| EXTENSIONS.iter().any(|extension| file.path.ends_with(extension)));
         let reads: Vec<_> = files.into_iter().map(|file| StoredSnapshot::read(&*folder, file)).collect();
         let read: Vec<Option<StoredSnapshot>> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
@@ -168,7 +175,8 @@ impl Catalog {
         snapshots.sort_by(|a, b| (a.time, &a.file).cmp(&(b.time, &b.file)));
         let chains = Chains::read(&*folder, &chains::names(&*folder).await?, checked).await?;
         let wanted = settings.trimmed("RESTORE_CLUSTER");
-        let mut catalog = Self { folder, snapshots, chains, anything, filtered: wanted.is_some() };
+        let mut catalog =
+            Self { folder, snapshots, chains, anything, subfolders, filtered: wanted.is_some() };
         if let Some(wanted) = &wanted {
             // The plugin puts its namespace before any name.
             let id = wanted.rsplit('/').next().and_then(|last| last.parse::<ClusterId>().ok());

@@ -1,7 +1,7 @@
 //! The backups of a cluster, as its EtcdSnapshotSchedules and EtcdSnapshots record them. No store is read.
 
 use etcd_operator_api::{
-    EtcdSnapshot, EtcdSnapshotSchedule, Reason, RestorableWindow, SnapshotArtifact, SnapshotPhase,
+    EtcdSnapshot, EtcdSnapshotSchedule, Reason, RestorableWindow, SnapshotArtifact, SnapshotPhase, conditions,
 };
 use etcd_operator_core::{diagnosis::BackupView, time::Time};
 use etcd_operator_kubernetes::convert::{diagnosis, time::from_api};
@@ -88,6 +88,15 @@ impl Backups {
     /// The windows of all continuous backups.
     pub(crate) fn windows(&self) -> impl Iterator<Item = &RestorableWindow> {
         self.schedules.iter().flat_map(windows)
+    }
+
+    /// Whether a recorder that works adds to this window. Its status is written only every five minutes.
+    pub(crate) fn is_growing(&self, window: &RestorableWindow) -> bool {
+        self.schedules.iter().any(|it| {
+            let is_ready =
+                it.status.as_ref().is_some_and(|it| conditions::is_true(&it.conditions, conditions::READY));
+            is_ready && windows(it).last() == Some(window)
+        })
     }
 
     /// The schedules. Without one, the newest snapshot that has succeeded or has a problem, as from a CronJob.

@@ -59,6 +59,11 @@ impl Failure {
         move |source| Self::File { path, source }
     }
 
+    /// Whether the reader of the output has gone, as `head` does.
+    pub fn is_closed_pipe(&self) -> bool {
+        matches!(self, Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
+    }
+
     /// A [`Failure::Refused`] with this message.
     pub fn refused(text: impl Into<String>) -> Self {
         Self::Refused(text.into())

@@ -11,6 +11,7 @@ pub mod backups;
 mod commands;
 pub mod connect;
 pub mod doctor;
+mod events;
 mod failure;
 #[cfg(test)]
 mod fixtures;

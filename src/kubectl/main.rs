@@ -1,11 +1,19 @@
 //! `kubectl-etcd`, which kubectl finds on the PATH and runs as `kubectl etcd`.
 
-#![allow(clippy::print_stderr, reason = "a tool whose output is for people")]
-
-use std::process::ExitCode;
+use std::{io::Write as _, process::ExitCode};
 
 use clap::Parser as _;
 use etcd_operator_kubectl::{Arguments, Screen, complete, run};
+
+/// What a shell reports for kubectl, which SIGPIPE ends.
+const CLOSED_PIPE: u8 = 141;
+
+/// `eprintln!` would panic if stderr is a closed pipe.
+fn fail(error: &dyn std::error::Error) -> ExitCode {
+    let _ =
+        writeln!(std::io::stderr(), "error: {}", etcd_operator_api::printable(&error.to_string(), &['\n']));
+    ExitCode::FAILURE
+}
 
 fn main() -> ExitCode {
     // Exits the process if a shell is asking for completions.
@@ -22,10 +30,7 @@ fn main() -> ExitCode {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("error: {error}");
-            return ExitCode::FAILURE;
-        }
+        Err(error) => return fail(&error),
     };
     let mut out = std::io::stdout();
     let result = runtime.block_on(run(arguments, &mut Screen::standard(&mut out)));
@@ -33,9 +38,7 @@ fn main() -> ExitCode {
     runtime.shutdown_background();
     match result {
         Ok(code) => ExitCode::from(code),
-        Err(error) => {
-            eprintln!("error: {}", etcd_operator_api::printable(&error.to_string(), &['\n']));
-            ExitCode::FAILURE
-        }
+        Err(error) if error.is_closed_pipe() => ExitCode::from(CLOSED_PIPE),
+        Err(error) => fail(&error),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use etcd_operator_api::{EtcdSnapshotSchedule, Reason, conditions};
+use etcd_operator_api::{Reason, conditions};
 use etcd_operator_backup::show_time;
 use etcd_operator_core::{
     status::{running_versions, updated_members},
@@ -13,14 +13,13 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 
 use crate::{
-    backups,
     connect::Observation,
     doctor::{self, Environment, Finding, Severity},
     output::{
         tables::Style,
         units::{ago, size},
     },
-    report::ClusterReport,
+    report::{ClusterReport, Health},
 };
 
 #[derive(Serialize, Debug, Clone)]
@@ -40,6 +39,8 @@ pub(crate) struct Overview {
     window: Option<Window>,
     next_expiry: Option<Expiry>,
     findings: Vec<Finding>,
+    /// What could not be read, and why. The fields that depend on it are null.
+    not_checked: Vec<String>,
     /// The label and the text of each line.
     #[serde(skip)]
     lines: Vec<(&'static str, String)>,
@@ -107,6 +108,7 @@ impl Overview {
                 .clone()
                 .map(|it| Expiry { certificate: it.certificate, at: show_time(it.at) }),
             findings,
+            not_checked: environment.unreadable.clone(),
             lines: Vec::new(),
         };
         let when = |time: Time| format!("{} ({})", show_time(time), ago(time, now));
@@ -116,13 +118,8 @@ impl Overview {
             (None, Some(_)) => format!("none{fails}"),
             (None, None) => "unknown: you may not list snapshots".to_owned(),
         };
-        // The status of a recorder that works is written only every five minutes.
-        let records = |it: &EtcdSnapshotSchedule| {
-            let is_ready =
-                it.status.as_ref().is_some_and(|it| conditions::is_true(&it.conditions, conditions::READY));
-            is_ready && backups::windows(it).last() == window && !overview.has(Reason::OperatorNotRunning)
-        };
-        let is_open = backups.is_some_and(|backups| backups.schedules.iter().any(records));
+        let is_open = backups.zip(window).is_some_and(|(backups, window)| backups.is_growing(window))
+            && !overview.has(Reason::OperatorNotRunning);
         let end =
             |to| if is_open { format!("now. The recorder has confirmed {}", when(to)) } else { when(to) };
         let earlier = match backups.map_or(0, |backups| backups.windows().count()) {
@@ -132,18 +129,23 @@ impl Overview {
         let restorable = window
             .map(|it| format!("{} to {}{earlier}", show_time(from_api(&it.from)), end(from_api(&it.to))));
         let quota = overview.quota.as_ref();
+        let unknown = |is_unknown: bool| is_unknown.then(|| "unknown".to_owned());
+        let unread = Vec::from_iter(environment.unreadable.iter().filter_map(|it| it.split(". ").next()));
         let lines = [
             ("Version", Some(overview.version())),
             ("Rollout", Some(overview.rollout())),
             (
                 "Quota",
-                quota.map(|it| {
-                    format!("{}% used: {} of {}", it.percent(), size(it.used_bytes), size(it.quota_bytes))
-                }),
+                quota
+                    .map(|it| {
+                        format!("{}% used: {} of {}", it.percent(), size(it.used_bytes), size(it.quota_bytes))
+                    })
+                    .or(unknown(overview.report.health == Health::Unknown)),
             ),
             ("Last backup", Some(backup)),
-            ("Restorable", restorable),
+            ("Restorable", restorable.or(unknown(backups.is_none()))),
             ("Next expiry", expiry.map(|it| format!("{}, {}", when(it.at), it.certificate))),
+            ("Not checked", (!unread.is_empty()).then(|| unread.join(", "))),
         ];
         overview.lines = lines.into_iter().filter_map(|(label, text)| Some((label, text?))).collect();
         overview

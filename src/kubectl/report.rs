@@ -10,7 +10,7 @@ use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Conditi
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-use crate::connect::{MemberProbe, Observation};
+use crate::connect::{GlobalFlags, MemberProbe, Observation};
 
 #[derive(Serialize, Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
@@ -53,8 +53,8 @@ pub(crate) struct ClusterReport {
     pub(crate) name: String,
     /// As probed from this machine.
     pub(crate) health: Health,
-    /// Voters that serve.
-    pub(crate) serving: usize,
+    /// Voters that serve. None if the members are unreachable from here.
+    pub(crate) serving: Option<usize>,
     /// From the spec.
     pub(crate) replicas: i32,
     /// From the spec.
@@ -116,17 +116,26 @@ impl ClusterReport {
         let status = observed.cluster.status_or_default();
         let members: Vec<MemberReport> = observed.members.iter().map(|m| member(m, observed)).collect();
         let serving = members.iter().filter(|m| m.serves == Serves::Yes).count();
+        let health = health(&observed.cluster, voters(observed), &members);
         Self {
             namespace: observed.cluster.namespace().unwrap_or_default(),
             name: observed.cluster.name_any(),
-            health: health(&observed.cluster, voters(observed), &members),
-            serving,
+            health,
+            serving: (health != Health::Unknown).then_some(serving),
             replicas: observed.cluster.spec.replicas,
             version: observed.cluster.spec.version.clone(),
             cluster_id: status.cluster_id,
             conditions: status.conditions.iter().map(condition).collect(),
             members,
         }
+    }
+
+    /// The same, with commands in the operator's messages that can be pasted.
+    pub(crate) fn qualified(mut self, flags: &GlobalFlags) -> Self {
+        for condition in &mut self.conditions {
+            condition.message = flags.qualify(&self.namespace, &condition.message);
+        }
+        self
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = &MemberReport> {

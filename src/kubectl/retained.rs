@@ -3,7 +3,10 @@
 use std::fmt::Debug;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, VolumeRecord, labels, names};
-use k8s_openapi::{NamespaceResourceScope, api::core::v1::PersistentVolumeClaim, jiff::Timestamp};
+use k8s_openapi::{
+    NamespaceResourceScope, api::core::v1::PersistentVolumeClaim,
+    apimachinery::pkg::apis::meta::v1::OwnerReference, jiff::Timestamp,
+};
 use kube::{Api, Resource, ResourceExt as _, api::ListParams, core::PartialObjectMeta};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -17,7 +20,7 @@ pub enum State {
     Retained,
     /// The cluster has continued without the volume, so it is never adopted.
     LeftBehind,
-    /// The PVC is being deleted.
+    /// The PVC is being deleted, or the garbage collector is about to delete it with its owners.
     Terminating,
 }
 
@@ -79,7 +82,19 @@ pub(crate) async fn find(
         });
         has_member && has_cluster
     };
-    let mut volumes: Vec<Volume> = claims.iter().filter(|claim| !is_used(claim)).map(volume).collect();
+    let is_deleted_cluster = |owner: &OwnerReference| {
+        owner.kind == "EtcdCluster" && clusters.iter().all(|it| it.metadata.uid.as_ref() != Some(&owner.uid))
+    };
+    let goes = |owner: &OwnerReference| {
+        let member = members.iter().find(|it| it.metadata.uid.as_ref() == Some(&owner.uid));
+        let member_goes = member.is_none_or(|it| it.owner_references().iter().any(is_deleted_cluster));
+        is_deleted_cluster(owner) || (owner.kind == "EtcdMember" && member_goes)
+    };
+    let unused = claims.iter().filter(|claim| !is_used(claim)).map(|claim| match claim.owner_references() {
+        owners @ [_, ..] if owners.iter().all(goes) => Volume { state: State::Terminating, ..volume(claim) },
+        _ => volume(claim),
+    });
+    let mut volumes: Vec<Volume> = unused.collect();
     volumes.sort_by(|a, b| (&a.namespace, &a.cluster, &a.name).cmp(&(&b.namespace, &b.cluster, &b.name)));
     Ok(volumes)
 }

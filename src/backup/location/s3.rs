@@ -35,10 +35,11 @@ const SERVICE: Service = Service {
         ("InvalidContentType", ". If the store has no TLS, begin s3.endpoint with http://"),
         ("lookup address", NO_HOST),
         ("not valid for name", NO_HOST),
-        ("400 Bad Request", ". Check s3.region"),
-        ("redirect", ". Check s3.region"),
+        ("400 Bad Request", OTHER_REGION),
+        ("redirect", OTHER_REGION),
     ],
 };
+const OTHER_REGION: &str = ". Check s3.region. On AWS, s3.endpoint must name the bucket's region too: https://s3.REGION.amazonaws.com";
 const NO_HOST: &str =
     ". Check s3.endpoint. If the store has no host name for each bucket, set forcePathStyle: true";
 

@@ -49,7 +49,7 @@ pub struct StoreArgs {
     /// URL of an S3 store that is not AWS, or of an Azure account's blob service
     #[arg(long, value_name = "URL")]
     pub endpoint: Option<String>,
-    /// Region of an S3 bucket
+    /// Region of an S3 bucket. Default: AWS_REGION, then AWS_DEFAULT_REGION, then us-east-1
     #[arg(long)]
     pub region: Option<String>,
 }

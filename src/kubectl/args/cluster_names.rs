@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use clap_complete::CompletionCandidate;
 use kube::ResourceExt as _;
 
-use crate::connect::{GlobalFlags, Kubernetes};
+use crate::connect::{GlobalFlags, Impersonation, Kubernetes};
 
 /// The user has pressed Tab and is waiting.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,6 +42,11 @@ fn flags(words: impl Iterator<Item = String>) -> GlobalFlags {
         kubeconfig: value("-k", "--kubeconfig").map(Into::into),
         context: value("--context", "--context"),
         namespace: value("-n", "--namespace"),
+        impersonation: Impersonation {
+            as_user: value("--as", "--as"),
+            as_group: value("--as-group", "--as-group").into_iter().collect(),
+            as_uid: value("--as-uid", "--as-uid"),
+        },
         ..GlobalFlags::default()
     }
 }

@@ -16,7 +16,7 @@ use crate::connect::GlobalFlags;
 
 /// Inspect and diagnose etcd clusters, and do routine maintenance.
 ///
-/// CLUSTER is the name of an EtcdCluster. You can leave it out if the namespace has only one.
+/// CLUSTER is the name of an EtcdCluster, also as NAMESPACE/NAME or etcdcluster/NAME. You can leave it out if the namespace has only one.
 #[derive(Parser, Debug)]
 #[command(name = "kubectl-etcd", bin_name = "kubectl etcd", version)]
 pub struct Arguments {
@@ -47,7 +47,7 @@ impl Arguments {
             | Command::Shell(arg)
             | Command::Usage(UsageArgs { arg, .. })
             | Command::Run { arg, .. }
-            | Command::Alarm { action: AlarmAction::List(arg) | AlarmAction::Disarm { arg, .. } }
+            | Command::Alarm { action: AlarmAction::List { arg, .. } | AlarmAction::Disarm { arg, .. } }
             | Command::Snapshot(SnapshotArgs { action: Some(SnapshotAction::Save { arg, .. }), .. }) => arg,
             Command::Recover(_) => return refuse("recover takes no --pod. Choose the member with --from"),
             Command::Backup { .. } => return refuse("backup takes no --pod: a backup is of a whole cluster"),
@@ -202,6 +202,20 @@ pub enum Command {
     },
 }
 
+impl Command {
+    /// The format of the one document that this command prints at its end, even if it fails. None if it prints none.
+    pub(crate) fn document_format(&self) -> Option<Format> {
+        match self {
+            Self::Wait { wait, .. }
+            | Self::Restore(RestoreArgs { wait, .. })
+            | Self::Backup { action: BackupAction::Now(backup::NowArgs { wait, .. }) } => Some(wait.output),
+            Self::Alarm { action: AlarmAction::List { output, .. } } => Some(*output),
+            _ => None,
+        }
+        .filter(|format| format.is_data())
+    }
+}
+
 /// The cluster that a command acts on.
 #[derive(Args, Debug, Clone, Default)]
 pub struct ClusterArg {
@@ -233,6 +247,9 @@ pub struct WaitArgs {
     /// Stop waiting after this time, such as 90s or 2h. What is under way continues
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = duration)]
     pub timeout: Duration,
+    /// Output format. With json or yaml, progress goes to stderr
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
@@ -298,6 +315,13 @@ pub enum Format {
     Yaml,
 }
 
+impl Format {
+    /// Whether it is for programs.
+    pub(crate) fn is_data(self) -> bool {
+        matches!(self, Self::Json | Self::Yaml)
+    }
+}
+
 /// `snapshot FILE` is the Go plugin's form of `snapshot save FILE`.
 #[derive(Args, Debug)]
 pub struct SnapshotArgs {
@@ -331,7 +355,14 @@ pub enum SnapshotAction {
 #[derive(Subcommand, Debug)]
 pub enum AlarmAction {
     /// List the active alarms
-    List(ClusterArg),
+    List {
+        /// The cluster.
+        #[command(flatten)]
+        arg: ClusterArg,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
     /// Disarm NOSPACE alarms. etcd raises them again if the database is still full
     Disarm {
         /// The cluster.

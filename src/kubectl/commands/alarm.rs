@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{Failure, Kubernetes, Screen, Selection};
+use super::{Failure, Kubernetes, Screen, Selection, Value, json, qualified_name};
 use crate::{args::AlarmAction, output::go_plugin, report::member_name};
 
 /// For a request that is one Raft entry.
@@ -14,14 +14,25 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn run(
     kubernetes: &Kubernetes,
     action: &AlarmAction,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let (AlarmAction::List(arg) | AlarmAction::Disarm { arg, .. }) = action;
+    let (AlarmAction::List { arg, .. } | AlarmAction::Disarm { arg, .. }) = action;
     let selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
+    outcome["cluster"] = json!(selection.cluster.as_ref().map(qualified_name));
     let target = selection.any_endpoint().await?;
     let alarms = selection.connection.etcd.alarms(&target, TIMEOUT).await?;
-    let AlarmAction::Disarm { corrupt, .. } = action else {
-        return screen.write(&go_plugin::alarms(&alarms));
+    let corrupt = match action {
+        AlarmAction::Disarm { corrupt, .. } => corrupt,
+        AlarmAction::List { output, .. } if output.is_data() => {
+            let listed = alarms.iter().map(|alarm| {
+                let member = member_name(&selection.members, alarm.member);
+                json!({"alarm": alarm.kind, "member": member, "memberId": alarm.member.to_string()})
+            });
+            outcome["alarms"] = listed.collect();
+            return Ok(());
+        }
+        AlarmAction::List { .. } => return screen.write(&go_plugin::alarms(&alarms)),
     };
     for alarm in alarms {
         let member = member_name(&selection.members, alarm.member);

@@ -15,20 +15,22 @@ use std::{
 use etcd_operator_backup::{Catalog, Settings};
 use k8s_openapi::jiff::Timestamp;
 
-use super::{Failure, Screen, render};
+use super::{Failure, Screen, Value, render};
 use crate::{
     args::{Format, backup::BackupAction},
-    connect::{GlobalFlags, Kubernetes},
+    connect::Session,
 };
 
 pub(super) async fn run(
-    flags: &GlobalFlags,
+    session: &Session,
     action: BackupAction,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
+    let flags = &session.flags;
     match action {
-        BackupAction::Schedule(arguments) => schedule::run(flags, &arguments, screen).await,
-        BackupAction::Now(arguments) => now::run(&Kubernetes::open(flags).await?, &arguments, screen).await,
+        BackupAction::Schedule(arguments) => schedule::run(session, &arguments, screen).await,
+        BackupAction::Now(arguments) => now::run(session.open().await?, &arguments, outcome, screen).await,
         BackupAction::List { folder, options, output } => {
             let style = screen.style(output == Format::Wide);
             let listing = match folder.as_deref() {
@@ -36,7 +38,7 @@ pub(super) async fn run(
                     let settings = folder::settings(folder, &options, flags.namespace.as_deref())?;
                     list::Listing::of_folder(&Catalog::read(&settings).await?)
                 }
-                cluster => list::Listing::of_cluster(&Kubernetes::open(flags).await?, cluster).await?,
+                cluster => list::Listing::of_cluster(session.open().await?, cluster).await?,
             };
             screen.write(&render(&listing.frame(style), output)?)
         }

@@ -146,9 +146,8 @@ async fn all_voters(selection: &Selection) -> Result<Vec<Voter>, Failure> {
     if voters.is_empty() || voters.len() < wanted {
         let why = if failures.is_empty() { "Pods are not running".to_owned() } else { failures.join("; ") };
         return Err(Failure::refused(format!(
-            "{} of {wanted} voters of {} serve: {why}. A member serves nothing while it is defragmented, so all others must \
-             serve. Repair them first",
-            voters.len(),
+            "not all {wanted} voters of {} are known to serve: {why}. A member serves nothing while it is defragmented, so all \
+             others must serve. Run kubectl etcd doctor",
             selection.name(),
         )));
     }

@@ -6,7 +6,7 @@ use super::{
     EXIT_OK, EXIT_OUTAGE, EXIT_WARNING, EtcdCluster, Failure, Frame, Kubernetes, Screen, Style, Value, json,
     render,
 };
-use crate::args::{Format, ViewArgs};
+use crate::args::ViewArgs;
 use crate::connect::qualified_name;
 use crate::doctor::{self, Environment, Finding, Severity, bundle};
 
@@ -31,7 +31,11 @@ fn frame_of(name: &str, findings: &[Finding], environment: &Environment, style: 
         Some(Severity::Warning) => EXIT_WARNING,
         Some(Severity::Hint) | None => EXIT_OK,
     };
-    Frame { text: doctor::render(name, findings, environment, style), data: to_json(name, findings), code }
+    Frame {
+        text: doctor::render(name, findings, environment, style),
+        data: to_json(name, findings, environment),
+        code,
+    }
 }
 
 /// `doctor --save`.
@@ -51,7 +55,7 @@ pub(super) async fn save(
     let frame = frame_of(&name, &findings, &environment, screen.style(false));
     screen.write(&render(&frame, args.output)?)?;
     let missing = bundle::save(kubernetes, (&observed, &environment, &findings), path).await?;
-    if matches!(args.output, Format::Table | Format::Wide) {
+    if !args.output.is_data() {
         missing.iter().try_for_each(|why| screen.println(format!("\nNot saved: {why}")))?;
         screen
             .println(format!("\nSaved {}. It has no Secret, but its logs can name keys", path.display()))?;
@@ -59,6 +63,6 @@ pub(super) async fn save(
     Ok(frame.code)
 }
 
-pub(super) fn to_json(cluster: &str, findings: &[Finding]) -> Value {
-    json!({ "cluster": cluster, "findings": findings })
+pub(super) fn to_json(cluster: &str, findings: &[Finding], environment: &Environment) -> Value {
+    json!({ "cluster": cluster, "findings": findings, "notChecked": environment.unreadable })
 }

@@ -2,12 +2,12 @@
 
 use comfy_table::{Cell, Color};
 use etcd_operator_api::{EtcdCluster, names};
-use k8s_openapi::{api::events::v1::Event, jiff::Timestamp};
+use k8s_openapi::{api::core::v1::Event, jiff::Timestamp};
 use kube::{ResourceExt as _, api::ListParams};
 use serde::Serialize;
 
 use super::{EXIT_OK, Failure, Frame, Kubernetes, Style, json, tables};
-use crate::{connect::list, output::units::age};
+use crate::{connect::list, events::last_seen, output::units::age};
 
 #[derive(Serialize, Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "camelCase")]
@@ -31,7 +31,10 @@ pub(super) async fn frame(
     let namespace = cluster.namespace().unwrap_or_default();
     let members: Vec<String> = kubernetes.members(&cluster).await?.iter().map(|m| m.name_any()).collect();
     let events = list(&kubernetes.api::<Event>(&namespace), &ListParams::default()).await?;
-    let rows = rows(events, &cluster.name_any(), &members, Timestamp::now());
+    let mut rows = rows(events, &cluster.name_any(), &members, Timestamp::now());
+    for row in &mut rows {
+        row.message = kubernetes.flags.qualify(&namespace, &row.message);
+    }
     Ok(Frame { text: table(&rows, style), data: json!(rows), code: EXIT_OK })
 }
 
@@ -49,22 +52,20 @@ pub(super) fn rows(events: Vec<Event>, cluster: &str, members: &[String], now: T
         _ => false,
     };
     let row = |event: Event| {
-        let object = event.regarding.unwrap_or_default();
+        let at = last_seen(&event);
+        let object = event.involved_object;
         let (kind, name) = (object.kind.unwrap_or_default(), object.name.unwrap_or_default());
         if !ours(&kind, &name) {
             return None;
         }
-        let series = event.series.as_ref().map(|s| (s.last_observed_time.0, s.count));
-        let old = event.deprecated_last_timestamp.map(|t| t.0);
-        let at = series.map(|s| s.0).or(event.event_time.map(|t| t.0)).or(old);
         Some(EventRow {
             at: at.map(|at| at.to_string()),
             age: at.map_or_else(|| "?".to_owned(), |at| age(now.as_second() - at.as_second())),
             warning: event.type_.as_deref() == Some("Warning"),
             reason: event.reason.unwrap_or_default(),
             object: format!("{kind}/{name}"),
-            message: event.note.unwrap_or_default(),
-            count: series.map(|s| s.1).or(event.deprecated_count).unwrap_or(1),
+            message: event.message.unwrap_or_default(),
+            count: event.series.and_then(|s| s.count).or(event.count).unwrap_or(1),
         })
     };
     let mut rows: Vec<EventRow> = events.into_iter().filter_map(row).collect();
@@ -95,7 +96,7 @@ mod tests {
     fn event(kind: &str, name: &str, second: u32) -> Event {
         serde_json::from_value(json!({
             "metadata": {}, "eventTime": format!("2026-01-01T00:00:{second:02}.000000Z"), "type": "Normal",
-            "reason": "R", "note": "n", "regarding": {"kind": kind, "name": name}
+            "reason": "R", "message": "n", "involvedObject": {"kind": kind, "name": name}
         }))
         .unwrap()
     }

@@ -55,10 +55,12 @@ pub(super) fn named(name: &str) -> watcher::Config {
 }
 
 /// Calls `step` after each change. An API server that does not answer ends nothing: it may run on this etcd.
+/// Steps quote the operator, so they are printed through `qualify`.
 pub(super) async fn follow(
     changes: Vec<BoxStream<'static, ()>>,
     timeout: Duration,
     screen: &mut Screen<'_>,
+    qualify: impl Fn(&str) -> String,
     step: impl AsyncFn() -> Result<Step, Failure>,
 ) -> Result<End, Failure> {
     let mut changes = futures::stream::select_all(changes).ready_chunks(100);
@@ -66,13 +68,18 @@ pub(super) async fn follow(
     let (mut shown, mut shown_at, mut blocked) = (String::new(), start, None);
     loop {
         let step = match step().await {
+            // An API server that has just started may refuse for a moment.
+            Err(Failure::Api { doing, why }) if why.contains("is forbidden") => {
+                Step::Blocked(format!("{doing}: {why}"), PATIENCE)
+            }
             Err(failure @ Failure::Api { .. }) => Step::Waits(failure.to_string()),
             step => step?,
         };
         let now = Instant::now();
         let (Step::Done(text) | Step::Waits(text) | Step::Blocked(text, _)) = &step;
         blocked = match step {
-            Step::Done(_) => return screen.println(text).map(|()| End::Done),
+            Step::Done(_) if text.is_empty() => return Ok(End::Done),
+            Step::Done(_) => return screen.println(qualify(text)).map(|()| End::Done),
             Step::Blocked(_, patience) => {
                 blocked.filter(|(_, was)| *was == patience).or(Some((now, patience)))
             }
@@ -86,7 +93,11 @@ pub(super) async fn follow(
             return Ok(End::TimedOut(format!("not finished within --timeout: {text}")));
         }
         if *text != shown || now >= shown_at + HEARTBEAT {
-            screen.println(format!("{:>4}  {text}", age((now - start).as_secs().cast_signed())))?;
+            screen.println(format!(
+                "{:>4}  {}",
+                age((now - start).as_secs().cast_signed()),
+                qualify(text)
+            ))?;
             (shown, shown_at) = (text.clone(), now);
         }
         let next = gives_up.into_iter().fold((shown_at + HEARTBEAT).min(start + timeout), Instant::min);
@@ -114,8 +125,10 @@ mod tests {
                 step => Ok(step),
             }
         };
-        let end =
-            follow(vec![ticks], Duration::from_secs(70), &mut Screen::plain(&mut out), next).await.unwrap();
+        let qualify = |text: &str| text.replace("kubectl", "kubectl -n a");
+        let end = follow(vec![ticks], Duration::from_secs(70), &mut Screen::plain(&mut out), qualify, next)
+            .await
+            .unwrap();
         (end, String::from_utf8(out).unwrap())
     }
 
@@ -131,6 +144,12 @@ mod tests {
         assert_eq!(run(other_patience).await.0, End::Done);
         let timed_out = End::TimedOut("not finished within --timeout: a".into());
         assert_eq!(run(vec![waits]).await, (timed_out, "  0s  a\n 30s  a\n 60s  a\n".into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_printed_step_is_qualified() {
+        let steps = vec![Step::Waits("kubectl logs".into()), Step::Done("kubectl exec".into())];
+        assert_eq!(run(steps).await.1, "  0s  kubectl -n a logs\nkubectl -n a exec\n");
     }
 
     #[tokio::test(start_paused = true)]

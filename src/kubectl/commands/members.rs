@@ -12,8 +12,10 @@ pub(super) async fn frame(
     Ok(Frame { text: tables::members(&observed, style), data: to_json(&observed), code: EXIT_OK })
 }
 
+/// Null if etcd's list is not known.
 pub(super) fn to_json(observed: &Observation) -> Value {
-    let members = observed.list.iter().flat_map(|list| &list.members).map(|m| {
+    let Ok(list) = &observed.list else { return Value::Null };
+    let members = list.members.iter().map(|m| {
         let peers: Vec<&str> = m.peer_urls.iter().map(|url| url.as_str()).collect();
         json!({
             "id": m.id.to_string(),

@@ -39,7 +39,9 @@ use serde_json::{Value, json};
 
 use self::view::View;
 use crate::args::{Arguments, ClusterArg, Command, Format};
-use crate::connect::{Kubernetes, Selection, observe, qualified_name, request};
+use crate::connect::{
+    Kubernetes, Selection, Session, observe, qualified_name, request, with_request_timeout,
+};
 use crate::output::{Screen, tables, tables::Style};
 use crate::{doctor::OperatorState, failure::Failure, report::ClusterReport};
 
@@ -55,8 +57,30 @@ const EXIT_OUTAGE: u8 = 3;
 pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Failure> {
     arguments.check().map_err(Failure::Refused)?;
     let Arguments { flags, command } = arguments;
-    // Called by each command that needs it, so that the others work without a kubeconfig.
-    let open = || Kubernetes::open(&flags);
+    let (format, session, mut outcome) = (command.document_format(), Session::new(flags), json!({}));
+    if format.is_some() {
+        screen.divert();
+    }
+    let command = Box::pin(dispatch(&session, command, &mut outcome, screen));
+    let ended = with_request_timeout(session.flags.request_timeout, command).await;
+    let ended = ended.map_err(|failure| session.qualify(failure));
+    let Some(format) = format else { return ended };
+    if let Err(failure) = &ended {
+        outcome["error"] = json!(failure.to_string());
+    }
+    let printed =
+        screen.document(&render(&Frame { text: String::new(), data: outcome, code: EXIT_OK }, format)?);
+    ended.and_then(|code| printed.map(|()| code))
+}
+
+/// `outcome` is an object, to which a command with a [`Command::document_format`] adds what it learns.
+async fn dispatch(
+    session: &Session,
+    command: Command,
+    outcome: &mut Value,
+    screen: &mut Screen<'_>,
+) -> Result<u8, Failure> {
+    let open = || session.open();
     let ok = |()| EXIT_OK;
     let (view, args) = match command {
         Command::Status(args) => (View::Status, args),
@@ -66,48 +90,54 @@ pub async fn run(arguments: Arguments, screen: &mut Screen<'_>) -> Result<u8, Fa
         Command::Events(args) => (View::Events, args),
         Command::Doctor { view, save: None } => (View::Doctor, view),
         Command::Doctor { view, save: Some(path) } => {
-            return Box::pin(doctor::save(&open().await?, &view, &path, screen)).await;
+            return Box::pin(doctor::save(open().await?, &view, &path, screen)).await;
         }
-        Command::Restore(args) => return Box::pin(restore::run(&open().await?, &args, screen)).await.map(ok),
+        Command::Restore(args) => {
+            return Box::pin(restore::run(open().await?, &args, outcome, screen)).await.map(ok);
+        }
         Command::Wait { arg, wait } => {
             let kubernetes = open().await?;
             let cluster = kubernetes.cluster(arg.cluster.as_deref()).await?;
-            return Box::pin(wait::run(&kubernetes, &cluster, wait.timeout, screen)).await.map(ok);
+            return Box::pin(wait::run(kubernetes, &cluster, wait.timeout, outcome, screen)).await.map(ok);
         }
         Command::Volumes(args) => (View::Volumes, args),
-        Command::Shell(arg) => return shell::run(&open().await?, &arg).await,
-        Command::Run { arg, program } => return run::run(&open().await?, &arg, &program).await,
-        Command::Snapshot(args) => return snapshot::run(&flags, args, screen).await.map(ok),
-        Command::Backup { action } => return Box::pin(backup::run(&flags, action, screen)).await.map(ok),
-        Command::Usage(args) => return Box::pin(usage::run(&flags, &args, screen)).await.map(ok),
+        Command::Shell(arg) => return shell::run(open().await?, &arg).await,
+        Command::Run { arg, program } => return run::run(open().await?, &arg, &program).await,
+        Command::Snapshot(args) => return snapshot::run(session, args, screen).await.map(ok),
+        Command::Backup { action } => {
+            return Box::pin(backup::run(session, action, outcome, screen)).await.map(ok);
+        }
+        Command::Usage(args) => return Box::pin(usage::run(session, &args, screen)).await.map(ok),
         Command::Defrag { arg, force } => {
-            return Box::pin(defrag::run(&open().await?, &arg, force, screen)).await.map(ok);
+            return Box::pin(defrag::run(open().await?, &arg, force, screen)).await.map(ok);
         }
         Command::Compact { arg, yes } => {
-            return compact::run(&open().await?, &arg, yes, screen).await.map(ok);
+            return compact::run(open().await?, &arg, yes, screen).await.map(ok);
         }
-        Command::Alarm { action } => return alarm::run(&open().await?, &action, screen).await.map(ok),
+        Command::Alarm { action } => {
+            return alarm::run(open().await?, &action, outcome, screen).await.map(ok);
+        }
         Command::MoveLeader { arg, to } => {
-            return move_leader::run(&open().await?, &arg, to, screen).await.map(ok);
+            return move_leader::run(open().await?, &arg, to, screen).await.map(ok);
         }
-        Command::ForfeitLeadership => return forfeit_leadership::run(&open().await?, screen).await.map(ok),
-        Command::Pause(arg) => return pause::run(&open().await?, &arg, screen).await.map(ok),
-        Command::Resume(arg) => return resume::run(&open().await?, &arg, screen).await.map(ok),
-        Command::Restart(arg) => return restart::run(&open().await?, &arg, screen).await.map(ok),
+        Command::ForfeitLeadership => return forfeit_leadership::run(open().await?, screen).await.map(ok),
+        Command::Pause(arg) => return pause::run(open().await?, &arg, screen).await.map(ok),
+        Command::Resume(arg) => return resume::run(open().await?, &arg, screen).await.map(ok),
+        Command::Restart(arg) => return restart::run(open().await?, &arg, screen).await.map(ok),
         Command::ReplaceMember { member } => {
-            return replace_member::run(&open().await?, &member, screen).await.map(ok);
+            return replace_member::run(open().await?, &member, screen).await.map(ok);
         }
-        Command::Recover(args) => return recover::run(&open().await?, &args, screen).await.map(ok),
-        Command::Leave => return leave::run(&open().await?, screen).await.map(ok),
+        Command::Recover(args) => return recover::run(open().await?, &args, screen).await.map(ok),
+        Command::Leave => return leave::run(open().await?, screen).await.map(ok),
         Command::RemoveMember(args) => {
-            return remove_member::run(&open().await?, &args, screen).await.map(ok);
+            return remove_member::run(open().await?, &args, screen).await.map(ok);
         }
         Command::AddMember { .. } => return Err(Failure::refused(add_member::REFUSAL)),
         Command::Completion { shell } => return completion::run(shell, screen).map(ok),
         Command::Complete { words } => return completion::for_kubectl(words, screen).map(ok),
         Command::Man => return man::run(screen).map(ok),
     };
-    view::run(&open().await?, view, &args, screen).await
+    view::run(open().await?, view, &args, screen).await
 }
 
 /// The output of one run of a read-only command.
@@ -129,7 +159,7 @@ fn render(frame: &Frame, format: Format) -> Result<String, Failure> {
 
 /// The report of a cluster. With --pod it lists only that member.
 async fn report(kubernetes: &Kubernetes, cluster: EtcdCluster) -> Result<ClusterReport, Failure> {
-    let mut report = ClusterReport::of(&observe(kubernetes, cluster).await?);
+    let mut report = ClusterReport::of(&observe(kubernetes, cluster).await?).qualified(&kubernetes.flags);
     report.members.retain(|m| kubernetes.flags.pod.as_ref().is_none_or(|pod| m.name == *pod));
     Ok(report)
 }
@@ -151,14 +181,16 @@ async fn annotate(
 
 /// `kubectl VERB NAME`, with the flags that select the cluster's namespace and context.
 fn suggest(kubernetes: &Kubernetes, verb: &str, cluster: &EtcdCluster) -> String {
-    let command = format!("kubectl {verb} {}", cluster.name_any());
-    kubernetes.flags.qualify(&cluster.namespace().unwrap_or_default(), &command)
+    kubernetes.qualify(&format!("kubectl {verb} {}", cluster.name_any()))
 }
 
 async fn warn_if_no_operator(kubernetes: &Kubernetes, screen: &mut Screen<'_>) -> Result<(), Failure> {
     // The user may lack RBAC permission to list Leases. The command has succeeded all the same.
     let Ok(OperatorState::Down(_)) = OperatorState::read(kubernetes).await else { return Ok(()) };
-    screen.println("No operator is running, so nothing happens until one starts. Run kubectl etcd doctor")
+    screen.println(
+        kubernetes
+            .qualify("No operator is running, so nothing happens until one starts. Run kubectl etcd doctor"),
+    )
 }
 
 /// The value of --pod, for a command that requires it.

@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
-use etcd_operator_api::labels;
+use etcd_operator_api::{EtcdMember, StorageMedium, labels, names};
 use etcd_operator_core::etcd::quorum;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt as _;
 
 use super::{Failure, Kubernetes, Screen, annotate, observe, suggest, tables, warn_if_no_operator};
 use crate::args::RecoverArgs;
@@ -15,10 +17,15 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let cluster = kubernetes.cluster(args.arg.cluster.as_deref()).await?;
-    let report = ClusterReport::of(&observe(kubernetes, cluster.clone()).await?);
+    let observed = observe(kubernetes, cluster.clone()).await?;
+    let report = ClusterReport::of(&observed);
     let survivor = survivor(&report, args.from.as_deref()).map_err(Failure::Refused)?;
     screen.println(tables::status(&report, None, screen.style(true)))?;
-    screen.println(losses(&report, survivor))?;
+    let claims = report.members.iter().map(|m| names::pvc(&m.name)).collect();
+    // The command needs no right to list PVCs. Without it, any member may still have its volume.
+    let claims = kubernetes.named::<PersistentVolumeClaim>(&report.namespace, &report.name, claims).await;
+    let gone = claims.map(|claims| without_volume(&observed.members, &claims)).unwrap_or_default();
+    screen.println(losses(&report, survivor, &gone))?;
     if !args.yes {
         screen.confirm(&format!(
             "Recover {}/{} in context {} from {} alone?",
@@ -51,15 +58,22 @@ fn request(survivor: &str, force: bool, last: &[String]) -> String {
 
 /// The member to recover from, or why recovery is refused.
 fn survivor<'a>(report: &'a ClusterReport, from: Option<&str>) -> Result<&'a MemberReport, String> {
-    if report.serving > 0 {
+    if let Some(serving @ 1..) = report.serving {
         return Err(format!(
-            "{}/{} has a quorum: {} voters serve. No recovery is needed. Run kubectl etcd doctor",
-            report.namespace, report.name, report.serving
+            "{}/{} has a quorum: {serving} voters serve. No recovery is needed. Run kubectl etcd doctor",
+            report.namespace, report.name
         ));
     }
     if let Some(name) = from {
         let found = report.voters().find(|m| m.name == name);
         return found.ok_or_else(|| format!("{name} is not a voter of {}/{}", report.namespace, report.name));
+    }
+    if report.serving.is_none() {
+        let why = report.members.iter().find_map(|m| m.trouble.as_deref()).unwrap_or_default();
+        return Err(format!(
+            "{}/{} may have a quorum: its Pods are Ready, but unreachable from here: {why}. Nothing was changed",
+            report.namespace, report.name
+        ));
     }
     let known = |m: &&MemberReport| m.etcd.as_ref().map(|e| e.raft_index);
     report.voters().filter(|m| known(m).is_some()).max_by_key(known).ok_or_else(|| {
@@ -67,8 +81,22 @@ fn survivor<'a>(report: &'a ClusterReport, from: Option<&str>) -> Result<&'a Mem
     })
 }
 
-/// Explains which data a recovery loses.
-fn losses(report: &ClusterReport, survivor: &MemberReport) -> String {
+/// The members whose PVC is gone, is another one than they had, or has lost its PersistentVolume.
+fn without_volume(members: &[EtcdMember], claims: &[PersistentVolumeClaim]) -> Vec<String> {
+    let has_volume = |member: &EtcdMember| {
+        let recorded = member.status_or_default().pvc_uid;
+        claims.iter().any(|claim| {
+            claim.name_any() == names::pvc(&member.name_any())
+                && (recorded.is_none() || recorded == claim.uid())
+                && claim.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Lost")
+        })
+    };
+    let gone = members.iter().filter(|m| m.spec.storage.medium == StorageMedium::Volume && !has_volume(m));
+    gone.map(|m| m.name_any()).collect()
+}
+
+/// Explains which data a recovery loses. The members in `gone` have no volume.
+fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> String {
     let at = |m: &MemberReport| m.etcd.as_ref().map(|e| e.raft_index);
     let mut text = format!(
         "Recovery keeps only the data of {}. Whatever only the other members have is lost, which can include acknowledged \
@@ -81,16 +109,25 @@ fn losses(report: &ClusterReport, survivor: &MemberReport) -> String {
                 format!("is ahead by {} entries, which are lost", other - survivor)
             }
             (Some(_), Some(_)) => "has no newer entries".to_owned(),
+            (None, _) if gone.contains(&other.name) => {
+                "its volume is gone, with whatever only it had".to_owned()
+            }
             _ => "does not respond, so it may have newer entries".to_owned(),
         };
         let _ = write!(text, "\n  {}: {fate}", other.name);
     }
     let voters = report.voters().count();
-    let _ = write!(
-        text,
-        "\nIf {} of the {voters} voters can come back on their volumes, wait for them instead: then nothing is lost.",
-        quorum(voters)
-    );
+    let (needed, left) =
+        (quorum(voters), report.voters().filter(|m| at(m).is_some() || !gone.contains(&m.name)).count());
+    text += &if left >= needed {
+        format!(
+            "\nIf {needed} of the {voters} voters can come back on their volumes, wait for them instead: then nothing is lost."
+        )
+    } else {
+        format!(
+            "\nA quorum needs {needed} of the {voters} voters, and too few have their volumes. Waiting does not bring it back."
+        )
+    };
     text += "\nThe revision is raised and all history is compacted, so clients with watches must list everything again. If \
              status.recovery.revisionNotRaised is set afterwards, restart those clients.";
     if report.members.iter().any(|m| m.serves == Serves::Unknown) {
@@ -125,10 +162,24 @@ mod tests {
         let report = lost();
         assert_eq!(survivor(&report, None).unwrap().name, MEMBERS[2]);
         let chosen = survivor(&report, Some(MEMBERS[1])).unwrap();
-        let text = losses(&report, chosen);
+        let text = losses(&report, chosen, &[]);
         assert!(text.contains("db-aaaaa: does not respond"), "{text}");
         assert!(text.contains("db-ccccc: is ahead by 1 entries, which are lost"), "{text}");
         assert!(text.contains("If 2 of the 3 voters can come back"), "{text}");
+    }
+
+    #[test]
+    fn members_whose_volumes_are_gone_are_not_waited_for() {
+        let mut claims = crate::fixtures::environment().volumes.unwrap();
+        claims.remove(0);
+        claims[0].metadata.uid = Some("another".to_owned());
+        let gone = without_volume(&healthy().members, &claims);
+        assert_eq!(gone, MEMBERS[..2]);
+        let mut report = lost();
+        assert!(losses(&report, &report.members[2], &gone[..1]).contains("wait for them instead"));
+        report.members[1].etcd = None;
+        let text = losses(&report, &report.members[2], &gone);
+        assert!(!text.contains("wait for") && !text.contains("may have newer"), "{text}");
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(super) async fn run(kubernetes: &Kubernetes, name: &str, screen: &mut Screen
     screen.println(format!(
         "{name}: the operator replaces the member and deletes its volume. A healthy member is removed after its replacement \
          is a voter. Follow with {}",
-        kubernetes.flags.qualify(&kubernetes.namespace, &follow)
+        kubernetes.qualify(&follow)
     ))?;
     warn_if_no_operator(kubernetes, screen).await
 }

@@ -6,9 +6,9 @@ mod in_place;
 
 use etcd_operator_api::EtcdCluster;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::PostParams;
+use kube::{ResourceExt as _, api::PostParams};
 
-use super::{Failure, Kubernetes, Screen, request, suggest, wait};
+use super::{Failure, Kubernetes, Screen, Value, json, request, wait};
 use crate::{
     args::restore::RestoreArgs,
     backups::Backups,
@@ -19,6 +19,7 @@ use crate::{
 pub(super) async fn run(
     kubernetes: &Kubernetes,
     args: &RestoreArgs,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let (namespace, name, cluster) = kubernetes.cluster_or_name(args.arg.cluster.as_deref()).await?;
@@ -32,7 +33,7 @@ pub(super) async fn run(
             let volumes = retained::find(kubernetes, Some(&namespace), Some(new)).await?;
             if volumes.iter().any(|volume| volume.state == State::Retained) {
                 return Err(Failure::refused(format!(
-                    "{new} has retained volumes, and a cluster of that name would continue with their data instead of the backup. That data may be newer. Choose another name, or see kubectl etcd volumes -n {namespace}"
+                    "{new} has retained volumes, and a cluster of that name would continue with their data instead of the backup. That data may be newer. Choose another name, or see kubectl etcd volumes {new}"
                 )));
             }
             let (copy, plan) = copy::cluster(new, cluster.as_ref(), &backups, choice.source);
@@ -49,14 +50,20 @@ pub(super) async fn run(
         }
     };
     wanted.metadata.namespace = Some(namespace.clone());
+    outcome["cluster"] = json!(format!("{namespace}/{}", wanted.name_any()));
+    outcome["to"] = json!(choice.moment);
     plan.insert(0, ("to", choice.moment));
     let has_request = |it: &&EtcdCluster| args.dry_run && args.in_place && it.spec.restore_in_place.is_some();
-    let removal = cluster.as_ref().filter(has_request).map(|it| in_place::removal(kubernetes, it));
+    let removal = cluster.as_ref().filter(has_request).map(|it| kubernetes.qualify(&in_place::removal(it)));
     plan.extend(
         removal.map(|it| ("first", format!("remove the last request, or an apply mixes both: {it}"))),
     );
     let lines = plan.iter().map(|(label, text)| format!("  {label:7}{}\n", wrapped(text, 9)));
     let plan = format!("{title}\n{}", String::from_iter(lines));
+    if args.dry_run && args.wait.output.is_data() {
+        *outcome = json!(wanted);
+        return screen.write(&plan);
+    }
     if args.dry_run {
         let manifest =
             serde_yaml_ng::to_string(&wanted).map_err(|error| Failure::refused(error.to_string()))?;
@@ -77,13 +84,18 @@ pub(super) async fn run(
         screen.confirm(&format!("Restore in context {}?", kubernetes.context))?;
     }
     match cluster.filter(|_| args.into.is_none()) {
-        Some(cluster) => in_place::run(kubernetes, &cluster, &wanted, args.wait.timeout, screen).await,
+        Some(cluster) => {
+            in_place::run(kubernetes, &cluster, &wanted, args.wait.timeout, outcome, screen).await
+        }
         None => {
             let new = create(false).await?;
-            wait::run(kubernetes, &new, args.wait.timeout, screen).await.map_err(|failure| {
-                let delete = suggest(kubernetes, "delete etcdcluster", &new);
-                Failure::Refused(format!("{failure}. The operator keeps trying. To give up, run {delete}"))
-            })
+            match wait::run(kubernetes, &new, args.wait.timeout, outcome, screen).await {
+                Err(failure) if !failure.is_closed_pipe() => Err(Failure::Refused(format!(
+                    "{failure}. The operator keeps trying. To give up, run kubectl delete etcdcluster {}",
+                    new.name_any()
+                ))),
+                ended => ended,
+            }
         }
     }
 }

@@ -12,23 +12,23 @@ use etcd_operator_core::observed::Endpoint;
 use etcd_operator_etcd::{Checksum, Etcd, EtcdReads as _, Snapshot};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{ClusterArg, Failure, Kubernetes, Screen, Selection};
+use super::{ClusterArg, Failure, Screen, Selection};
 use crate::args::{SnapshotAction, SnapshotArgs};
-use crate::{connect::GlobalFlags, output::units::size};
+use crate::{connect::Session, output::units::size};
 
 pub(super) async fn run(
-    flags: &GlobalFlags,
+    session: &Session,
     arguments: SnapshotArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     match (arguments.action, arguments.file) {
         (Some(SnapshotAction::Status { file }), _) => status(&file, screen),
         (Some(SnapshotAction::Save { file, arg }), _) => {
-            let summary = save(flags, &arg, &file).await?;
+            let summary = save(session, &arg, &file).await?;
             screen.println(format!("{}: {summary}", file.display()))
         }
         // Silent, like the Go plugin.
-        (None, Some(file)) => save(flags, &ClusterArg::default(), &file).await.map(drop),
+        (None, Some(file)) => save(session, &ClusterArg::default(), &file).await.map(drop),
         (None, None) => {
             Err(Failure::refused("missing subcommand. Use snapshot save FILE or snapshot status FILE"))
         }
@@ -56,18 +56,18 @@ fn status(path: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
 }
 
 /// Returns a summary for the user.
-pub(super) async fn save(flags: &GlobalFlags, arg: &ClusterArg, path: &Path) -> Result<String, Failure> {
+pub(super) async fn save(session: &Session, arg: &ClusterArg, path: &Path) -> Result<String, Failure> {
     tokio::select! {
-        saved = fetch(flags, arg, path) => saved,
+        saved = fetch(session, arg, path) => saved,
         // Catch Ctrl-C: a killed process would leave its temporary file, with all the data.
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::refused("interrupted. Nothing was saved")),
     }
 }
 
-async fn fetch(flags: &GlobalFlags, arg: &ClusterArg, path: &Path) -> Result<String, Failure> {
-    let kubernetes = Kubernetes::open(flags).await?;
-    let selection = Selection::of(&kubernetes, arg.cluster.as_deref()).await?;
-    let (member, target) = match &flags.pod {
+async fn fetch(session: &Session, arg: &ClusterArg, path: &Path) -> Result<String, Failure> {
+    let kubernetes = session.open().await?;
+    let selection = Selection::of(kubernetes, arg.cluster.as_deref()).await?;
+    let (member, target) = match &session.flags.pod {
         Some(pod) => (pod.clone(), selection.pod_endpoint()?.clone()),
         // A follower, to keep the load off the leader.
         None => selection.serving_voter().await.map(|voter| (voter.name, voter.target))?,

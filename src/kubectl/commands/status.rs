@@ -10,7 +10,12 @@ pub(super) async fn frame(
 ) -> Result<Frame, Failure> {
     let (observed, environment) = doctor::gather(kubernetes, cluster).await?;
     let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
-    let overview = Overview::of(ClusterReport::of(&observed), &observed, &environment, findings);
+    let overview = Overview::of(
+        ClusterReport::of(&observed).qualified(&kubernetes.flags),
+        &observed,
+        &environment,
+        findings,
+    );
     let text =
         format!("{}\n{}", tables::status(&overview.report, overview.concern(), style), overview.text(style));
     Ok(Frame { text, data: json!(overview), code: EXIT_OK })

@@ -21,7 +21,7 @@ fn json() {
         [&mut finding.what, &mut finding.why, &mut finding.advice].into_iter().for_each(String::clear);
     }
     let event = json!({
-        "metadata": {}, "eventTime": "2026-01-01T00:00:00.000000Z", "regarding": {"kind": "EtcdCluster", "name": "db"},
+        "metadata": {}, "eventTime": "2026-01-01T00:00:00.000000Z", "involvedObject": {"kind": "EtcdCluster", "name": "db"},
     });
     let event = serde_json::from_value(event).unwrap();
     let severity = |severity| json!(Finding { severity, ..findings[0].clone() })["severity"].clone();
@@ -29,7 +29,7 @@ fn json() {
     let printed = json!({
         "status": Overview::of(ClusterReport::of(&observed), &observed, &environment(), findings.clone()),
         "members": members::to_json(&observed),
-        "doctor": doctor::to_json("ns/db", &findings),
+        "doctor": doctor::to_json("ns/db", &findings, &environment()),
         "events": events::rows(vec![event], "db", &[], Default::default()),
         "healthValues": [Health::Healthy, Health::Degraded, Health::NoQuorum, Health::Paused, Health::Unknown],
         "roleValues": [Role::Leader, Role::Voter, Role::Learner, Role::Joining, Role::Paused],

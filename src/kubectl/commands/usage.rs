@@ -10,21 +10,17 @@ use serde_json::json;
 use super::{EXIT_OK, Failure, Frame, Screen, Style, render, snapshot, tables};
 use crate::{
     args::{Format, UsageArgs},
-    connect::GlobalFlags,
+    connect::Session,
     output::units::size,
 };
 
 /// Rows of the table, unless it is wide.
 const ROWS: usize = 20;
 
-pub(super) async fn run(
-    flags: &GlobalFlags,
-    args: &UsageArgs,
-    screen: &mut Screen<'_>,
-) -> Result<(), Failure> {
+pub(super) async fn run(session: &Session, args: &UsageArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let folder = tempfile::tempdir().map_err(Failure::file(&std::env::temp_dir()))?;
     let path = folder.path().join("snapshot.db");
-    snapshot::save(flags, &args.arg, &path).await?;
+    snapshot::save(session, &args.arg, &path).await?;
     let file = File::open(&path).map_err(Failure::file(&path))?;
     // The file has all data, and must not outlive a process that is killed.
     drop(folder);

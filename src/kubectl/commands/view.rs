@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use etcd_operator_access::by_name;
 use etcd_operator_etcd::EtcdReads as _;
+use k8s_openapi::api::core::v1::Namespace;
+use kube::Api;
 
-use super::{EXIT_OK, Failure, Frame, Kubernetes, Screen, Selection, Style, json, render, tables};
+use super::{EXIT_OK, Failure, Frame, Kubernetes, Screen, Selection, Style, json, render, request, tables};
 use super::{doctor, events, health, members, status, top, volumes};
 use crate::args::{Format, ViewArgs};
 use crate::{output::go_plugin, retained};
@@ -35,7 +38,9 @@ pub(super) async fn run(
         let (text, code) = match frame(kubernetes, view, args, style).await {
             Ok(frame) => (render(&frame, args.output)?, frame.code),
             // An error does not stop a watch: the API server may be back at the next attempt.
-            Err(error) if args.watch && !last.is_empty() => (format!("{last}\n{error}\n"), EXIT_OK),
+            Err(error) if args.watch && !last.is_empty() => {
+                (format!("{last}\n{}\n", kubernetes.qualify(&error.to_string())), EXIT_OK)
+            }
             Err(error) => return Err(error),
         };
         if !args.watch {
@@ -49,9 +54,9 @@ pub(super) async fn run(
 
 async fn frame(kubernetes: &Kubernetes, view: View, args: &ViewArgs, style: Style) -> Result<Frame, Failure> {
     let name = args.arg.cluster.as_deref();
-    let (namespace, cluster) = match name.and_then(|name| name.split_once('/')) {
-        Some((namespace, name)) => (Some(namespace), Some(name)),
-        None => ((!args.all_namespaces).then_some(kubernetes.namespace.as_str()), name),
+    let (namespace, cluster) = match name {
+        Some(name) => Some(kubernetes.locate(name).await?).unzip(),
+        None => ((!args.all_namespaces).then_some(kubernetes.namespace.as_str()), None),
     };
     let scope = match namespace {
         Some(namespace) => format!("namespace {namespace}. List all with -A"),
@@ -84,8 +89,14 @@ async fn frame(kubernetes: &Kubernetes, view: View, args: &ViewArgs, style: Styl
         }
     };
     if clusters.is_empty() {
-        let hint = hint().await;
-        let text = format!("There is no EtcdCluster in {scope}{hint}\n");
+        // Their exit code would tell a monitor that all is well.
+        if let (View::Doctor | View::Health, Some(namespace)) = (view, namespace) {
+            let namespaces = Api::<Namespace>::all(kubernetes.client.clone());
+            if let Ok(None) = request("reading the namespace", by_name::find(&namespaces, namespace)).await {
+                return Err(Failure::refused(format!("namespace {namespace} does not exist")));
+            }
+        }
+        let text = kubernetes.qualify(&format!("There is no EtcdCluster in {scope}{}\n", hint().await));
         return Ok(Frame { text, data: json!([]), code: EXIT_OK });
     }
     if view == View::Status && clusters.len() > 1 {

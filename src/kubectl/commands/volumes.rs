@@ -55,6 +55,6 @@ pub(super) async fn hint(
 ) -> Option<String> {
     let volumes = retained::find(kubernetes, namespace, cluster).await.ok()?;
     let count = volumes.iter().filter(|volume| volume.state != State::Terminating).count();
-    let scope = namespace.map_or_else(|| "-A".to_owned(), |namespace| format!("-n {namespace}"));
-    (count > 0).then(|| format!("\nRetained volumes: {count}. List them with kubectl etcd volumes {scope}"))
+    let scope = if namespace.is_some() { "" } else { " -A" };
+    (count > 0).then(|| format!("\nRetained volumes: {count}. List them with kubectl etcd volumes{scope}"))
 }

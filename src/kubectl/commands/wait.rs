@@ -9,7 +9,7 @@ use k8s_openapi::{api::core::v1::Pod, jiff::Timestamp};
 use kube::{ResourceExt as _, runtime::watcher};
 
 use super::follow::{End, PATIENCE, Step, changes, follow, named};
-use super::{Failure, Kubernetes, Screen, qualified_name, warn_if_no_operator};
+use super::{Failure, Kubernetes, Screen, Value, json, qualified_name, warn_if_no_operator};
 use crate::doctor::{self, Severity};
 
 /// A requested restart ends a rollback without a new generation, so the status may lag for a moment.
@@ -19,9 +19,12 @@ pub(super) async fn run(
     kubernetes: &Kubernetes,
     cluster: &EtcdCluster,
     timeout: Duration,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    outcome["cluster"] = json!(qualified_name(cluster));
+    outcome["ready"] = json!(false);
     let step = async || {
         let cluster = current(kubernetes, cluster).await?;
         let members = kubernetes.members(&cluster).await?;
@@ -39,10 +42,13 @@ pub(super) async fn run(
         changes::<Pod>(kubernetes, &namespace, labelled()),
     ];
     warn_if_no_operator(kubernetes, screen).await?;
-    match follow(changes, timeout, screen, step).await? {
-        End::Done => Ok(()),
+    match follow(changes, timeout, screen, |text| kubernetes.qualify(text), step).await? {
+        End::Done => {
+            outcome["ready"] = json!(true);
+            Ok(())
+        }
         End::Blocked(why) | End::TimedOut(why) => {
-            show_cause(kubernetes, cluster, screen).await?;
+            show_cause(kubernetes, cluster, outcome, screen).await?;
             Err(Failure::refused(format!("{} has not reached its spec: {why}", qualified_name(cluster))))
         }
     }
@@ -59,12 +65,14 @@ pub(super) async fn current(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> R
 async fn show_cause(
     kubernetes: &Kubernetes,
     cluster: &EtcdCluster,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let gathered = async { doctor::gather(kubernetes, current(kubernetes, cluster).await?).await };
     let Ok((observed, environment)) = gathered.await else { return Ok(()) };
     let findings = doctor::findings_for(&kubernetes.flags, &observed, &environment);
     let Some(first) = findings.first().filter(|first| first.severity > Severity::Hint) else { return Ok(()) };
+    outcome["finding"] = json!(first);
     screen.write(&format!("\n{}\n", first.text(screen.style(false))))
 }
 
@@ -75,6 +83,11 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
         return Some(Step::Blocked("the operator has not read this spec yet".to_owned(), PATIENCE * 2));
     }
     let find = |kind, holds: &str| conditions::find(&status.conditions, kind).filter(|c| c.status == holds);
+    let expired =
+        find(conditions::PROGRESSING, "False").filter(|c| c.reason == Reason::RequestExpired.as_str());
+    if let Some(expired) = expired {
+        return Some(Step::Blocked(format!("{}: {}", expired.reason, expired.message), Duration::ZERO));
+    }
     // A restore in place gives up the old members, so their problems do not block it. Once it grows, all members are new.
     let grows = status.restore_in_place.as_ref().is_some_and(|it| it.phase == RestoreInPlacePhase::Growing);
     let restores =
@@ -90,10 +103,17 @@ pub(super) fn blocked(cluster: &EtcdCluster) -> Option<Step> {
     Some(Step::Blocked(format!("{}: {}", cause.reason, cause.message), patience))
 }
 
+/// Whether `spec.restoreInPlace` has expired, so that it never acts.
+pub(super) fn has_expired(cluster: &EtcdCluster) -> bool {
+    let request = cluster.status.as_ref().and_then(|status| status.restore_request.as_ref());
+    request.is_some_and(|request| request.expired.is_some())
+}
+
 fn step(cluster: &EtcdCluster, updated: usize) -> Step {
     let status = cluster.status_or_default();
     let count = format!("{updated} of {} updated", cluster.spec.replicas);
     let is_ready = status.observed_generation == cluster.metadata.generation
+        && !has_expired(cluster)
         && conditions::is_true(&status.conditions, conditions::READY);
     let find = |kind| conditions::find(&status.conditions, kind);
     if is_ready && i32::try_from(updated) == Ok(cluster.spec.replicas) {
@@ -108,8 +128,6 @@ fn step(cluster: &EtcdCluster, updated: usize) -> Step {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn cluster(generation: i64, conditions: &[(&str, &str, &str)]) -> EtcdCluster {
@@ -140,6 +158,12 @@ mod tests {
         assert_eq!(step(&cluster(2, &slow), 2), Step::Waits("2 of 3 updated: m".into()));
         let back = [("Progressing", "False", "RolledBack"), ("Stalled", "True", "RolledBack")];
         assert_eq!(step(&cluster(2, &back), 0), Step::Blocked("RolledBack: m".into(), STALLED));
+    }
+
+    #[test]
+    fn an_expired_request_ends_the_wait_at_once() {
+        let expired = [("Progressing", "False", "RequestExpired"), ("Stalled", "True", "RequestExpired")];
+        assert_eq!(step(&cluster(2, &expired), 3), Step::Blocked("RequestExpired: m".into(), Duration::ZERO));
     }
 
     #[test]

@@ -22,8 +22,8 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use kube::{Api, ResourceExt as _, client::UpgradeConnectionError};
 
-use super::kubernetes::{Kubernetes, request};
 use super::login::{Login, User};
+use super::{Kubernetes, request};
 use crate::failure::Failure;
 
 /// For one read, including its port-forward. The user may be far from the API server.

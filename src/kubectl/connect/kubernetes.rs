@@ -1,18 +1,15 @@
 //! The API server client, and the lookup of the clusters that a command acts on.
 
-use std::{fmt::Debug, time::Duration};
+use std::{fmt::Debug, io::Write as _, sync::OnceLock, time::Duration};
 
 use etcd_operator_access::{Access, by_name};
-use etcd_operator_api::{EtcdCluster, EtcdMember, GROUP, labels, printable};
+use etcd_operator_api::{EtcdCluster, EtcdMember, GROUP, VERSION, labels, printable};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource, ResourceExt as _, api::ListParams, core::DeserializeGuard};
 use serde::de::DeserializeOwned;
 
-use super::flags::GlobalFlags;
+use super::{GlobalFlags, request};
 use crate::failure::Failure;
-
-/// For one request to the API server.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The API server client, with the context and namespace of a command.
 #[derive(Clone)]
@@ -25,6 +22,8 @@ pub struct Kubernetes {
     pub namespace: String,
     /// The global flags of the command line.
     pub flags: GlobalFlags,
+    /// The namespace of the cluster that the command line names.
+    located: OnceLock<String>,
 }
 
 impl Kubernetes {
@@ -36,6 +35,7 @@ impl Kubernetes {
         let unusable = |error: etcd_operator_access::Error| Failure::Config(error.to_string());
         let access = Access::open(flags.kubeconfig.as_deref(), flags.context.as_deref()).await;
         let mut access = access.map_err(unusable)?;
+        flags.impersonation.apply(&mut access.config.auth_info);
         // No read or write timeout: a port-forward may be idle for long.
         access.config.connect_timeout = Some(Duration::from_secs(10));
         access.config.read_timeout = None;
@@ -44,7 +44,35 @@ impl Kubernetes {
         let namespace = flags.namespace.clone().filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or_else(|| access.namespace());
         let context = access.context.unwrap_or_else(|| "in-cluster".to_owned());
-        Ok(Self { client, context, namespace, flags: flags.clone() })
+        Ok(Self { client, context, namespace, flags: flags.clone(), located: OnceLock::new() })
+    }
+
+    /// Makes the commands in the text ready to paste, for the cluster that the command acts on.
+    pub(crate) fn qualify(&self, text: &str) -> String {
+        self.flags.qualify(self.located.get().unwrap_or(&self.namespace), text)
+    }
+
+    /// The namespace and the name in `db`, `shop/db` or `etcdcluster/db`.
+    pub(crate) async fn locate<'a>(&'a self, text: &'a str) -> Result<(&'a str, &'a str), Failure> {
+        let own = self.namespace.as_str();
+        let (mut namespace, name) = text.split_once('/').unwrap_or((own, text));
+        if namespace != own && is_cluster_kind(namespace) {
+            // A namespace may have the name of the kind.
+            let exists = async |namespace: &str| {
+                request("reading", by_name::get(&self.api::<EtcdCluster>(namespace), name)).await.is_ok()
+            };
+            match futures::join!(exists(namespace), exists(own)) {
+                (false, _) => namespace = own,
+                (true, false) => {}
+                (true, true) => {
+                    return Err(Failure::refused(format!(
+                        "{text} can mean EtcdCluster {name} in namespace {namespace} or in namespace {own}. Write only {name}, and choose with -n"
+                    )));
+                }
+            }
+        }
+        self.located.get_or_init(|| namespace.to_owned());
+        Ok((namespace, name))
     }
 
     pub(crate) fn api<K>(&self, namespace: &str) -> Api<K>
@@ -98,7 +126,7 @@ impl Kubernetes {
         let Some(name) = name else {
             return list(&self.api(&self.namespace), &ListParams::default()).await;
         };
-        let (namespace, name) = name.split_once('/').unwrap_or((&self.namespace, name));
+        let (namespace, name) = self.locate(name).await?;
         // Without the CRD the answer is a 404 that `get_opt` takes for an error.
         let read = async {
             match by_name::get(&self.api::<EtcdCluster>(namespace), name).await {
@@ -131,7 +159,7 @@ impl Kubernetes {
                 Ok((cluster.namespace().unwrap_or_default(), cluster.name_any(), Some(cluster)))
             }
             (Err(Failure::Refused(_)), Some(name)) => {
-                let (namespace, name) = name.split_once('/').unwrap_or((&self.namespace, name));
+                let (namespace, name) = self.locate(name).await?;
                 Ok((namespace.to_owned(), name.to_owned(), None))
             }
             (Err(failure), _) => Err(failure),
@@ -146,7 +174,6 @@ impl Kubernetes {
 }
 
 /// Lists objects. An object that cannot be decoded is skipped with a warning.
-#[allow(clippy::print_stderr, reason = "beside the answer, which may be piped")]
 pub(crate) async fn list<K>(api: &Api<K>, params: &ListParams) -> Result<Vec<K>, Failure>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug,
@@ -171,28 +198,22 @@ where
         object
             .0
             .inspect_err(|error| {
-                eprintln!(
-                    "warning: {name} cannot be decoded and is skipped: {}",
-                    printable(&error.to_string(), &[])
-                )
+                let why = printable(&error.to_string(), &[]);
+                let _ =
+                    writeln!(std::io::stderr(), "warning: {name} cannot be decoded and is skipped: {why}");
             })
             .ok()
     };
     Ok(found.items.into_iter().filter_map(read).collect())
 }
 
-/// Awaits one request with a timeout. `doing` describes the request in the error.
-pub(crate) async fn request<T>(
-    doing: impl Into<String>,
-    call: impl Future<Output = kube::Result<T>>,
-) -> Result<T, Failure> {
-    let doing = doing.into();
-    match tokio::time::timeout(TIMEOUT, call).await {
-        Ok(result) => result.map_err(|e| Failure::api(doing, &e)),
-        Err(_) => {
-            Err(Failure::Api { doing, why: format!("the API server did not respond within {TIMEOUT:?}") })
-        }
-    }
+/// Whether kubectl takes this for EtcdClusters before a slash: the singular, the plural or the short name, in any case, and
+/// optionally with the version and the start of the group.
+pub(crate) fn is_cluster_kind(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let (resource, group) = text.split_once('.').unwrap_or((&text, ""));
+    let group = group.strip_prefix(VERSION).and_then(|rest| rest.strip_prefix('.')).unwrap_or(group);
+    ["etcdcluster", "etcdclusters", "etcdc"].contains(&resource) && GROUP.starts_with(group)
 }
 
 /// `namespace/name`.
@@ -242,6 +263,20 @@ mod tests {
             "namespace ns has 2 EtcdClusters: db, kv. Name one"
         );
         assert!(only_cluster(Vec::new(), "ns").unwrap_err().contains("-n"));
+    }
+
+    #[test]
+    fn the_kind_is_known_in_each_spelling_of_kubectl_and_a_namespace_is_not() {
+        for kind in ["etcdcluster", "EtcdCluster", "etcdclusters", "etcdc"] {
+            for group in
+                [String::new(), ".etcd-operator".into(), format!(".{GROUP}"), format!(".{VERSION}.{GROUP}")]
+            {
+                assert!(is_cluster_kind(&format!("{kind}{group}")), "{kind}{group}");
+            }
+        }
+        assert!(
+            !["etcd", "etcdcluster-2", "etcdmember", "etcdclusters.etcd.io"].into_iter().any(is_cluster_kind)
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 
 use super::flags::GlobalFlags;
-use super::kubernetes::{Kubernetes, request};
+use super::{Kubernetes, request};
 use crate::failure::Failure;
 
 pub(crate) struct User {

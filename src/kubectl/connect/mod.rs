@@ -7,11 +7,15 @@ pub(crate) mod listeners;
 mod login;
 mod observe;
 mod selection;
+mod session;
+mod timeout;
 
 pub use etcd::{EtcdConnection, secret_with};
-pub use flags::GlobalFlags;
+pub use flags::{GlobalFlags, Impersonation};
 pub use kubernetes::Kubernetes;
-pub(crate) use kubernetes::{list, qualified_name, request};
+pub(crate) use kubernetes::{is_cluster_kind, list, qualified_name};
 pub(crate) use observe::observe;
 pub use observe::{MemberProbe, Observation};
 pub(crate) use selection::{Selection, Voter};
+pub(crate) use session::Session;
+pub(crate) use timeout::{request, with_request_timeout};

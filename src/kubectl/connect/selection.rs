@@ -7,7 +7,7 @@ use etcd_operator_etcd::{EtcdReads as _, EtcdWrites as _};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::kubernetes::{Kubernetes, qualified_name, request};
+use super::{Kubernetes, qualified_name, request};
 use super::{etcd::EtcdConnection, observe::connect};
 use crate::failure::Failure;
 
@@ -112,7 +112,10 @@ impl Selection {
         let (voters, failures) = self.voters().await;
         voters.into_iter().next().ok_or_else(|| {
             let why = if failures.is_empty() { "no Pod is running".to_owned() } else { failures.join("; ") };
-            Failure::refused(format!("no voter of {} serves: {why}. Run kubectl etcd doctor", self.name()))
+            Failure::refused(format!(
+                "no voter of {} is known to serve: {why}. Run kubectl etcd doctor",
+                self.name()
+            ))
         })
     }
 

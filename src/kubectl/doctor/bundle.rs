@@ -5,7 +5,7 @@ use std::{io::Write, path::Path};
 
 use etcd_operator_api::{API_VERSION, labels};
 use flate2::{Compression, write::GzEncoder};
-use k8s_openapi::api::{core::v1::Pod, events::v1::Event};
+use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::{
     Api, ResourceExt as _,
     api::{ListParams, LogParams},
@@ -54,16 +54,15 @@ pub(crate) async fn save(
         .map_err(&mut note)
         .unwrap_or_default();
     let events = list::<Event>(&kubernetes.api(&namespace), &ListParams::default()).await;
-    let mut events = events.map_err(&mut note).unwrap_or_default();
+    let mut events = events.map_err(&mut note).ok();
     // Other workloads' Events can have their commands and output.
     let volumes = environment.volumes.iter().flatten().map(|it| it.uid());
     let own = Vec::from_iter(observed.pods.iter().chain(&helpers).map(|it| it.uid()).chain(volumes));
-    events.retain(|event| {
-        event.regarding.as_ref().is_some_and(|it| {
-            let has_name = it.name.as_ref().is_some_and(|it| it.starts_with(&name));
-            own.contains(&it.uid) || (has_name && it.api_version.as_deref() == Some(API_VERSION))
-        })
-    });
+    let is_own = |Event { involved_object: it, .. }: &Event| {
+        let has_name = it.name.as_ref().is_some_and(|it| it.starts_with(&name));
+        own.contains(&it.uid) || (has_name && it.api_version.as_deref() == Some(API_VERSION))
+    };
+    events.iter_mut().for_each(|events| events.retain(is_own));
 
     let objects = [
         ("status", json!(ClusterReport::of(observed))),

@@ -6,10 +6,7 @@ use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, conditions::cut, names, pods::is_ready};
 use etcd_operator_core::{diagnosis::Expiry, time::Time};
 use futures::future::join_all;
-use k8s_openapi::api::{
-    core::v1::{Node, PersistentVolumeClaim, Pod, Service},
-    events::v1::Event,
-};
+use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::jiff::Timestamp;
 use kube::{
     Api, ResourceExt as _,
@@ -138,7 +135,7 @@ async fn warnings(
     let mut events =
         list::<Event>(&kubernetes.api(namespace), &ListParams::default().fields("type=Warning")).await?;
     events.retain(|event| {
-        let name = event.regarding.as_ref().and_then(|object| object.name.as_deref()).unwrap_or_default();
+        let name = event.involved_object.name.as_deref().unwrap_or_default();
         observed.pods.iter().any(|pod| name.ends_with(&pod.name_any()))
     });
     Ok(events)

@@ -12,12 +12,13 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_kubernetes::convert::{diagnosis::observed_cluster, time::from_api};
-use k8s_openapi::api::{core::v1::Pod, events::v1::Event};
+use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt as _;
 
 use super::{Environment, OperatorState};
 use crate::{
     connect::{MemberProbe, Observation},
+    events::last_seen,
     output::units::age,
 };
 
@@ -116,17 +117,11 @@ fn warning(pod: &Pod, environment: &Environment) -> Option<String> {
         environment.volumes.iter().flatten().find(|claim| claim.name_any() == names::pvc(&pod.name_any()));
     let unbound = claim.filter(|claim| claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_none()));
     let uid = unbound.and_then(|claim| claim.uid()).or(pod.uid())?;
-    let seen = |event: &Event| {
-        let series = event.series.as_ref().map(|series| series.last_observed_time.0);
-        series
-            .or(event.event_time.as_ref().map(|t| t.0))
-            .or(event.deprecated_last_timestamp.as_ref().map(|t| t.0))
-    };
     let counts = |event: &&Event| {
         event.type_.as_deref() == Some("Warning")
-            && event.regarding.as_ref().is_some_and(|object| object.uid.as_ref() == Some(&uid))
+            && event.involved_object.uid.as_ref() == Some(&uid)
             && !REPEATS.contains(&event.reason.as_deref().unwrap_or_default())
-            && seen(event).is_some_and(|at| environment.now - at.as_second() <= EVENT_SECONDS)
+            && last_seen(event).is_some_and(|at| environment.now - at.as_second() <= EVENT_SECONDS)
     };
-    environment.events.iter().filter(counts).max_by_key(|event| seen(event))?.note.clone()
+    environment.events.iter().filter(counts).max_by_key(|event| last_seen(event))?.message.clone()
 }

@@ -13,12 +13,16 @@ pub struct Screen<'a> {
     /// Whether `out` is a terminal that can be redrawn.
     live: bool,
     colour: bool,
+    /// Whether text goes to stderr, because `out` is kept for a document.
+    diverted: bool,
+    /// Whether the command goes on when nothing reads its output.
+    outlives_reader: bool,
 }
 
 impl<'a> Screen<'a> {
     /// Output without colours or redrawing.
     pub fn plain(out: &'a mut (dyn Write + Send)) -> Self {
-        Self { out, live: false, colour: false }
+        Self { out, live: false, colour: false, diverted: false, outlives_reader: false }
     }
 
     /// Standard output, with colours on a terminal unless NO_COLOR is set.
@@ -26,7 +30,23 @@ impl<'a> Screen<'a> {
         let live = out.is_terminal();
         let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        Self { out, live: live && !dumb, colour: live && !unwanted && !dumb }
+        Self { live: live && !dumb, colour: live && !unwanted && !dumb, ..Self::plain(out) }
+    }
+
+    /// Sends all text to stderr, without colours, until [`Self::document`].
+    pub(crate) fn divert(&mut self) {
+        (self.diverted, self.colour) = (true, false);
+    }
+
+    /// Writes the document that the output was kept for.
+    pub(crate) fn document(&mut self, text: &str) -> Result<(), Failure> {
+        self.diverted = false;
+        self.write(text)
+    }
+
+    /// From now on a closed pipe does not end the command, which may have to undo what it has begun.
+    pub(crate) fn outlive_reader(&mut self) {
+        self.outlives_reader = true;
     }
 
     pub(crate) fn style(&self, wide: bool) -> Style {
@@ -39,8 +59,14 @@ impl<'a> Screen<'a> {
         for colour in ["[0m", "[1;31m", "[1;33m", "[1;36m"].into_iter().filter(|_| self.colour) {
             text = text.replace(&format!("\\u001b{colour}"), &format!("\x1b{colour}"));
         }
-        self.out.write_all(text.as_bytes())?;
-        Ok(self.out.flush()?)
+        let written = match self.diverted {
+            true => io::stderr().write_all(text.as_bytes()),
+            false => self.out.write_all(text.as_bytes()).and_then(|()| self.out.flush()),
+        };
+        match written.map_err(Failure::Output) {
+            Err(failure) if self.outlives_reader && failure.is_closed_pipe() => Ok(()),
+            written => written,
+        }
     }
 
     pub(crate) fn println(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
@@ -85,7 +111,7 @@ mod tests {
     #[test]
     fn no_control_sequence_from_an_object_reaches_the_terminal() {
         let mut out = Vec::new();
-        let mut screen = Screen { out: &mut out, live: true, colour: true };
+        let mut screen = Screen { live: true, colour: true, ..Screen::plain(&mut out) };
         screen.redraw("\x1b[1;31mOUTAGE\x1b[0m\tSecret \x1b]0;a\x07\r\u{9b}2J\n", "").unwrap();
         let wanted = "\x1b[H\x1b[2J\x1b[1;31mOUTAGE\x1b[0m\tSecret \\u001b]0;a\\u0007\\u000d\\u009b2J\n";
         assert_eq!(String::from_utf8(out).unwrap(), wanted);

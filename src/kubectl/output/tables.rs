@@ -65,21 +65,32 @@ fn serves(member: &MemberReport) -> Cell {
     }
 }
 
-/// The cluster's health in one line. `concern` is a problem beside that.
+/// What only etcd can tell about a member. A dash would read as "none" for a member that is only unreachable from here.
+fn probed<T: ToString>(member: &MemberReport, value: Option<T>) -> Cell {
+    if value.is_none() && member.serves == Serves::Unknown { Cell::new("unknown") } else { or_dash(value) }
+}
+
+/// The cluster's health in one line. `concern` is the root cause of what needs a user.
 fn headline(report: &ClusterReport, concern: Option<Reason>) -> String {
     let ClusterReport { namespace, name, serving, replicas, .. } = report;
     let alarm =
         report::alarm(&report.members).map(|alarm| format!("has a {alarm} alarm and accepts no writes"));
-    let concern = concern.map(|reason| format!("serves, but needs attention ({reason})"));
+    let attention = concern.map(|reason| format!("serves, but needs attention ({reason})"));
     let how = match report.health {
-        Health::Healthy => concern.as_deref().unwrap_or("is healthy"),
+        Health::Healthy => attention.as_deref().unwrap_or("is healthy"),
         Health::Degraded => alarm.as_deref().unwrap_or("is degraded"),
+        Health::NoQuorum if report.cluster_id.is_none() => "has not started yet",
         Health::NoQuorum => "has no quorum and accepts no writes",
         Health::Paused => return format!("{namespace}/{name} is scaled to zero"),
         Health::Unknown => "is unreachable from here",
     };
-    let serve = if *serving == 1 { "member serves" } else { "members serve" };
-    format!("{namespace}/{name} {how}: {serving} {serve}, {replicas} wanted")
+    let serve = match serving {
+        None => "an unknown number of members serve".to_owned(),
+        Some(1) => "1 member serves".to_owned(),
+        Some(serving) => format!("{serving} members serve"),
+    };
+    let problem = concern.filter(|_| report.health != Health::Healthy).map(|it| format!(". Problem: {it}"));
+    format!("{namespace}/{name} {how}: {serve}, {replicas} wanted{}", problem.unwrap_or_default())
 }
 
 /// A cluster and its members.
@@ -94,8 +105,8 @@ pub(crate) fn status(report: &ClusterReport, concern: Option<Reason>, style: Sty
             Cell::new(&m.name),
             Cell::new(role(m.role)),
             serves(m),
-            or_dash(etcd.map(|e| &e.version)),
-            or_dash(etcd.map(|e| size(e.db_size))),
+            probed(m, etcd.map(|e| &e.version)),
+            probed(m, etcd.map(|e| size(e.db_size))),
             green_or(Color::Yellow, m.pod == "Running", &m.pod),
             Cell::new(m.restarts),
             or_dash(m.node.as_ref()),
@@ -103,8 +114,8 @@ pub(crate) fn status(report: &ClusterReport, concern: Option<Reason>, style: Sty
         if style.wide {
             row.extend([
                 or_dash(m.id.as_ref()),
-                or_dash(etcd.map(|e| e.term)),
-                or_dash(etcd.map(|e| e.raft_index)),
+                probed(m, etcd.map(|e| e.term)),
+                probed(m, etcd.map(|e| e.raft_index)),
             ]);
         }
         row
@@ -203,14 +214,14 @@ pub(crate) fn top(report: &ClusterReport, before: &ClusterReport, seconds: f64, 
         vec![
             Cell::new(&m.name),
             Cell::new(role(m.role)),
-            or_dash(load),
-            or_dash(etcd.map(|e| size(e.db_size))),
-            or_dash(etcd.map(|e| size(e.db_size_in_use))),
-            free.unwrap_or_else(|| Cell::new("-")),
-            or_dash(etcd.map(|e| e.behind)),
-            or_dash(etcd.map(|e| e.term)),
+            probed(m, load),
+            probed(m, etcd.map(|e| size(e.db_size))),
+            probed(m, etcd.map(|e| size(e.db_size_in_use))),
+            free.unwrap_or_else(|| probed(m, None::<u8>)),
+            probed(m, etcd.map(|e| e.behind)),
+            probed(m, etcd.map(|e| e.term)),
             etcd.filter(|e| !e.errors.is_empty())
-                .map_or_else(|| Cell::new("-"), |e| Cell::new(e.errors.join(", ")).fg(Color::Red)),
+                .map_or_else(|| probed(m, None::<u8>), |e| Cell::new(e.errors.join(", ")).fg(Color::Red)),
         ]
     });
     format!("{}\n\n{}", headline(report, None), table(&head, rows, style))

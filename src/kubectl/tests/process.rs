@@ -62,6 +62,49 @@ mod tests {
     }
 
     #[test]
+    fn a_closed_pipe_ends_a_command_quietly() {
+        let closed = || std::io::pipe().unwrap().1;
+        let command = |verb| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-etcd"));
+            command.arg(verb).env("KUBECONFIG", "/there/is/no/such/file").stdout(closed());
+            command
+        };
+        let output = command("man").output().unwrap();
+        assert_eq!(
+            (output.status.code(), String::from_utf8(output.stderr).unwrap()),
+            (Some(141), String::new())
+        );
+        assert_eq!(command("status").stderr(closed()).status().unwrap().code(), Some(1), "a panic gives 101");
+    }
+
+    #[test]
+    fn a_script_gets_one_document_even_from_a_command_that_times_out() {
+        let (silent, home) =
+            (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
+        let config = json!({"current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "c"}}],
+            "clusters": [{"name": "c", "cluster": {"server": format!("http://{}", silent.local_addr().unwrap())}}]});
+        let file = home.path().join("config").display().to_string();
+        std::fs::write(&file, config.to_string()).unwrap();
+        for verb in ["wait", "backup now", "restore --in-place", "alarm list"] {
+            let flags = ["db", "-o", "json", "--request-timeout=50ms", "--kubeconfig", &file];
+            let output = plugin(&Vec::from_iter(verb.split(' ').chain(flags)));
+            let document: Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert!(document["error"].as_str().unwrap().ends_with("within 50ms"), "{output:?}");
+            assert_eq!(output.status.code(), Some(1));
+        }
+    }
+
+    #[test]
+    fn the_list_of_a_folder_names_all_its_subfolders() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["prod", "catalog", "dev"] {
+            std::fs::create_dir(folder.path().join(name)).unwrap();
+        }
+        let output = plugin(&["backup", "list", folder.path().to_str().unwrap()]);
+        assert!(String::from_utf8_lossy(&output.stdout).contains("It has dev/, prod/. "), "{output:?}");
+    }
+
+    #[test]
     fn a_dry_run_refuses_a_continuous_backup_to_a_pvc() {
         let output =
             plugin(&["backup", "schedule", "--to=pvc://c/p", "--keep-days=1", "--continuous", "--dry-run"]);

@@ -178,7 +178,49 @@ mod slow {
     use std::fs;
 
     use super::*;
+    use crate::on_call::fails;
     use crate::recovery::{lose, members, recover, recovered};
+    use crate::support::shell::sh;
+
+    #[tokio::test]
+    async fn the_advice_for_a_time_in_a_gap_loses_no_recorded_write() {
+        let mut scene = Scene::without_operator("gap").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        back_up(&scene, &store).await;
+        windows(&scene, &store, &put(&scene, "recorded").await).await;
+        assert!(run(&scene, "backup list db").await.contains("  now  1-now"));
+        let (recorded, api) = (keys(&scene, "db").await, scene.api::<EtcdSnapshotSchedule>());
+        let suspend = async |suspend: bool| {
+            let edit = Patch::Merge(json!({"spec": {"suspend": suspend}}));
+            api.patch("db", &PatchParams::default(), &edit).await.unwrap();
+        };
+        suspend(true).await;
+        scene
+            .wait_all("only the member runs", |all: &[k8s_openapi::api::core::v1::Pod]| all.len() == 1)
+            .await;
+        put(&scene, "unrecorded").await;
+        let time = moment().await;
+        put(&scene, "later").await;
+        run(&scene, "compact db --yes").await;
+        suspend(false).await;
+        status(&scene, "there is a gap", |it| {
+            it.continuous.as_ref().is_some_and(|own| own.windows.len() == 2)
+        })
+        .await;
+
+        let restore = "restore db --into copy --identity-secret age --yes";
+        let refusal = fails(&scene, &format!("{restore} --at {time}")).await;
+        let early = fails(&scene, &format!("{restore} --at -1h")).await;
+        assert!(early.contains("ONLY IF"), "{early}");
+        // The second attempt does not wait for the garbage collector.
+        sh(&scene, &format!("kubectl {}", early.rsplit("To give up, run kubectl ").next().unwrap())).await;
+        run(&scene, &format!("{restore} {}", refusal.rsplit(": ").next().unwrap())).await;
+        assert_eq!(keys(&scene, "copy").await, recorded);
+        scene.finish().await;
+    }
 
     #[tokio::test]
     async fn a_recovery_begins_a_new_window_and_retention_deletes_only_segments_of_that() {

@@ -12,7 +12,7 @@ use crate::support::history::History;
 use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, etcd, snapshots};
 
-async fn fails(scene: &Scene, line: &str) -> String {
+pub(crate) async fn fails(scene: &Scene, line: &str) -> String {
     let (result, text) = plugin(scene, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()).await;
     let text = format!("{text}error: {}", result.expect_err(line));
     println!("$ kubectl etcd {line}\n{text}");
@@ -32,7 +32,8 @@ async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_doe
     scene.cluster("db", 3).await;
     assert!(run(&scene, "wait db").await.ends_with("is ready: 3 of 3 updated\n"));
     run(&scene, "restart db").await;
-    assert!(run(&scene, "wait db").await.contains("2 of 3 updated"));
+    let rollout = run(&scene, "wait db").await;
+    assert!(rollout.contains("2 of 3 updated") && !rollout.contains("cannot"), "{rollout}");
     let waits = |pod: &Pod| json!(pod.status)["initContainerStatuses"][1]["state"]["running"].is_object();
     assert!(pods.first(waits).is_some(), "no Pod has waited in {}", names::WAIT_CONTAINER);
     let error = pods
@@ -58,7 +59,83 @@ async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_doe
 }
 
 mod slow {
+    use etcd_operator_api::{EtcdSnapshotSchedule, RestoreInPlacePhase, conditions::PROGRESSING};
+    use etcd_operator_testbed::ObjectStore;
+    use k8s_openapi::api::core::v1::Secret;
+    use kube::api::{Patch, PatchParams};
+
     use super::*;
+    use crate::backup::create;
+    use crate::support::{converged::wait_condition_within, quota};
+
+    /// One member with two keys, and no other Pod. Returns the command that restores the first key, with the Secret `key`.
+    async fn saved(name: &str) -> (Scene, ObjectStore, String) {
+        let mut scene = Scene::without_operator(name).await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        scene.cluster("db", 1).await;
+        run(&scene, "wait db").await;
+        back_up(&scene, &store).await;
+        put(&scene, "one").await;
+        let taken: Value = serde_json::from_str(&run(&scene, "backup now db -o json").await).unwrap();
+        put(&scene, "two").await;
+        let suspend = Patch::Merge(json!({"spec": {"suspend": true}}));
+        scene.api::<EtcdSnapshotSchedule>().patch("db", &PatchParams::default(), &suspend).await.unwrap();
+        scene.wait_all("only the member runs", |all: &[Pod]| all.len() == 1).await;
+        let snapshot = taken["snapshot"].as_str().unwrap();
+        (
+            scene,
+            store,
+            format!(
+                "restore db --in-place --snapshot {snapshot} --identity-secret key --skip-snapshot --yes"
+            ),
+        )
+    }
+
+    async fn key(scene: &Scene, text: &str) {
+        create::<Secret>(scene, json!({"metadata": {"name": "key"}, "stringData": {"key.txt": text}})).await;
+    }
+
+    #[tokio::test]
+    async fn a_restore_that_has_expired_ends_the_wait_and_the_same_command_asks_again() {
+        let (scene, _store, restore) = saved("again").await;
+        scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 60}})).await;
+        let manifest: Value =
+            serde_json::from_str(&run(&scene, &format!("{restore} --dry-run -o json")).await).unwrap();
+        scene.edit("db", json!({"spec": {"restoreInPlace": manifest["spec"]["restoreInPlace"]}})).await;
+        wait_condition_within(&scene, "db", [PROGRESSING, "False", "RequestExpired", ""], LIMIT).await;
+        assert!(fails(&scene, "wait db --timeout 0").await.contains("its spec: RequestExpired"));
+        scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 600}})).await;
+        key(&scene, include_str!("../../fixtures/age/old.txt")).await;
+        assert_eq!(keys(&scene, "db").await, 2);
+        let restored: Value =
+            serde_json::from_str(&run(&scene, &format!("{restore} -o json")).await).unwrap();
+        assert_eq!(
+            (&restored["ready"], &restored["restoreInPlace"]["phase"]),
+            (&json!(true), &json!("Restored"))
+        );
+        converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(keys(&scene, "db").await, 1);
+        scene.finish().await;
+    }
+
+    #[tokio::test]
+    async fn a_restore_that_fails_after_it_has_stopped_etcd_ends_only_when_etcd_serves_again() {
+        let (mut scene, _store, restore) = saved("stopped").await;
+        scene.expect_refusals();
+        key(&scene, include_str!("../../fixtures/age/new.txt")).await;
+        quota(&scene, 1).await;
+        let history = scene.history().await;
+        let failure = fails(&scene, &format!("{restore} --stop-first")).await;
+        assert!(failure.ends_with("The request is withdrawn, and the data is unchanged"), "{failure}");
+        let phase = |db: &EtcdCluster| db.status_or_default().restore_in_place.map(|it| it.phase);
+        assert!(history.first(|db| phase(db) == Some(RestoreInPlacePhase::Starting)).is_some());
+        run(&scene, "health db").await;
+        assert_eq!(scene.get("db").await.spec.restore_in_place, None);
+        converged(&scene, "db", 1, LIMIT).await;
+        assert_eq!(keys(&scene, "db").await, 2);
+        scene.finish().await;
+    }
 
     #[tokio::test]
     async fn members_join_although_the_operators_image_cannot_be_pulled() {

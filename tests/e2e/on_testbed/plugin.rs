@@ -146,7 +146,134 @@ pub(crate) async fn doctor_after_edits() {
 }
 
 mod slow {
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::continuous::{back_up, run};
+    use crate::on_call::fails;
+    use crate::support::snapshots;
+
+    /// Binds our roles, and Kubernetes' own together with ours, as aggregation would. The testbed's ClusterRoles are shared.
+    async fn bind_roles(scene: &Scene) {
+        let namespace = scene.namespace.name();
+        let roles = include_str!("../../../deploy/kustomize/base/user-roles.yaml").replace(
+            "kind: ClusterRole\nmetadata:",
+            &format!("kind: Role\nmetadata:\n  namespace: {namespace}"),
+        );
+        scene.testbed.apply(&roles).await.unwrap();
+        for binding in [
+            "our-view --role=etcd-operator-view --user=our-view --user=view",
+            "our-edit --role=etcd-operator-edit --user=our-edit --user=edit --group=tenants",
+            "view --clusterrole=view --user=view",
+            "edit --clusterrole=edit --user=edit",
+            "admin --clusterrole=admin --group=owners",
+        ] {
+            sh(scene, &format!("kubectl -n {namespace} create rolebinding {binding}")).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn each_role_can_do_what_the_page_says_and_sees_the_rest_as_unknown() {
+        let mut scene = Scene::without_operator("roles").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        bind_roles(&scene).await;
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        back_up(&scene, &store).await;
+        let (member, folder) = (scene.members().await[0].name_any(), tempfile::tempdir().unwrap());
+        let (namespace, folder) = (scene.namespace.name().to_owned(), folder.path().display().to_string());
+        for (n, (user, edits, reaches_etcd)) in [
+            ("--as=our-view", false, false),
+            ("--as=view", false, false),
+            ("--as=our-edit", true, false),
+            ("--as=edit", true, true),
+            ("--as=admin --as-group=tenants --as-group=owners --as-uid=7", true, true),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let text = async |line: &str| run(&scene, &format!("{user} {line}")).await;
+            let data = async |line: &str| {
+                serde_json::from_str::<Value>(&text(&format!("{line} -o json")).await).unwrap()
+            };
+            let attempt = async |line: &str, is_allowed: bool| match is_allowed {
+                true => text(line).await,
+                false => {
+                    let refusal = fails(&scene, &format!("{user} {line}")).await;
+                    assert!(refusal.contains("is forbidden") && !refusal.contains("0 of"), "{refusal}");
+                    refusal
+                }
+            };
+            let status = data("status etcdcluster/db").await;
+            assert_eq!(status["serving"], json!(reaches_etcd.then_some(1)), "{user}");
+            assert!(status["lastBackup"].is_object() && status["notChecked"][0].is_string(), "{status}");
+            assert_eq!(data("members etcdc/db").await.is_null(), !reaches_etcd);
+            for line in ["status", "top"] {
+                assert_eq!(text(line).await.contains("unknown"), !reaches_etcd, "{line} {user}");
+            }
+            let health = plugin(&scene, &words_of(&format!("{user} health"))).await.0;
+            assert_eq!(health.unwrap(), if reaches_etcd { 0 } else { 2 });
+            assert!(text("events").await.contains("EtcdCluster/db"));
+            assert_eq!(data("volumes").await, json!([]));
+            assert_eq!(
+                data("backup list etcdclusters.etcd-operator.cozystack.io/db").await["windows"][0]["open"],
+                true
+            );
+            assert_eq!(
+                data("wait EtcdCluster/db").await,
+                json!({"cluster": format!("{namespace}/db"), "ready": true})
+            );
+            let manifest = data("restore db --in-place --identity-secret age --dry-run").await;
+            assert!(manifest["spec"]["restoreInPlace"].is_object(), "{manifest}");
+            text(&format!("doctor --save {folder}/{n}.tar.gz")).await;
+            assert!(
+                sh(&scene, &format!("tar -xzOf {folder}/{n}.tar.gz db/events.json"))
+                    .await
+                    .contains("EtcdCluster")
+            );
+            assert!(!fails(&scene, &format!("{user} recover")).await.contains("--force"));
+
+            for line in [
+                "alarm list",
+                "alarm disarm",
+                "usage",
+                "defrag",
+                "compact",
+                &format!("snapshot save {folder}/{n}.db"),
+            ] {
+                attempt(line, reaches_etcd).await;
+            }
+            if reaches_etcd {
+                assert_eq!(data("alarm list").await["alarms"], json!([]));
+            }
+            let paused = attempt("pause", edits).await;
+            assert_eq!(paused.contains(user), edits, "{paused}");
+            attempt("resume", edits).await;
+            if edits {
+                assert!(data("backup now").await["artifact"]["revision"].is_i64());
+            } else {
+                let restore = "restore --identity-secret age --yes";
+                let (in_place, into) = (format!("{restore} --in-place"), format!("{restore} --into copy"));
+                for line in ["backup now", "restart", &in_place, &into, &format!("replace-member {member}")] {
+                    attempt(line, false).await;
+                }
+            }
+        }
+        for line in
+            [&format!("replace-member {member}"), "restore db --into copy --identity-secret age --yes"]
+        {
+            run(&scene, &format!("--as=our-edit {line}")).await;
+        }
+        gone(&scene, &member).await;
+        sh(&scene, &format!("kubectl -n {namespace} --as=our-edit scale etcdcluster copy --replicas=0"))
+            .await;
+        scene.finish().await;
+    }
+
+    fn words_of(line: &str) -> Vec<String> {
+        line.split(' ').map(str::to_owned).collect()
+    }
 
     // Nothing tells it where certificates and password are. None of the certificates is good for `localhost`.
     #[tokio::test]

@@ -210,6 +210,27 @@ async fn the_same_kubeconfigs_work() {
 }
 
 #[tokio::test]
+async fn the_flags_for_impersonation_and_timeouts_work_the_same() {
+    let world = World::new().await;
+    world.write(CONFIG, kubeconfig(LOCAL, "token: t, as: jane"));
+    let programs =
+        [(layout::cache_dir().join("bin/kubectl"), "get etcdclusters"), (program(PLUGIN), "status")];
+    for (flags, expected) in [
+        ("--as joe --as-group a --as-group=b --as-uid 7", "ns Bearer t joe"),
+        ("--as= --as-group a", "ns Bearer t jane"),
+        ("--request-timeout 30", "ns Bearer t jane"),
+        ("--request-timeout=0", "ns Bearer t jane"),
+        ("--request-timeout=1m0.5s", "ns Bearer t jane"),
+        ("--request-timeout=1d", "nothing"),
+    ] {
+        for (program, verb) in &programs {
+            world.command(program, "").args(verb.split(' ').chain(flags.split(' '))).output().await.unwrap();
+            assert_eq!(world.outcome(), expected, "{verb} {flags}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_self_signed_server_and_a_client_key_on_p521_work_the_same() {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut server = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();

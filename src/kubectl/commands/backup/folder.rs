@@ -9,7 +9,7 @@ use etcd_operator_backup::Settings;
 use k8s_openapi::api::core::v1::LocalObjectReference;
 
 use crate::{
-    args::backup::{FolderArgs, StoreArgs},
+    args::backup::{FolderArgs, ScheduleArgs, StoreArgs},
     failure::Failure,
 };
 
@@ -19,11 +19,7 @@ fn split(path: &str) -> (String, Option<String>) {
     (first.to_owned(), Some(rest.trim_matches('/').to_owned()).filter(|rest| !rest.is_empty()))
 }
 
-pub(super) fn location(
-    url: &str,
-    store: &StoreArgs,
-    secret: Option<&str>,
-) -> Result<SnapshotLocation, Failure> {
+fn location(url: &str, store: &StoreArgs, secret: Option<&str>) -> Result<SnapshotLocation, Failure> {
     let invalid = || {
         Failure::refused(format!(
             "{url:?} is not s3://BUCKET/KEY, azure://ACCOUNT/CONTAINER/KEY, gs://BUCKET/KEY or pvc://CLAIM/PATH"
@@ -36,7 +32,13 @@ pub(super) fn location(
     match scheme.to_ascii_lowercase().as_str() {
         _ if name.is_empty() => return Err(invalid()),
         "s3" => {
-            let aws = || format!("https://s3.{}.amazonaws.com", region.as_deref().unwrap_or("us-east-1"));
+            let aws = || {
+                let region = region.as_deref().unwrap_or("us-east-1");
+                format!(
+                    "https://s3.{region}.amazonaws.com{}",
+                    if region.starts_with("cn-") { ".cn" } else { "" }
+                )
+            };
             location.s3 = Some(S3SnapshotLocation {
                 endpoint: endpoint.clone().unwrap_or_else(aws),
                 bucket: name,
@@ -66,6 +68,44 @@ pub(super) fn location(
     Ok(location)
 }
 
+pub(super) fn variable(name: &str) -> Option<String> {
+    env::var(name).ok()
+}
+
+/// Fills in what the flags leave open for S3, as the AWS CLI does.
+fn or_variables(url: &str, store: &StoreArgs, variable: impl Fn(&str) -> Option<String>) -> StoreArgs {
+    let or_variable = |flag: &Option<String>, names: [&str; 2]| {
+        let set = names.into_iter().filter_map(&variable).find(|value| !value.is_empty());
+        flag.clone().or(set.filter(|_| url.trim().to_ascii_lowercase().starts_with("s3:")))
+    };
+    StoreArgs {
+        endpoint: or_variable(&store.endpoint, ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
+        region: or_variable(&store.region, ["AWS_REGION", "AWS_DEFAULT_REGION"]),
+    }
+}
+
+/// The destination of a schedule, and a sentence if no flag has chosen its S3 endpoint. With either flag the variables do not
+/// count: they may be meant for another store.
+pub(super) fn destination(
+    ScheduleArgs { to, store, secret, .. }: &ScheduleArgs,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<(SnapshotLocation, Option<String>), Failure> {
+    if store.endpoint.is_some() || store.region.is_some() {
+        return Ok((location(to, store, secret.as_deref())?, None));
+    }
+    let store = or_variables(to, store, variable);
+    let location = location(to, &store, secret.as_deref())?;
+    let why = if store.endpoint.is_some() || store.region.is_some() {
+        "from your AWS variables"
+    } else {
+        "the default"
+    };
+    let note = location.s3.as_ref().map(|s3| {
+        format!("The endpoint is {}, {why}. A bucket elsewhere needs --region or --endpoint", s3.endpoint)
+    });
+    Ok((location, note))
+}
+
 /// The variables that a helper Pod would get for this folder, with the credentials of this process.
 pub(super) fn settings(
     folder: &str,
@@ -90,16 +130,7 @@ pub(super) fn settings(
         settings.set("PVC_SUBPATH", "");
         return Ok(settings);
     }
-    // As the AWS CLI does.
-    let or_variable = |flag: &Option<String>, names: [&str; 2]| {
-        let set = names.into_iter().filter_map(|name| env::var(name).ok()).find(|value| !value.is_empty());
-        flag.clone().or(set.filter(|_| folder.starts_with("s3:")))
-    };
-    let store = StoreArgs {
-        endpoint: or_variable(&store.endpoint, ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
-        region: or_variable(&store.region, ["AWS_REGION", "AWS_DEFAULT_REGION"]),
-    };
-    let location = location(folder, &store, None)?;
+    let location = location(folder, &or_variables(folder, store, variable), None)?;
     if location.pvc.is_some() {
         return Err(Failure::refused(
             "a PVC cannot be read from here. Name the cluster instead, or copy the folder to this machine",
@@ -111,9 +142,41 @@ pub(super) fn settings(
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
     use serde_json::json;
 
     use super::*;
+    use crate::args::{Arguments, Command, backup::BackupAction};
+
+    #[test]
+    fn a_schedule_goes_to_the_region_of_the_flag_or_the_variables_and_says_what_it_has_assumed() {
+        let chosen = |flags: &str, set: &str| {
+            let line = format!("etcd backup schedule --keep-days 1 --to s3://b {flags}");
+            let command = Arguments::parse_from(line.split_whitespace()).command;
+            let Command::Backup { action: BackupAction::Schedule(arguments) } = command else {
+                unreachable!()
+            };
+            let variable = |name: &str| Some(set.strip_prefix(name)?.strip_prefix('=')?.to_owned());
+            let (location, note) = destination(&arguments, variable).unwrap();
+            let s3 = location.s3.unwrap();
+            assert_eq!(note.is_some_and(|note| note.contains(&s3.endpoint)), flags.is_empty());
+            format!("{} {}", s3.endpoint, s3.region.unwrap_or_default())
+        };
+        for (flags, set, wanted) in [
+            ("", "", "https://s3.us-east-1.amazonaws.com "),
+            ("", "AWS_REGION=eu-west-1", "https://s3.eu-west-1.amazonaws.com eu-west-1"),
+            ("", "AWS_DEFAULT_REGION=cn-north-1", "https://s3.cn-north-1.amazonaws.com.cn cn-north-1"),
+            ("", "AWS_ENDPOINT_URL=http://own", "http://own "),
+            ("--endpoint http://own", "AWS_REGION=eu-west-1", "http://own "),
+            (
+                "--region eu-west-1",
+                "AWS_ENDPOINT_URL=http://own",
+                "https://s3.eu-west-1.amazonaws.com eu-west-1",
+            ),
+        ] {
+            assert_eq!(chosen(flags, set), wanted);
+        }
+    }
 
     #[test]
     fn each_url_is_a_location() {

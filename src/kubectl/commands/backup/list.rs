@@ -17,7 +17,8 @@ use crate::{
     args::backup::FolderArgs,
     backups::{Backups, Stored},
     commands::{EXIT_OK, Frame},
-    connect::Kubernetes,
+    connect::{Kubernetes, is_cluster_kind},
+    doctor::OperatorState,
     failure::Failure,
     output::{
         tables::{Style, or_dash, table},
@@ -31,17 +32,27 @@ pub(super) fn is_folder(text: &str, FolderArgs { of, store, store_ca }: &FolderA
         of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some();
     let is_name =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-    has_options || Path::new(text).is_dir() || !text.splitn(2, '/').all(is_name)
+    let name = text.split_once('/').filter(|(kind, _)| is_cluster_kind(kind)).map_or(text, |(_, name)| name);
+    has_options || Path::new(text).is_dir() || !name.splitn(2, '/').all(is_name)
 }
 
 pub(super) struct Listing {
     /// The folder, or the cluster.
     place: String,
     snapshots: Vec<StoredSnapshot>,
-    windows: Vec<(String, Span)>,
+    windows: Vec<Window>,
+    /// Those that are not searched.
+    subfolders: Vec<String>,
     problems: Vec<String>,
     /// A further sentence for the table.
     note: String,
+}
+
+struct Window {
+    cluster: String,
+    span: Span,
+    /// Whether it reaches to the present, beyond what the status has.
+    is_open: bool,
 }
 
 impl Listing {
@@ -53,12 +64,14 @@ impl Listing {
             windows: catalog
                 .windows()
                 .into_iter()
-                .map(|(cluster, span)| (cluster.to_owned(), span))
+                .map(|(cluster, span)| Window { cluster: cluster.to_owned(), span, is_open: false })
                 .collect(),
             problems: catalog.problems().into_iter().cloned().collect(),
-            note: other
-                .map(|other| format!("It has {other}. Subfolders are not searched: name one"))
-                .unwrap_or_default(),
+            subfolders: catalog.subfolders.clone(),
+            note: match &catalog.subfolders[..] {
+                [] => other.map(|other| format!("It has other files, such as {other}")).unwrap_or_default(),
+                all => format!("It has {}. Subfolders are not searched: name one", all.join(", ")),
+            },
         }
     }
 
@@ -82,14 +95,22 @@ impl Listing {
                 object.spec.destination.encryption.iter().flat_map(|it| it.recipients.clone()).collect();
             found
         };
+        let has_operator = !matches!(OperatorState::read(kubernetes).await, Ok(OperatorState::Down(_)));
         let window = |it: &RestorableWindow| {
             let from = Point { revision: it.from_revision, time: from_api(&it.from) };
             let to = Point { revision: it.to_revision, time: from_api(&it.to) };
-            Some((place.clone(), Span { cluster: it.cluster_id.parse().ok()?, recovery: 0, from, to }))
+            let span = Span { cluster: it.cluster_id.parse().ok()?, recovery: 0, from, to };
+            Some(Window { cluster: place.clone(), span, is_open: has_operator && backups.is_growing(it) })
         };
         let windows: Vec<_> = backups.windows().filter_map(window).collect();
-        let note = if !windows.is_empty() {
-            "While the recorder works, the last window ends up to five minutes later than shown"
+        let confirmed =
+            windows.iter().rfind(|it| it.is_open).map(|Window { span: Span { to, .. }, .. }| {
+                format!("The recorder has confirmed {}, revision {}", show_time(to.time), to.revision)
+            });
+        let note = if let Some(confirmed) = &confirmed {
+            confirmed.as_str()
+        } else if !windows.is_empty() {
+            "The last window may end up to five minutes later than shown"
         } else if backups.schedules.iter().any(|it| it.spec.continuous.is_some()) {
             "No recorder reports its windows now. A restore uses those in the store, which a list of the folder shows"
         } else {
@@ -97,7 +118,8 @@ impl Listing {
         };
         Ok(Self {
             snapshots: backups.stored().into_iter().map(snapshot).collect(),
-            problems: failing_backups(&backups.views()).into_iter().collect(),
+            problems: failing_backups(&backups.views()).iter().map(|it| kubernetes.qualify(it)).collect(),
+            subfolders: Vec::new(),
             note: note.to_owned(),
             windows,
             place,
@@ -115,9 +137,12 @@ impl Listing {
             }
         }];
         if !self.windows.is_empty() {
-            let row = |(cluster, Span { from, to, .. }): &(String, Span)| {
-                let revisions = format!("{}-{}", from.revision, to.revision);
-                [show_time(from.time), show_time(to.time), revisions, cluster.clone()].map(Cell::new).to_vec()
+            let row = |Window { cluster, span: Span { from, to, .. }, is_open }: &Window| {
+                let end = |text: String| if *is_open { "now".to_owned() } else { text };
+                let revisions = format!("{}-{}", from.revision, end(to.revision.to_string()));
+                [show_time(from.time), end(show_time(to.time)), revisions, cluster.clone()]
+                    .map(Cell::new)
+                    .to_vec()
             };
             parts.push(table(
                 &["RESTORABLE FROM", "TO", "REVISIONS", "CLUSTER"],
@@ -132,6 +157,7 @@ impl Listing {
             "snapshots": Vec::from_iter(self.snapshots.iter().map(snapshot_data)),
             "windows": Vec::from_iter(self.windows.iter().map(window_data)),
             "problems": self.problems,
+            "subfolders": self.subfolders,
         });
         Frame { text: parts.join("\n"), data, code: EXIT_OK }
     }
@@ -157,7 +183,7 @@ fn snapshot_data(found: &StoredSnapshot) -> Value {
         "etcdVersion": found.etcd_version, "recipients": found.recipients, "corruptAlarm": found.corrupt})
 }
 
-fn window_data((cluster, span): &(String, Span)) -> Value {
+fn window_data(Window { cluster, span, is_open }: &Window) -> Value {
     json!({"cluster": cluster, "clusterID": span.cluster.to_string(), "from": show_time(span.from.time),
-        "to": show_time(span.to.time), "fromRevision": span.from.revision, "toRevision": span.to.revision})
+        "to": show_time(span.to.time), "fromRevision": span.from.revision, "toRevision": span.to.revision, "open": is_open})
 }

@@ -1,11 +1,12 @@
 //! `kubectl etcd backup now`: takes one snapshot to the store of the cluster's schedule, and waits for it.
 
-use std::time::Duration;
+use std::{sync::OnceLock, time::Duration};
 
 use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdSnapshot, EtcdSnapshotSpec, Reason, SnapshotPhase, conditions};
 use k8s_openapi::jiff::Timestamp;
 use kube::{ResourceExt as _, api::PostParams};
+use serde_json::{Value, json};
 
 use crate::{
     args::backup::NowArgs,
@@ -19,10 +20,12 @@ use crate::{
 pub(super) async fn run(
     kubernetes: &Kubernetes,
     args: &NowArgs,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let cluster = kubernetes.cluster(args.arg.cluster.as_deref()).await?;
     let (namespace, cluster) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    outcome["cluster"] = json!(format!("{namespace}/{cluster}"));
     let backups = Backups::read(kubernetes, &namespace, &cluster).await?;
     let schedule = backups.schedule(&cluster, args.schedule.as_deref())?.spec.clone();
     // Unlike the name of a scheduled snapshot, which the catalog reads a schedule from.
@@ -35,20 +38,30 @@ pub(super) async fn run(
     let api = kubernetes.api::<EtcdSnapshot>(&namespace);
     let (params, snapshot) = (PostParams::default(), EtcdSnapshot::new(&name, spec));
     request(format!("creating EtcdSnapshot {name}"), api.create(&params, &snapshot)).await?;
+    outcome["snapshot"] = json!(name);
     screen.println(format!(
         "{namespace}/{cluster}: EtcdSnapshot {name} is created. Retention does not delete it"
     ))?;
+    let stored = OnceLock::new();
     let step = async || {
         let found = request(format!("reading EtcdSnapshot {name}"), by_name::find(&api, &name)).await?;
-        Ok(step(&found.ok_or_else(|| Failure::refused(format!("EtcdSnapshot {name} was deleted")))?))
+        let found = found.ok_or_else(|| Failure::refused(format!("EtcdSnapshot {name} was deleted")))?;
+        let step = step(&found);
+        if matches!(step, Step::Done(_)) {
+            stored.get_or_init(|| found.status.and_then(|status| status.artifact));
+        }
+        Ok(step)
     };
     let changes = vec![changes::<EtcdSnapshot>(kubernetes, &namespace, named(&name))];
-    let (End::Blocked(why) | End::TimedOut(why)) = follow(changes, args.wait.timeout, screen, step).await?
-    else {
-        return Ok(());
-    };
-    let stop = kubernetes.flags.qualify(&namespace, &format!("kubectl delete etcdsnapshot {name}"));
-    Err(Failure::refused(format!("no snapshot is stored: {why}. To end this attempt, run {stop}")))
+    match follow(changes, args.wait.timeout, screen, |text| kubernetes.qualify(text), step).await? {
+        End::Done => {
+            outcome["artifact"] = json!(stored.get());
+            Ok(())
+        }
+        End::Blocked(why) | End::TimedOut(why) => Err(Failure::refused(format!(
+            "no snapshot is stored: {why}. To end this attempt, run kubectl delete etcdsnapshot {name}"
+        ))),
+    }
 }
 
 fn step(snapshot: &EtcdSnapshot) -> Step {

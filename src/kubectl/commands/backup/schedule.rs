@@ -12,17 +12,17 @@ use super::folder;
 use crate::{
     args::backup::ScheduleArgs,
     commands::warn_if_no_operator,
-    connect::{GlobalFlags, Kubernetes, request},
+    connect::{Session, request},
     failure::Failure,
     output::Screen,
 };
 
 pub(super) async fn run(
-    flags: &GlobalFlags,
+    session: &Session,
     arguments: &ScheduleArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let mut destination = folder::location(&arguments.to, &arguments.store, arguments.secret.as_deref())?;
+    let (mut destination, note) = folder::destination(arguments, folder::variable)?;
     // The CRD has this rule too, but a dry run does not reach it.
     if arguments.continuous && destination.pvc.is_some() {
         return Err(Failure::refused("--continuous needs an object store in --to, not a PVC"));
@@ -33,7 +33,7 @@ pub(super) async fn run(
         check_recipients(&recipients)?;
         destination.encryption = Some(Box::new(Encryption { recipients, secret_ref: None }));
     }
-    let kubernetes = Kubernetes::open(flags).await?;
+    let kubernetes = session.open().await?;
     let cluster = kubernetes.cluster(arguments.arg.cluster.as_deref()).await?;
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let spec = EtcdSnapshotScheduleSpec {
@@ -50,6 +50,7 @@ pub(super) async fn run(
     let mut schedule = EtcdSnapshotSchedule::new(&name, spec);
     schedule.metadata.namespace = Some(namespace.clone());
     if arguments.dry_run {
+        note.iter().try_for_each(|note| screen.println(format!("# {note}")))?;
         let manifest = serde_yaml_ng::to_string(&schedule);
         return screen.write(&manifest.map_err(|error| Failure::refused(error.to_string()))?);
     }
@@ -65,7 +66,8 @@ pub(super) async fn run(
     created?;
     screen.println(format!(
         "{namespace}/{name}: the schedule is created, and takes its first snapshot now. Check that the store works with {}",
-        kubernetes.flags.qualify(&namespace, &format!("kubectl etcd backup now {} --schedule {name}", cluster.name_any()))
+        kubernetes.qualify(&format!("kubectl etcd backup now {} --schedule {name}", cluster.name_any()))
     ))?;
-    warn_if_no_operator(&kubernetes, screen).await
+    note.iter().try_for_each(|note| screen.println(note))?;
+    warn_if_no_operator(kubernetes, screen).await
 }

@@ -143,21 +143,17 @@ fn of_recording(
     now: Time,
 ) -> Result<Choice, Failure> {
     let list = see_list(cluster);
-    let (wanted, moment) = in_windows(backups::windows(schedule), target, cluster, now).ok_or_else(|| {
-        let before = last_before(stored, target).map(|it| {
-            format!(
-                ". The last state before it is from {}: --snapshot {}",
-                show_time(it.time),
-                it.object.name_any()
-            )
-        });
+    let windows = backups::windows(schedule);
+    let (wanted, moment) = in_windows(windows, target, cluster, now).ok_or_else(|| {
+        let before = last_state_before(windows, stored, target)
+            .map(|(time, flag)| format!(". The last state before it is from {}: {flag}", show_time(time)));
         Failure::refused(format!(
             "the continuous backup does not have {:?}. {list}{}",
             args.at,
             before.unwrap_or_default()
         ))
     })?;
-    if args.stop_first && !is_confirmed(backups::windows(schedule), target) {
+    if args.stop_first && !is_confirmed(windows, target) {
         return Err(Failure::refused(format!(
             "the recorder has not confirmed {:?}, and --stop-first stops etcd before the store is asked. {list}",
             args.at
@@ -165,7 +161,7 @@ fn of_recording(
     }
     let folder = schedule.spec.destination.clone();
     // Without a recorder, the last write in the store may be months old.
-    let last = last_before(stored, target).filter(|_| backups::windows(schedule).is_empty());
+    let last = last_before(stored, target).filter(|_| windows.is_empty());
     if let Some(other) = last.filter(|it| !is_same_folder(&it.object.spec.destination, &folder)) {
         return Err(Failure::refused(format!(
             "schedule {0} records nothing now, and the end of its recording is not known. Another store has a snapshot from {1}, which may be older. Choose with --schedule {0} or --snapshot {2}",
@@ -186,11 +182,53 @@ fn of_recording(
         source,
         folder,
         moment: format!(
-            "{moment}, from the continuous backup of schedule {}{}",
+            "{moment}, from the continuous backup of schedule {}{}{}",
             schedule.name_any(),
+            doubt(windows, target).unwrap_or_default(),
             age.unwrap_or_default()
         ),
     })
+}
+
+/// The newest state before a target in a gap: its time, and the flag that restores it.
+fn last_state_before(
+    windows: &[RestorableWindow],
+    stored: &[Stored<'_>],
+    target: Target,
+) -> Option<(Time, String)> {
+    let recorded = windows.iter().enumerate().filter_map(|(n, it)| {
+        let (time, revision) = (from_api(&it.to), it.to_revision);
+        let is_before = match target {
+            Target::Revision(at) => revision < at,
+            Target::Time(at) => time <= at,
+            Target::Latest => true,
+        };
+        // The time is rounded down, and would lose the last second. But a later window may use the revision again.
+        let is_reused = windows[n + 1..].iter().any(|later| later.from_revision <= revision);
+        let at = if is_reused { show_time(time) } else { revision.to_string() };
+        is_before.then(|| (time, Some(revision), format!("--at {at}")))
+    });
+    let saved = last_before(stored, target)
+        .map(|it| (it.time, it.artifact.revision, format!("--snapshot {}", it.object.name_any())));
+    let last = recorded.chain(saved).max_by_key(|(time, revision, _)| (*time, *revision));
+    last.map(|(time, _, flag)| (time, flag))
+}
+
+/// The reservation for a target before all known windows. It is not refused, because the store may have older ones.
+fn doubt(windows: &[RestorableWindow], target: Target) -> Option<String> {
+    let known = match (target, windows.first()) {
+        (Target::Latest, _) => return None,
+        // The beginning is rounded down.
+        (Target::Time(time), Some(first)) if time.0 / 1_000 > from_api(&first.from).0 / 1_000 => return None,
+        (Target::Revision(at), Some(first)) if at >= first.from_revision => return None,
+        (_, Some(first)) => format!(
+            "The known windows begin later, at {} with revision {}",
+            show_time(from_api(&first.from)),
+            first.from_revision
+        ),
+        (_, None) => "No window is known".to_owned(),
+    };
+    Some(format!(", ONLY IF the store has it. {known}"))
 }
 
 fn see_list(cluster: &str) -> String {
@@ -301,12 +339,16 @@ mod tests {
     }
 
     fn source(backups: &Backups, flags: &str) -> Result<Value, String> {
+        chosen(backups, flags).map(|choice| json!(choice.source))
+    }
+
+    fn chosen(backups: &Backups, flags: &str) -> Result<Choice, String> {
         let line = format!("etcd restore db --in-place {flags}");
         let Command::Restore(args) = Arguments::parse_from(line.split_whitespace()).command else {
             unreachable!()
         };
         let choice = choose(backups, "a/db", &args, "2026-01-01T06:00:00Z".parse().unwrap());
-        choice.map(|choice| json!(choice.source)).map_err(|failure| failure.to_string())
+        choice.map_err(|failure| failure.to_string())
     }
 
     #[test]
@@ -347,6 +389,34 @@ mod tests {
         assert_eq!(target("--at 9"), Ok(json!({"revision": 9, "cluster": "c4"})));
         assert_eq!(target(""), Ok(json!({"latest": true, "cluster": "a/db"})));
         assert!(target("--at 2026-01-01T03:30:00Z").unwrap_err().ends_with("--snapshot two"));
+    }
+
+    #[test]
+    fn the_advice_for_a_gap_restores_the_end_of_the_window_before_it() {
+        let follow = |backups: &Backups, at: &str| {
+            let refusal = source(backups, &format!("--at {at}")).unwrap_err();
+            source(backups, refusal.rsplit(": ").next().unwrap()).unwrap()["target"].clone()
+        };
+        let mut backups = backups(&[(1, 3), (5, 6)]);
+        for at in ["2026-01-01T04:00:00Z", "4"] {
+            assert_eq!(follow(&backups, at), json!({"revision": 3, "cluster": "c1"}));
+        }
+        backups.schedules[0].status.as_mut().unwrap().continuous.as_mut().unwrap().windows[1].from_revision =
+            1;
+        assert_eq!(
+            follow(&backups, "2026-01-01T04:00:00Z"),
+            json!({"time": "2026-01-01T03:00:00Z", "cluster": "c1"})
+        );
+    }
+
+    #[test]
+    fn no_moment_before_the_first_window_is_promised() {
+        let moment = |at| chosen(&backups(&[(2, 5)]), &format!("--at {at}")).unwrap().moment;
+        for at in ["-5h", "1"] {
+            let doubt = "ONLY IF the store has it. The known windows begin later, at 2026-01-01T02:00:00Z";
+            assert!(moment(at).contains(doubt), "{}", moment(at));
+        }
+        assert!(["-3h", "2", "latest"].into_iter().all(|at| !moment(at).contains("ONLY IF")));
     }
 
     #[test]

@@ -1,28 +1,32 @@
-//! Requests a restore in place, and follows it. A request that fails is withdrawn, or it would act once its cause is gone.
+//! Requests a restore in place, and follows it. A request that fails is withdrawn at once, before the operator expires it.
 
 use std::time::Duration;
 
 use etcd_operator_api::{
     EtcdCluster, Reason, RestoreInPlace, RestoreInPlacePhase as Phase, RestoreInPlaceStatus, RestoreSource,
-    SnapshotBefore, SnapshotLocation, conditions,
+    SnapshotBefore, SnapshotLocation, conditions, labels,
 };
+use k8s_openapi::api::core::v1::Pod;
 use kube::{
     ResourceExt as _,
-    api::{Patch, PatchParams},
+    api::{ListParams, Patch, PatchParams},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Plan;
 use crate::{
     args::restore::RestoreArgs,
     commands::{
-        follow::{End, Step, changes, follow, named},
-        suggest, wait,
+        follow::{End, PATIENCE, Step, changes, follow, named},
+        wait,
     },
     connect::{self, Kubernetes, qualified_name},
     failure::Failure,
     output::Screen,
 };
+
+/// For the old members to serve again after a withdrawal. It takes under a minute, unless volumes have to be attached.
+const RETURN: Duration = Duration::from_secs(300);
 
 /// The cluster with the request, as a manifest.
 pub(super) fn request(
@@ -39,17 +43,19 @@ pub(super) fn request(
     let available = conditions::find(&status.conditions, conditions::AVAILABLE);
     let lost = [Reason::QuorumLost, Reason::ClusterUnreachable, Reason::AllMembersLost].map(Reason::as_str);
     match &cluster.spec.restore_in_place {
-        Some(earlier) if earlier.cluster_id == cluster_id => {
-            return refuse(
-                "has a restore in place under way. Follow it with kubectl etcd wait, or remove spec.restoreInPlace",
-            );
+        Some(earlier) if earlier.cluster_id == cluster_id && !wait::has_expired(cluster) => {
+            return refuse(&format!(
+                "has a restore in place under way. Follow it with kubectl etcd wait {name}, or remove spec.restoreInPlace"
+            ));
         }
-        _ if cluster.is_reconcile_paused() => return refuse("is paused. First run kubectl etcd resume"),
+        _ if cluster.is_reconcile_paused() => {
+            return refuse(&format!("is paused. First run kubectl etcd resume {name}"));
+        }
         _ if cluster.spec.replicas == 0 => return refuse("is scaled to zero. First raise its replicas"),
         _ if !skip_snapshot && available.is_some_and(|c| lost.contains(&c.reason.as_str())) => {
-            return refuse(
-                "has no quorum, so its current data cannot be saved first. Add --skip-snapshot to discard that data. If a member still has it, kubectl etcd recover loses less",
-            );
+            return refuse(&format!(
+                "has no quorum, so its current data cannot be saved first. Add --skip-snapshot to discard that data. If a member still has it, kubectl etcd recover {name} loses less"
+            ));
         }
         _ => {}
     }
@@ -70,26 +76,71 @@ pub(super) fn request(
     Ok((edited, vec![("lost", format!("every write after that. {saved}")), ("outage", outage)]))
 }
 
-/// Sets `spec.restoreInPlace`, if the cluster is still as it was read.
-async fn set(
+/// Changes `spec.restoreInPlace`, if it is still `from`.
+async fn replace(
     kubernetes: &Kubernetes,
-    read: &EtcdCluster,
+    cluster: &EtcdCluster,
+    from: Option<&RestoreInPlace>,
     to: Option<&RestoreInPlace>,
 ) -> Result<EtcdCluster, Failure> {
-    let (api, name) = (kubernetes.api::<EtcdCluster>(&read.namespace().unwrap_or_default()), read.name_any());
-    let patch =
-        json!({"metadata": {"resourceVersion": read.resource_version()}, "spec": {"restoreInPlace": to}});
-    connect::request(
-        format!("editing EtcdCluster {name}"),
-        api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)),
-    )
-    .await
+    let (api, name) =
+        (kubernetes.api::<EtcdCluster>(&cluster.namespace().unwrap_or_default()), cluster.name_any());
+    loop {
+        let read = wait::current(kubernetes, cluster).await?;
+        if read.spec.restore_in_place.as_ref() != from {
+            return Err(Failure::refused("spec.restoreInPlace was edited meanwhile, and is left as it is"));
+        }
+        let patch =
+            json!({"metadata": {"resourceVersion": read.resource_version()}, "spec": {"restoreInPlace": to}});
+        let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
+        match connect::request(format!("editing EtcdCluster {name}"), api.patch(&name, &params, &patch)).await
+        {
+            // A write of the status came between.
+            Err(Failure::Api { why, .. }) if why.contains("the object has been modified") => {}
+            edited => return edited,
+        }
+    }
 }
 
 /// The command that removes the request.
-pub(super) fn removal(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> String {
-    suggest(kubernetes, "patch etcdcluster", cluster)
-        + r#" --type=merge -p '{"spec":{"restoreInPlace":null}}'"#
+pub(super) fn removal(cluster: &EtcdCluster) -> String {
+    let patch = r#"'{"spec":{"restoreInPlace":null}}'"#;
+    format!("kubectl patch etcdcluster {} --type=merge -p {patch}", cluster.name_any())
+}
+
+/// Follows the cluster until `step` ends.
+async fn watch(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    timeout: Duration,
+    screen: &mut Screen<'_>,
+    step: impl AsyncFn(&EtcdCluster) -> Step,
+) -> Result<End, Failure> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let changes = vec![changes::<EtcdCluster>(kubernetes, &namespace, named(&cluster.name_any()))];
+    let step = async || Ok(step(&wait::current(kubernetes, cluster).await?).await);
+    follow(changes, timeout, screen, |text| kubernetes.qualify(text), step).await
+}
+
+/// Removes the previous request, and waits until the operator has seen that. A merge would keep its fields, and the operator
+/// would take an equal request for the one that has expired.
+async fn clear(kubernetes: &Kubernetes, shown: &EtcdCluster, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    if let Some(previous) = &shown.spec.restore_in_place {
+        replace(kubernetes, shown, Some(previous), None).await?;
+    }
+    let step = async |cluster: &EtcdCluster| match cluster.status_or_default().restore_request {
+        Some(_) => {
+            Step::Waits("the operator has not seen yet that the previous request is removed".to_owned())
+        }
+        None => Step::Done(String::new()),
+    };
+    match watch(kubernetes, shown, PATIENCE * 2, screen, step).await? {
+        End::Done => Ok(()),
+        End::Blocked(_) | End::TimedOut(_) => Err(Failure::refused(format!(
+            "the operator has not seen that the previous request is removed, so nothing is requested. Run kubectl etcd doctor {}",
+            shown.name_any()
+        ))),
+    }
 }
 
 pub(super) async fn run(
@@ -97,74 +148,117 @@ pub(super) async fn run(
     shown: &EtcdCluster,
     wanted: &EtcdCluster,
     timeout: Duration,
+    outcome: &mut Value,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let mut cluster = wait::current(kubernetes, shown).await?;
-    if cluster.spec.restore_in_place != shown.spec.restore_in_place {
-        return Err(Failure::refused("spec.restoreInPlace was edited meanwhile. Nothing was changed"));
-    }
-    // A merge would keep fields of a finished request.
-    if cluster.spec.restore_in_place.is_some() {
-        cluster = set(kubernetes, &cluster, None).await?;
-    }
-    let request =
-        set(kubernetes, &cluster, wanted.spec.restore_in_place.as_ref()).await?.spec.restore_in_place;
-    let cancel = removal(kubernetes, shown);
-    screen.println(format!(
-        "Requested. Ctrl-C does not stop it. Until the phase Growing, this does:\n  {cancel}"
-    ))?;
-    let step = async || Ok(step(&wait::current(kubernetes, shown).await?, request.as_ref()));
-    let changes = vec![changes::<EtcdCluster>(
-        kubernetes,
-        &shown.namespace().unwrap_or_default(),
-        named(&shown.name_any()),
-    )];
-    let (why, timed_out) = match follow(changes, timeout, screen, step).await? {
-        End::Done => return Ok(()),
-        End::TimedOut(why) => (why, true),
-        End::Blocked(why) => (why, false),
+    screen.outlive_reader();
+    outcome["ready"] = json!(false);
+    clear(kubernetes, shown, screen).await?;
+    let requested = replace(kubernetes, shown, None, wanted.spec.restore_in_place.as_ref()).await?;
+    let (request, cancel) = (requested.spec.restore_in_place.as_ref(), removal(shown));
+    screen.println(kubernetes.qualify(&format!(
+        "Requested. Ctrl-C does not stop it. If it stays blocked for {} s, it expires and never acts.\nUntil the phase Growing, this cancels it:\n  {cancel}",
+        requested.spec.progress_deadline_seconds
+    )))?;
+    let patient = async |cluster: &EtcdCluster| match step(cluster, request) {
+        Step::Blocked(text, PATIENCE) if waits_for_a_node(kubernetes, cluster).await => {
+            Step::Blocked(text, Duration::MAX)
+        }
+        step => step,
     };
-    // The last answer may be old, so a new read decides.
+    let (why, timed_out) = match watch(kubernetes, shown, timeout, screen, patient).await? {
+        End::Done => (None, false),
+        End::TimedOut(why) => (Some(why), true),
+        End::Blocked(why) => (Some(why), false),
+    };
+    let read = wait::current(kubernetes, shown).await;
+    let restored = read.as_ref().ok().and_then(|cluster| progress(cluster, request));
+    outcome["restoreInPlace"] = json!(restored);
+    outcome["ready"] = json!(why.is_none() || restored.is_some_and(|it| it.phase == Phase::Restored));
+    let Some(why) = why else { return Ok(()) };
     let may_be_set = |failure: Failure| {
         Failure::refused(format!(
-            "{why}. The request may STILL BE SET, and act later ({failure}). Run {cancel}"
+            "{why}. The request may STILL BE SET, and act until it expires ({failure}). Run {cancel}"
         ))
     };
-    let cluster = wait::current(kubernetes, shown).await.map_err(may_be_set)?;
-    let text = match ending(&cluster, request.as_ref(), timeout) {
-        Ending::Restored(text) => return screen.println(text),
-        Ending::Leave(text) => text,
-        Ending::Withdraw(text) => {
-            set(kubernetes, &cluster, None).await.map_err(may_be_set)?;
-            text + ". The request is withdrawn, and the cluster is unchanged"
-        }
-    };
-    Err(Failure::Refused(if timed_out { format!("not finished within --timeout: {text}") } else { text }))
-}
-
-/// What becomes of the request when the command stops waiting, with the text for the user.
-#[derive(Debug)]
-enum Ending {
-    Restored(String),
-    Leave(String),
-    Withdraw(String),
-}
-
-fn ending(cluster: &EtcdCluster, request: Option<&RestoreInPlace>, timeout: Duration) -> Ending {
-    // With `--timeout 0` the user asks not to wait for the operator.
-    let is_early =
-        timeout.is_zero() && cluster.status_or_default().observed_generation != cluster.metadata.generation;
-    let has_stopped = progress(cluster, request)
-        .is_some_and(|it| !matches!(it.phase, Phase::Preparing | Phase::Saving | Phase::Cancelled));
-    match step(cluster, request) {
-        Step::Done(text) => Ending::Restored(text),
-        Step::Blocked(text, _) if cluster.spec.restore_in_place.as_ref() != request => Ending::Leave(text),
-        Step::Blocked(text, _) if has_stopped => {
-            Ending::Leave(text + ". The restore continues when that is mended")
-        }
-        Step::Blocked(text, _) if !is_early => Ending::Withdraw(text),
-        Step::Blocked(text, _) | Step::Waits(text) => Ending::Leave(text + ". The restore continues"),
+    let cluster = read.map_err(may_be_set)?;
+    if let Step::Done(text) = step(&cluster, request) {
+        return screen.println(kubernetes.qualify(&text));
     }
+    let fate = if is_to_be_withdrawn(&cluster, request, timed_out.then_some(timeout)) {
+        replace(kubernetes, shown, request, None).await.map_err(may_be_set)?;
+        let served = is_available(&requested);
+        let step = async |cluster: &EtcdCluster| returning(cluster, request, served);
+        match watch(kubernetes, shown, RETURN, screen, step).await? {
+            End::Done => ". The request is withdrawn, and the data is unchanged".to_owned(),
+            End::Blocked(why) | End::TimedOut(why) => {
+                format!(". The request is withdrawn. After that: {why}")
+            }
+        }
+    } else if cluster.spec.restore_in_place.as_ref() == request || is_final(&cluster, request) {
+        ". The restore continues".to_owned()
+    } else {
+        String::new()
+    };
+    Err(Failure::Refused(why + &fate))
+}
+
+/// Whether a Pod of the restore is not scheduled. A node or a volume can take minutes, and a withdrawal would delete the volume.
+async fn waits_for_a_node(kubernetes: &Kubernetes, cluster: &EtcdCluster) -> bool {
+    let Some(restore) = cluster.status_or_default().restore_in_place else { return false };
+    let pods = match restore.phase {
+        Phase::Saving => {
+            ListParams::default().labels(&format!("{}={}", labels::HELPER_OF, cluster.name_any()))
+        }
+        _ => ListParams::default().fields(&format!("metadata.name={}", restore.member)),
+    };
+    let pods = connect::list::<Pod>(&kubernetes.api(&cluster.namespace().unwrap_or_default()), &pods).await;
+    // If that is not known, the operator's deadline still ends the wait.
+    pods.map_or(true, |pods| {
+        pods.iter().filter_map(|pod| pod.spec.as_ref()).any(|spec| spec.node_name.is_none())
+    })
+}
+
+/// Whether the command takes its request back when it stops waiting. `timeout` is None if it stops because of a lasting cause.
+fn is_to_be_withdrawn(
+    cluster: &EtcdCluster,
+    request: Option<&RestoreInPlace>,
+    timeout: Option<Duration>,
+) -> bool {
+    // With `--timeout 0` the user asks not to wait for the operator.
+    let is_early = timeout == Some(Duration::ZERO)
+        && cluster.status_or_default().observed_generation != cluster.metadata.generation;
+    let has_failed = timeout.is_none() || matches!(step(cluster, request), Step::Blocked(..));
+    has_failed
+        && !is_early
+        && cluster.spec.restore_in_place.as_ref() == request
+        && !is_final(cluster, request)
+}
+
+/// The way back to the old members. `served` is whether they had a quorum before the request.
+fn returning(cluster: &EtcdCluster, request: Option<&RestoreInPlace>, served: bool) -> Step {
+    if is_final(cluster, request) {
+        let name = cluster.name_any();
+        let why = format!(
+            "the new member had started, so the data is replaced all the same. Follow with kubectl etcd wait {name}"
+        );
+        return Step::Blocked(why, Duration::ZERO);
+    }
+    let is_stopped = progress(cluster, request)
+        .is_some_and(|it| matches!(it.phase, Phase::Fencing | Phase::Starting | Phase::Withdrawing));
+    if is_stopped || (served && !is_available(cluster)) {
+        return Step::Waits("the old members do not serve again yet".to_owned());
+    }
+    Step::Done(String::new())
+}
+
+fn is_available(cluster: &EtcdCluster) -> bool {
+    conditions::is_true(&cluster.status_or_default().conditions, conditions::AVAILABLE)
+}
+
+/// Whether it is too late to cancel.
+fn is_final(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> bool {
+    progress(cluster, request).is_some_and(|it| matches!(it.phase, Phase::Growing | Phase::Restored))
 }
 
 /// The status of this request.
@@ -188,8 +282,6 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
         found.filter(|c| reason.is_none_or(|reason| c.reason == reason.as_str())).map(|c| c.message.clone())
     };
     let progress = progress(cluster, request);
-    // A GitOps tool may remove the request when it is too late to cancel.
-    let is_final = progress.is_some_and(|it| matches!(it.phase, Phase::Growing | Phase::Restored));
     if let Some(done) = progress.filter(|it| it.phase == Phase::Restored) {
         let saved =
             done.snapshot.as_ref().map(|name| format!("\nThe data from before is in EtcdSnapshot {name}"));
@@ -202,7 +294,8 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
             saved.unwrap_or_default()
         ));
     }
-    if cluster.spec.restore_in_place.as_ref() != request && !is_final {
+    // A GitOps tool may remove the request when it is too late to cancel.
+    if cluster.spec.restore_in_place.as_ref() != request && !is_final(cluster, request) {
         let why = "something else has removed or changed spec.restoreInPlace. If a GitOps tool manages the cluster, suspend it, or commit the output of --dry-run";
         return Step::Blocked(why.to_owned(), Duration::from_secs(5));
     }
@@ -211,56 +304,74 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
     }
     let phase = progress.map_or("Requested".to_owned(), |it| format!("{:?}", it.phase));
     let doing = message(conditions::PROGRESSING, None).unwrap_or_default();
-    let text = format!("{phase}: {doing}");
-    match wait::blocked(cluster) {
-        // These are the scheduler's words. A node or a volume can take minutes, and a withdrawal would delete the volume.
-        Some(_) if doing.contains("nodes are available") => Step::Blocked(text, Duration::MAX),
-        blocked => blocked.unwrap_or(Step::Waits(text)),
-    }
+    wait::blocked(cluster).unwrap_or_else(|| Step::Waits(format!("{phase}: {doing}")))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use clap::Parser as _;
 
-    #[test]
-    fn only_a_request_that_is_blocked_now_and_has_stopped_no_member_is_withdrawn() {
-        let end = |observed: i64, phase: &str, progressing: &str, timeout| {
-            let condition = json!({"type": "Progressing", "status": progressing, "reason": "RestoreHeldBack", "message": "m",
-                "lastTransitionTime": "2026-01-01T00:00:00Z"});
-            let cluster: EtcdCluster = serde_json::from_value(json!({"metadata": {"generation": 2},
-                "spec": {"version": "3.6.16", "restoreInPlace": {"clusterID": "a", "source": {}}},
-                "status": {"observedGeneration": observed, "conditions": [condition],
-                    "restoreInPlace": {"clusterID": "a", "phase": phase, "sourceHash": "", "revision": 1, "member": "", "since": "2026-01-01T00:00:00Z"}}}))
-            .unwrap();
-            ending(&cluster, cluster.spec.restore_in_place.as_ref(), Duration::from_secs(timeout))
-        };
-        for timeout in [0, 1] {
-            assert!(matches!(end(2, "Preparing", "False", timeout), Ending::Withdraw(_)));
-            assert!(matches!(end(2, "Preparing", "True", timeout), Ending::Leave(_)));
-            assert!(matches!(end(2, "Growing", "False", timeout), Ending::Leave(_)));
-            assert!(matches!(end(2, "Restored", "False", timeout), Ending::Restored(_)));
-        }
-        assert!(matches!(end(1, "Preparing", "True", 0), Ending::Leave(_)), "--timeout 0");
-        assert!(matches!(end(1, "Preparing", "True", 1), Ending::Withdraw(_)), "no operator");
+    use super::*;
+    use crate::args::{Arguments, Command};
+
+    /// Its spec has generation 2. `holds` is the status of both Progressing and Available.
+    fn cluster(observed: i64, phase: &str, holds: &str) -> EtcdCluster {
+        let condition = |kind| json!({"type": kind, "status": holds, "reason": "RestoreHeldBack", "message": "m", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        serde_json::from_value(json!({"metadata": {"generation": 2},
+            "spec": {"version": "3.6.16", "restoreInPlace": {"clusterID": "a", "source": {}}},
+            "status": {"observedGeneration": observed, "clusterID": "a", "conditions": [condition("Progressing"), condition("Available")],
+                "restoreInPlace": {"clusterID": "a", "phase": phase, "sourceHash": "", "revision": 1, "member": "", "since": "2026-01-01T00:00:00Z"}}}))
+        .unwrap()
     }
 
     #[test]
-    fn a_restore_waits_for_a_node_but_not_for_a_missing_secret() {
-        let held = |message: &str| {
-            let condition = json!({"type": "Progressing", "status": "False", "reason": "RestoreHeldBack", "message": message,
-                "lastTransitionTime": "2026-01-01T00:00:00Z"});
-            let cluster =
-                json!({"metadata": {}, "spec": {"version": "3.6.16"}, "status": {"conditions": [condition]}});
-            step(&serde_json::from_value(cluster).unwrap(), None)
+    fn a_request_that_is_blocked_before_growing_is_withdrawn_even_if_the_members_are_stopped() {
+        let withdraws = |observed, phase, progressing, timeout: Option<u64>| {
+            let cluster = cluster(observed, phase, progressing);
+            is_to_be_withdrawn(
+                &cluster,
+                cluster.spec.restore_in_place.as_ref(),
+                timeout.map(Duration::from_secs),
+            )
         };
-        assert!(matches!(
-            held("Pod db-a: 0/3 nodes are available: 3 Insufficient cpu"),
-            Step::Blocked(_, Duration::MAX)
-        ));
-        assert!(matches!(
-            held("Pod db-a: secret age not found"),
-            Step::Blocked(_, crate::commands::follow::PATIENCE)
-        ));
+        for timeout in [None, Some(0), Some(1)] {
+            for phase in ["Preparing", "Saving", "Fencing", "Starting"] {
+                assert!(withdraws(2, phase, "False", timeout), "{phase}");
+                assert_eq!(withdraws(2, phase, "True", timeout), timeout.is_none(), "{phase}");
+            }
+            assert!(!withdraws(2, "Growing", "False", timeout));
+        }
+        assert!(!withdraws(1, "Preparing", "True", Some(0)), "--timeout 0");
+        assert!(withdraws(1, "Preparing", "True", Some(1)), "no operator");
+    }
+
+    #[test]
+    fn a_withdrawal_ends_when_the_old_members_serve_as_before() {
+        let step = |phase, available, served| {
+            let cluster = cluster(2, phase, available);
+            returning(&cluster, cluster.spec.restore_in_place.as_ref(), served)
+        };
+        assert!(matches!(step("Withdrawing", "False", false), Step::Waits(_)));
+        assert!(matches!(step("Cancelled", "False", true), Step::Waits(_)));
+        assert!(matches!(step("Cancelled", "False", false), Step::Done(_)));
+        assert!(matches!(step("Cancelled", "True", true), Step::Done(_)));
+        assert!(matches!(step("Growing", "True", true), Step::Blocked(_, Duration::ZERO)));
+    }
+
+    #[test]
+    fn only_an_expired_request_can_be_replaced() {
+        let Command::Restore(args) = Arguments::parse_from(["etcd", "restore", "--in-place"]).command else {
+            unreachable!()
+        };
+        for expired in [None, Some("blocked")] {
+            let mut cluster = cluster(2, "Cancelled", "True");
+            let recorded = json!({"id": "a", "seenAt": "2026-01-01T00:00:00Z", "expired": expired});
+            cluster.status.as_mut().unwrap().restore_request = serde_json::from_value(recorded).unwrap();
+            let source = cluster.spec.restore_in_place.clone().unwrap().source;
+            assert_eq!(
+                request(&cluster, source, SnapshotLocation::default(), &args).is_ok(),
+                expired.is_some()
+            );
+        }
     }
 }

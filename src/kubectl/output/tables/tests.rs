@@ -1,6 +1,6 @@
 //! The exact text of each table is in `snapshots/`.
 
-use etcd_operator_core::ids::MemberId;
+use etcd_operator_core::{etcd::EtcdFailure, ids::MemberId};
 use etcd_operator_etcd::Alarm;
 
 use super::*;
@@ -40,6 +40,33 @@ fn a_cluster_with_an_alarm_is_not_healthy_although_every_member_serves() {
         let wanted = format!("demo/db has a {alarm} alarm and accepts no writes: 3 members serve, 3 wanted");
         assert_eq!(status(&report, None, Style::default()).lines().next(), Some(wanted.as_str()));
     }
+}
+
+#[test]
+fn members_that_may_not_be_asked_are_unknown_in_every_table() {
+    let mut observed = healthy();
+    let forbidden = EtcdFailure::Unreachable("port-forward is forbidden".to_owned());
+    for probe in observed.probes.values_mut() {
+        (probe.status, probe.serves) = (Err(forbidden.clone()), Err(forbidden.clone()));
+    }
+    let (report, style) = (ClusterReport::of(&observed), Style { wide: true, ..Style::default() });
+    for text in [status(&report, None, style), health(&report, style), top(&report, &report, 1.0, style)] {
+        let line = "demo/db is unreachable from here: an unknown number of members serve, 3 wanted\n";
+        assert!(text.starts_with(line) && !text.split_whitespace().any(|cell| cell == "-"), "{text}");
+    }
+}
+
+#[test]
+fn the_first_line_names_the_cause_of_an_outage_and_a_new_cluster_has_lost_no_quorum() {
+    let mut observed = healthy();
+    MEMBERS.into_iter().for_each(|name| crash(&mut observed, name, crashing("")));
+    let mut report = ClusterReport::of(&observed);
+    assert_eq!(
+        headline(&report, Some(Reason::PodCrashLooping)),
+        "demo/db has no quorum and accepts no writes: 0 members serve, 3 wanted. Problem: PodCrashLooping"
+    );
+    report.cluster_id = None;
+    assert_eq!(headline(&report, None), "demo/db has not started yet: 0 members serve, 3 wanted");
 }
 
 #[test]

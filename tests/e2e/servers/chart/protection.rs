@@ -272,6 +272,14 @@ async fn the_plugin_lists_retained_volumes_also_without_the_cluster_and_the_crds
     let doctor = plugin(&server, "doctor db -n a").await;
     assert!(doctor.contains("(VolumesRetained)\n  why PVC data-db-left\n"), "{doctor}");
 
+    // A namespace that has the name of the kind keeps its meaning, and neither cluster is taken for the other.
+    server.namespace("etcdc").await;
+    cluster(&server, "etcdc", "db", None).await;
+    assert!(plugin(&server, "pause etcdc/db -n b").await.starts_with("etcdc/db: "));
+    assert!(plugin(&server, "pause etcdc/db -n a").await.starts_with("error: etcdc/db can mean"));
+    assert_eq!(plugin(&server, "doctor -n misspelt").await, "error: namespace misspelt does not exist");
+    assert!(plugin(&server, "doctor -n b").await.starts_with("There is no EtcdCluster"));
+
     clusters.delete("db", &Default::default()).await.unwrap();
     assert_eq!(listed("db -n a").await, json!([left, retained("a")]));
     for gone in [false, true] {
@@ -283,10 +291,11 @@ async fn the_plugin_lists_retained_volumes_also_without_the_cluster_and_the_crds
         assert_eq!(listed("-A").await, json!([left, retained("a"), retained("b")]));
         for line in ["status -n a", "status db -n a", "doctor a/db"] {
             let said = plugin(&server, line).await;
-            assert!(said.contains("Retained volumes: 2. List them with kubectl etcd volumes -n a"), "{said}");
+            let advice = said.split_once("Retained volumes: 2. List them with kubectl etcd ").expect(&said).1;
+            assert!(advice.contains("-n a ") && advice.contains("volumes"), "{said}");
             assert_eq!(said.contains("CRDs of the operator are not installed"), gone, "{said}");
         }
     }
-    let table = plugin(&server, "volumes -n a").await;
+    let table = plugin(&server, "volumes etcdcluster/db -n a").await;
     assert!(table.contains("data-db-used  Retained    00000000000000ab  3.6.16"), "{table}");
 }
