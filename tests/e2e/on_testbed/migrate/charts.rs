@@ -6,9 +6,9 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::PathBuf;
 
 use etcd_client::{Certificate, Identity, TlsOptions};
-use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule, labels};
+use etcd_operator_api::{EtcdCluster, EtcdSnapshotSchedule, labels, names};
 use etcd_operator_testbed::{ObjectStore, eventually};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::ResourceExt as _;
 use kube::api::PostParams;
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ impl Release {
             .collect()
     }
 
-    /// Interrupts a migration before the point of no return, and waits until the operator has seen all members.
+    /// Interrupts a migration before the point of no return, and waits until the operator has seen the cluster.
     async fn interrupt(&self, line: &str) {
         let said = tool(&self.scene, line, true).await.unwrap_err();
         assert!(said.contains("give each Pod to its EtcdMember\n  delete StatefulSet"), "{said}");
@@ -126,11 +126,11 @@ impl Release {
             said.contains("move all clients to db-client.") && !said.contains("securityContext"),
             "{said}"
         );
-        let is_seen = |cluster: &EtcdCluster| {
-            let status = cluster.status_or_default();
-            status.ready_members == 3 && json!(status.conditions).to_string().contains("ReconcilePaused")
-        };
-        self.scene.wait("db", "the operator reports the pause", is_seen).await;
+        let is_seen = |cluster: &EtcdCluster| json!(cluster.status).to_string().contains("ReconcilePaused");
+        let cluster = self.scene.wait("db", "the operator reports the pause", is_seen).await;
+        if cluster.spec.options.is_some_and(|options| options.jwt.is_some()) {
+            self.scene.wait::<Secret>(&names::jwt_key("db"), "the operator copies the key", |_| true).await;
+        }
     }
 
     async fn interrupt_and_roll_back(&self, line: &str) {
@@ -201,7 +201,6 @@ async fn milvus_leaves_its_pod_addresses_and_a_schedule_runs_meanwhile() {
     ];
     let variables = variables.map(|(name, value)| json!({"name": name, "value": value}));
     pod["containers"][0]["env"].as_array_mut().unwrap().extend(variables);
-    // The operator copies the key even while the cluster is paused.
     sources::with_jwt(scene, &mut all).await;
     let values = json!({"etcd": {"enabled": true}, "externalEtcd": {"enabled": false}});
     let address = "{{ if .Values.externalEtcd.enabled }}{{ first .Values.externalEtcd.endpoints }}\
