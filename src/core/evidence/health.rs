@@ -163,7 +163,11 @@ pub(crate) fn unhealthy_without<'a>(
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));
     let links = || directions(s).filter(|link| link.touches(m)).filter(counts);
     if let Some(link) = links().find(Direction::is_down) {
-        return Some(link.message());
+        // After a restart, the peers take some seconds to connect again.
+        let is_broken = link.is_down_for(LINK_TIMEOUT) || link.is_in(&s.cluster.recorded.broken_links);
+        let (from, to) = (&link.from.member.name, &link.to.member.name);
+        let connecting = || format!("member {from} has not connected to member {to} yet");
+        return Some(if is_broken { link.message() } else { connecting() });
     }
     // Metrics that cannot be read must not block a rollout for good.
     let is_young = |link: &Direction<'_>| match link.read() {
