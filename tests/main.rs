@@ -22,6 +22,7 @@ mod layers;
 mod monitoring;
 mod pod_logs;
 mod proxy;
+mod remedies;
 mod texts;
 mod versions;
 mod waits;

@@ -94,7 +94,7 @@ fn files(path: &str) -> Vec<String> {
     found
 }
 
-fn page() -> String {
+pub(crate) fn page() -> String {
     let mut page = INTRO.to_owned();
     for file in ["src", "actors"].into_iter().flat_map(files) {
         let messages = messages(&fs::read_to_string(root().join(&file)).expect("a source can be read"));

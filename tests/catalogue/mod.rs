@@ -61,9 +61,12 @@ fn the_first_finding_names_the_true_cause_once_and_an_action() {
         assert_eq!(all.iter().filter(|other| other.reason == first.reason).count(), 1, "{name}: {all:#?}");
         assert!(
             all.iter()
-                .all(|it| !it.advice.contains('<') && !it.advice.starts_with("See kubectl etcd events")),
+                .all(|it| !it.advice.contains('<') && !it.advice.starts_with("See `kubectl etcd events")),
             "{name}: {all:#?}"
         );
+        let text = String::from_iter(all.iter().map(|it| format!("{}. {}. ", it.why, it.advice)));
+        assert!(text.matches("recover from").count() <= 1, "{name}: {text}");
+        assert!(first.why.split(". ").all(|sentence| !first.advice.contains(sentence)), "{name}: {text}");
         let others = Vec::from_iter(all[1..].iter().map(|other| other.reason.as_str())).join(" ");
         let _ = writeln!(
             page,

@@ -74,7 +74,7 @@ pub fn findings(observed: &Observation, environment: &Environment) -> Vec<Findin
 
 /// A message has its own advice, for those without the plugin. This drops each sentence of it that a remedy repeats.
 fn without_advice(message: &str, findings: &[Finding]) -> String {
-    const OPENINGS: [&str; 13] = [
+    const OPENINGS: [&str; 14] = [
         "Bring",
         "Correct",
         "Fix",
@@ -86,6 +86,7 @@ fn without_advice(message: &str, findings: &[Finding]) -> String {
         "Reconciliation",
         "Remove",
         "Run",
+        "Set",
         "That",
         "To",
     ];
@@ -108,8 +109,8 @@ fn without_advice(message: &str, findings: &[Finding]) -> String {
         3 * new.len() <= said.len() && !new.into_iter().any(has_digit)
     };
     let is_new = |sentence: &&str| {
-        !OPENINGS.contains(&sentence.split(' ').next().unwrap_or_default())
-            || !findings.iter().any(|finding| repeats(sentence, &finding.advice))
+        let advises = OPENINGS.contains(&sentence.split(' ').next().unwrap_or_default());
+        !findings.iter().any(|it| it.advice.contains(*sentence) || (advises && repeats(sentence, &it.advice)))
     };
     Vec::from_iter(message.split(". ").filter(is_new)).join(". ")
 }
