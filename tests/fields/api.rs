@@ -7,6 +7,7 @@ use std::{
 };
 
 use etcd_operator_api::API_VERSION;
+use etcd_operator_core::{ids::MemberId, time::Time};
 use http::{Method, Request, Response};
 use k8s_openapi::jiff::Timestamp;
 use kube::client::Body;
@@ -54,6 +55,34 @@ impl Bad {
     }
 }
 
+/// What goes wrong for every object, whatever its values.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Outage {
+    /// No node has room for another Pod.
+    NoRoom,
+    /// New Pods get a node and never start, without an error.
+    NoStart,
+    /// The operator may create nothing.
+    NoCreate,
+    /// Deleted Pods stay.
+    NoTermination,
+    /// Every attempt of the agent fails.
+    NoBucket,
+}
+
+/// What a Pod has done to data.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Deed {
+    Saved,
+    /// A volume got the data of a snapshot, as this instance of etcd.
+    Filled(usize),
+    /// The EtcdPrefixRestore with this UID has deleted the keys of its prefix.
+    Cleared(String),
+    PrefixRestored,
+    /// `--force-new-cluster` has dropped these members.
+    Forced(Vec<MemberId>),
+}
+
 pub(crate) struct State {
     /// By path.
     pub(crate) objects: BTreeMap<String, Arc<Value>>,
@@ -63,6 +92,14 @@ pub(crate) struct State {
     pub(crate) bad: Option<Bad>,
     /// The Events that report a crash in the operator.
     pub(crate) crashes: Vec<String>,
+    pub(crate) outage: Option<Outage>,
+    pub(crate) deeds: Vec<(Time, Deed)>,
+    /// How long an attempt of the agent takes.
+    pub(crate) agent_takes: Duration,
+    /// The operator's writes, without Events.
+    pub(crate) writes: usize,
+    /// The number of the operator's process. Requests of an earlier process get no answer.
+    pub(crate) process: usize,
 }
 
 /// Clones share everything.
@@ -82,6 +119,11 @@ impl Api {
             last_change: Instant::now(),
             bad: None,
             crashes: Vec::new(),
+            outage: None,
+            deeds: Vec::new(),
+            agent_takes: Duration::from_secs(5),
+            writes: 0,
+            process: 0,
         };
         let (state, changed, fake) =
             (Arc::new(Mutex::new(state)), watch::Sender::new(()), FakeApi::default());
@@ -101,8 +143,13 @@ impl Api {
     }
 
     pub(crate) fn client(&self) -> kube::Client {
-        let this = self.clone();
-        kube::Client::new(tower::service_fn(move |request| this.clone().serve(request)), NAMESPACE)
+        let (this, process) = (self.clone(), self.state().process);
+        kube::Client::new(tower::service_fn(move |request| this.clone().serve(process, request)), NAMESPACE)
+    }
+
+    /// Signals each write.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
     }
 
     /// A write by the user or by Kubernetes itself.
@@ -116,9 +163,12 @@ impl Api {
         Err(String::from_utf8_lossy(&response.into_body().collect_bytes().await.unwrap()).into_owned())
     }
 
-    async fn serve(self, mut request: Request<Body>) -> Result<Response<Body>, kube::Error> {
+    async fn serve(self, process: usize, mut request: Request<Body>) -> Result<Response<Body>, kube::Error> {
         // Time must pass, or a loop of requests would never meet a limit.
         tokio::time::sleep(Duration::from_millis(2)).await;
+        if self.state().process != process {
+            return std::future::pending().await;
+        }
         let (path, query) =
             (request.uri().path().to_owned(), request.uri().query().unwrap_or_default().to_owned());
         if query.contains("watch=true") {
@@ -132,6 +182,15 @@ impl Api {
                 serde_json::from_slice(&request.into_body().collect_bytes().await?).unwrap();
             let options = Body::from(eviction["deleteOptions"].to_string().into_bytes());
             request = Request::delete(pod).body(options).unwrap();
+        }
+        if request.method() != Method::GET && !path.contains("/events") {
+            if request.method() == Method::POST && self.state().outage == Some(Outage::NoCreate) {
+                let refusal = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
+                    "reason": "Forbidden", "message": "an admission policy refuses new objects"});
+                let body = Body::from(refusal.to_string().into_bytes());
+                return Ok(Response::builder().status(403).body(body).unwrap());
+            }
+            self.state().writes += 1;
         }
         self.store.send(request).await
     }

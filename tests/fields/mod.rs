@@ -17,6 +17,7 @@ mod actors_world {
     pub(crate) mod shared;
     pub(crate) mod users;
 }
+mod agent;
 mod api;
 #[path = "../../src/api/tests/apiserver/mod.rs"]
 #[allow(dead_code, reason = "shared with the tests of the CRDs")]
@@ -26,8 +27,10 @@ mod edits;
 #[path = "../../src/kubernetes/fake_api.rs"]
 #[allow(dead_code, reason = "shared with the tests of the Kubernetes crate")]
 pub(crate) mod fake_api;
+mod irreversible;
 mod outcome;
 mod platform;
+mod remedies;
 mod world;
 
 use std::{

@@ -21,7 +21,8 @@ use serde_json::{Value, json};
 
 use super::{
     actors_world::shared::Shared,
-    api::{Api, Failure, NAMESPACE},
+    agent::{self, Attempts},
+    api::{Api, Deed, Failure, NAMESPACE, Outage},
     edits::NAME,
 };
 
@@ -50,11 +51,11 @@ pub(crate) async fn create_secret(api: &Api, name: &str, annotations: Value) {
     api.write(Method::POST, &format!("/api/v1/namespaces/{NAMESPACE}/secrets"), &secret).await.unwrap();
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
@@ -73,6 +74,7 @@ fn claim(pod: &Value) -> Option<&Value> {
 pub(crate) struct Platform {
     pub(crate) api: Api,
     pub(crate) world: Arc<Shared>,
+    pub(crate) attempts: Attempts,
 }
 
 impl Platform {
@@ -95,7 +97,16 @@ impl Platform {
             let is_used = || of_kind(objects, "Pod").any(|pod| claim(pod) == Some(&meta["name"]));
             if kind == "Pod" || (kind == "PersistentVolumeClaim" && !is_used()) {
                 self.stop(text(&meta["uid"]));
-                let _ = self.api.write(Method::PATCH, path, &json!({"metadata": {"finalizers": null}})).await;
+                let stays = kind == "Pod" && self.api.state().outage == Some(Outage::NoTermination);
+                let unready =
+                    json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]});
+                let mut object = object.clone();
+                if !stays {
+                    object["metadata"]["finalizers"] = json!([]);
+                } else if std::mem::replace(&mut object["status"], unready.clone()) == unready {
+                    return;
+                }
+                let _ = self.api.write(Method::PUT, path, &object).await;
             }
             return;
         }
@@ -144,9 +155,22 @@ impl Platform {
                 "containerStatuses": [{"name": container["name"], "image": container["image"], "imageID": "",
                     "ready": ready, "started": state.get("running").is_some(), "restartCount": 0, "state": state}]})
         };
+        let unschedulable = |message: &str| {
+            json!({"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False",
+                "reason": "Unschedulable", "message": message}]})
+        };
+        let (outage, creating) =
+            (self.api.state().outage, json!({"waiting": {"reason": "ContainerCreating"}}));
+        if outage == Some(Outage::NoRoom) && pod["spec"]["nodeName"].is_null() {
+            return unschedulable("0/3 nodes are available: 3 Insufficient cpu");
+        }
+        let state = &pod["status"]["containerStatuses"][0]["state"];
+        if outage == Some(Outage::NoStart) && (state.is_null() || *state == creating) {
+            return status(false, creating);
+        }
         let Some(member) = find(objects, "EtcdMember", &pod["metadata"]["name"]) else {
             // A helper Pod gets no IP, because the operator would connect to it.
-            return status(true, json!({"running": {}}));
+            return agent::status(self, pod, None).unwrap_or_else(|| status(true, json!({"running": {}})));
         };
         let ip = Ipv4Addr::from_bits(0x0a00_0000 + uid.trim_start_matches("uid-").parse::<u32>().unwrap());
         let with_ip = |mut status: Value| {
@@ -163,6 +187,10 @@ impl Platform {
             let etcd = &self.world.lock().etcd;
             etcd.processes.values().find(|p| p.pod.as_str() == uid).map(|process| etcd.serves(process))
         };
+        if self.world.lock().held.contains(text(&pod["metadata"]["name"])) {
+            self.stop(uid);
+            return crashes("the machine is broken", 6);
+        }
         if serves().is_none() {
             let pvc = claim(pod).map(|name| find(objects, "PersistentVolumeClaim", name));
             let failure = self.api.state().bad.as_mut().and_then(|bad| {
@@ -177,12 +205,11 @@ impl Platform {
                 }
             });
             if failure == Some(Failure::Unschedulable) || pvc == Some(None) {
-                return json!({"phase": "Pending", "conditions": [{"type": "PodScheduled", "status": "False",
-                    "reason": "Unschedulable", "message": "0/3 nodes are available"}]});
+                return unschedulable("0/3 nodes are available");
             }
             let mut secrets = list(&pod["spec"]["volumes"]).filter_map(|v| v["secret"].get("secretName"));
             if secrets.any(|name| find(objects, "Secret", name).is_none()) {
-                return status(false, json!({"waiting": {"reason": "ContainerCreating"}}));
+                return status(false, creating);
             }
             match failure {
                 Some(Failure::Crashes) => return crashes("error verifying flags", 6),
@@ -192,8 +219,11 @@ impl Platform {
                 None => {}
             }
             let volume = text(&pvc.flatten().unwrap_or(pod)["metadata"]["uid"]);
+            if let Some(status) = agent::status(self, pod, Some((member, volume))) {
+                return status;
+            }
             if pod["metadata"]["annotations"][labels::INITIAL_CLUSTER_STATE] == "" {
-                return with_ip(status(false, json!({"waiting": {"reason": "ContainerCreating"}})));
+                return with_ip(status(false, creating));
             }
             if let Err(message) = self.boot(pod, member, volume, ip) {
                 return crashes(&message, 1);
@@ -208,6 +238,9 @@ impl Platform {
             list(&container["args"]).find_map(|arg| text(arg).strip_prefix("--initial-advertise-peer-urls="));
         let instruction =
             read_instruction(Some(&serde_json::from_value(meta["annotations"].clone()).unwrap()));
+        let is_forced = list(&container["args"]).any(|arg| text(arg).starts_with("--force-new-cluster"));
+        // The survivor of a recovery listens only on the loopback address.
+        let ip = if is_forced { Ipv4Addr::LOCALHOST } else { ip };
         let (address, now) = ((ip, CLIENT_PORT).into(), self.world.now());
         let process = (text(&meta["uid"]).into(), text(&meta["name"]).into(), volume.into());
         let etcd = &mut self.world.lock().etcd;
@@ -218,7 +251,15 @@ impl Platform {
         }
         let (_, version) = text(&container["image"]).rsplit_once(":v").unwrap();
         let version = version.split('-').next().unwrap();
-        etcd.processes.get_mut(&address).unwrap().version = version.parse().unwrap();
+        let process = etcd.processes.get_mut(&address).unwrap();
+        process.version = version.parse().unwrap();
+        if is_forced {
+            let (own, members) = (process.id, &mut etcd.instances[process.instance].members);
+            let dropped = members.iter().map(|member| member.id).filter(|id| *id != own).collect();
+            members.retain(|member| member.id == own);
+            etcd.settle();
+            self.api.state().deeds.push((now, Deed::Forced(dropped)));
+        }
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     num::NonZeroU32,
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
 
@@ -17,7 +17,10 @@ use etcd_operator_kubernetes::{
     client::{events::Events, limit::CallLimiter},
     controllers::{
         defrag_policy::DefragPolicyReconciler,
+        pre_upgrade_snapshot::PreUpgradeSnapshotReconciler,
+        prefix_restore::PrefixRestoreReconciler,
         runtime::{Controller, ControllerContext},
+        snapshot::SnapshotReconciler,
         snapshot_schedule::ScheduleReconciler,
     },
     leader::{lease::Ownership, shards::Shards},
@@ -26,7 +29,7 @@ use etcd_operator_kubernetes::{
 use http::Method;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
-use tokio::{runtime::Runtime, time::Instant};
+use tokio::{runtime::Runtime, task::JoinHandle, time::Instant};
 
 use super::{
     actors_world::{etcd_ports::FakeEtcd, shared::Shared},
@@ -48,12 +51,24 @@ const LIMIT: Duration = Duration::from_secs(3_600);
 /// Its time passes only during [`World::apply`].
 pub(crate) struct World {
     pub(crate) api: Api,
-    shared: Arc<Shared>,
-    runtime: Runtime,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) runtime: Runtime,
+    takes_snapshots: bool,
+    operator: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl World {
+    /// A world in which EtcdSnapshots and EtcdPrefixRestores get no Pod and no status.
     pub(crate) fn new(seed: u64) -> Self {
+        Self::with(seed, false)
+    }
+
+    /// A world with the controllers of those kinds too.
+    pub(crate) fn with_snapshots(seed: u64) -> Self {
+        Self::with(seed, true)
+    }
+
+    fn with(seed: u64, takes_snapshots: bool) -> Self {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let (api, shared) = runtime.block_on(async {
@@ -64,11 +79,27 @@ impl World {
             for name in ["a", "b"] {
                 create_secret(&api, name, json!({})).await;
             }
-            tokio::spawn(Platform { api: api.clone(), world: shared.clone() }.run());
-            tokio::spawn(operator(api.client(), shared.clone()));
+            tokio::spawn(
+                Platform { api: api.clone(), world: shared.clone(), attempts: Default::default() }.run(),
+            );
             (api, shared)
         });
-        Self { api, shared, runtime }
+        let world = Self { api, shared, runtime, takes_snapshots, operator: Mutex::default() };
+        world.start_operator();
+        world
+    }
+
+    /// Starts the operator unless it runs.
+    pub(crate) fn start_operator(&self) {
+        let _inside = self.runtime.enter();
+        let start = || tokio::spawn(operator(self.api.client(), self.shared.clone(), self.takes_snapshots));
+        self.operator.lock().unwrap().get_or_insert_with(start);
+    }
+
+    /// Ends the operator's process between two instructions.
+    pub(crate) fn kill_operator(&self) {
+        self.api.state().process += 1;
+        self.operator.lock().unwrap().take().inspect(JoinHandle::abort);
     }
 
     /// Creates or edits the objects of the document, and waits until the operator rests. An error is the API server's refusal.
@@ -151,8 +182,16 @@ impl World {
     }
 }
 
+struct KilledOnDrop(Running);
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
+}
+
 /// As the binary's manager runs a shard.
-async fn operator(client: kube::Client, world: Arc<Shared>) {
+async fn operator(client: kube::Client, world: Arc<Shared>, takes_snapshots: bool) {
     let (namespaces, calls) = ([NAMESPACE.to_owned()], CallLimiter::new(50, || {}));
     let stores = Stores::start(client.clone(), &namespaces);
     stores.ready().await;
@@ -198,15 +237,24 @@ async fn operator(client: kube::Client, world: Arc<Shared>) {
             .into()
         }),
     };
-    let actors = Running::launch(Arc::new(context), Arc::new(|_| true)).await.unwrap().sender();
+    let running = KilledOnDrop(Running::launch(Arc::new(context), Arc::new(|_| true)).await.unwrap());
+    let actors = running.0.sender();
     let scope =
         Scope { stores: stores.clone(), selector: Default::default(), shards: Shards::default(), shard: 0 };
     let mut schedules = Controller::new(ScheduleReconciler(parts.clone(), settings), scope.clone());
+    let mut snapshots = Controller::new(SnapshotReconciler(parts.clone()), scope.clone());
+    let mut saves = Controller::new(PreUpgradeSnapshotReconciler(parts.clone()), scope.clone());
+    let mut prefixes = Controller::new(PrefixRestoreReconciler(parts.clone()), scope.clone());
     let mut policies = Controller::new(DefragPolicyReconciler(parts), scope);
     loop {
         for event in stores.queue().next().await {
             schedules.on_event(&event);
             policies.on_event(&event);
+            if takes_snapshots {
+                snapshots.on_event(&event);
+                saves.on_event(&event);
+                prefixes.on_event(&event);
+            }
             actors.enqueue(event.cluster.clone().map(|name| (event.namespace.clone(), name)));
         }
     }

@@ -103,7 +103,7 @@ impl Etcd {
         Ok(())
     }
 
-    pub(super) fn form(&mut self, url: &PeerUrl, of: &Uid) -> (usize, MemberId) {
+    pub(crate) fn form(&mut self, url: &PeerUrl, of: &Uid) -> (usize, MemberId) {
         let n = self.instances.len();
         let base = (n as u64 + 1) << 32;
         let id = MemberId(base + 1);

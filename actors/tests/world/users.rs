@@ -26,6 +26,8 @@ pub(crate) struct Auth {
     pub(crate) stuck: bool,
     /// Whether the last change of root's password would have stopped at the end of the Lease.
     pub(crate) writes_need_lease: bool,
+    /// The users that etcd had when authentication was turned on.
+    pub(crate) first_users: Option<Vec<String>>,
 }
 
 pub(super) struct FakeUsers(pub(super) Arc<Shared>);
@@ -51,6 +53,8 @@ impl RootAccess for FakeUsers {
         let mut state = self.0.lock();
         (state.leased_until, state.auth.writes_need_lease) = (lease, needs_lease);
         state.auth.login = Login::Accepted(password);
+        let users = state.auth.store.users.keys().cloned().collect();
+        state.auth.first_users.get_or_insert(users);
         Box::pin(async { Ok(()) })
     }
 }
