@@ -2,12 +2,13 @@
 
 use etcd_operator_api::{EtcdCluster, EtcdPrefixRestore, EtcdSnapshot, EtcdSnapshotStatus, SnapshotPhase};
 use etcd_operator_testbed::{eventually, object};
+use kube::api::DeleteParams;
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
 use crate::backup::{complete, create};
 use crate::support::converged::converged;
-use crate::support::{LIMIT, Scene, etcd, snapshots, spec, tls};
+use crate::support::{LIMIT, QUOTA, Scene, etcd, quota, snapshots, spec, tls};
 
 async fn as_root(scene: &Scene, args: &[&str]) -> Value {
     let mut all = vec!["--user=root:passw0rd", "--dial-timeout=20s", "--command-timeout=20s"];
@@ -98,5 +99,38 @@ async fn one_tenant_is_saved_and_put_back_and_its_neighbour_is_not_touched() {
     })
     .await
     .unwrap();
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_blocked_restore_that_replaces_keys_expires_and_another_one_works() {
+    let mut scene = Scene::without_operator("prefix-expires").await;
+    let store = snapshots::prepare(&scene).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    scene.expect_refusals();
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    let ask = async |args: &[&str]| etcd::ask(&scene, "db", args).await.unwrap();
+    ask(&["put", "/a/saved", "1"]).await;
+    let destination = snapshots::location(&store, "");
+    let snapshot = json!({"clusterRef": {"name": "db"}, "prefix": "/a/", "destination": destination});
+    create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "a"}, "spec": snapshot})).await;
+    complete(&scene, "a").await;
+    let restore = json!({"clusterRef": {"name": "db"}, "source": snapshots::location(&store, "a.db"),
+        "prefix": "/a/", "existingKeys": "Replace"});
+
+    let quotas = quota(&scene, 1).await;
+    scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 60}})).await;
+    create::<EtcdPrefixRestore>(&scene, json!({"metadata": {"name": "blocked"}, "spec": restore})).await;
+    assert_eq!(wait_reason(&scene, "blocked", "RequestExpired").await.phase, Some(SnapshotPhase::Failed));
+    quotas.delete(QUOTA, &DeleteParams::default()).await.unwrap();
+    scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 600}})).await;
+    ask(&["put", "/a/later", "1"]).await;
+    assert_eq!(ask(&["get", "--prefix", "/a/"]).await["count"], 2);
+
+    create::<EtcdPrefixRestore>(&scene, json!({"metadata": {"name": "again"}, "spec": restore})).await;
+    wait_reason(&scene, "again", "PrefixRestored").await;
+    wait_reason(&scene, "blocked", "RequestExpired").await;
+    assert_eq!(ask(&["get", "--prefix", "/a/"]).await["count"], 1);
     scene.finish().await;
 }

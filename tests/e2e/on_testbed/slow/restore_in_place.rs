@@ -2,16 +2,18 @@
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, RestoreInPlacePhase, RestoreInPlaceStatus, conditions};
 use etcd_operator_testbed::{ObjectStore, eventually, object};
-use k8s_openapi::api::core::v1::{Pod, ResourceQuota, Service};
-use kube::{ResourceExt as _, api::PostParams};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use kube::ResourceExt as _;
+use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, json};
 
 use crate::auth::{wish, with_root};
 use crate::backup::complete;
 use crate::support::converged::{converged, message, wait_condition_within};
-use crate::support::{LIMIT, SETTLE, Scene, etcd, snapshots, spec, tls};
+use crate::support::{LIMIT, SETTLE, Scene, etcd, resource_quota, snapshots, spec, tls};
 
 const ROOT: &str = "--user=root:passw0rd";
+const EXPIRED: [&str; 4] = [conditions::STALLED, "True", "RequestExpired", ""];
 
 async fn begin(name: &str) -> (Scene, ObjectStore) {
     let mut scene = Scene::without_operator(name).await;
@@ -179,5 +181,75 @@ async fn latest_is_not_the_copy_that_the_restore_takes_before_it_has_room_to_rea
     assert!(restored.contains("/one.db (") && restored.contains("left out"), "{restored}");
     converged(&scene, "db", 1, LIMIT).await;
     assert_eq!(ask(&scene, &["get", "good"]).await["count"], 1);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_blocked_restore_expires_and_replaces_no_data_until_it_is_asked_for_again() {
+    let (mut scene, store) = begin("in-place-expires").await;
+    scene.expect_refusals();
+    scene.cluster("db", 1).await;
+    let old = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+    save(&scene, &store).await;
+    let quotas = resource_quota(&scene, "q", json!({"pods": "1"})).await;
+
+    let request = json!({"clusterID": old, "source": snapshots::source(&store, "one"), "skipSnapshot": true});
+    scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 60, "restoreInPlace": request}})).await;
+    wait_condition_within(&scene, "db", EXPIRED, LIMIT).await;
+    ask(&scene, &["put", "later", "1"]).await;
+
+    // Neither room, nor another operator process, nor an edit of another field revives the request.
+    scene.stop().await;
+    quotas.delete("q", &DeleteParams::default()).await.unwrap();
+    scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 600, "replicas": 2}})).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    let has_grown = |db: &EtcdCluster| db.status_or_default().ready_members == 2;
+    scene.wait_within("db", "the old cluster grows", LIMIT, has_grown).await;
+    wait_condition_within(&scene, "db", EXPIRED, SETTLE).await;
+    assert_eq!(ask(&scene, &["get", "later"]).await["count"], 1);
+
+    scene.edit("db", json!({"spec": {"restoreInPlace": null}})).await;
+    assert_eq!(converged(&scene, "db", 2, LIMIT).await.status_or_default().cluster_id, old);
+    scene.edit("db", json!({"spec": {"restoreInPlace": request}})).await;
+    reaches(&scene, RestoreInPlacePhase::Restored).await;
+    converged(&scene, "db", 2, LIMIT).await;
+    assert_eq!(ask(&scene, &["get", "later"]).await["kvs"], Value::Null);
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn stop_first_stops_no_member_while_a_quota_lacks_room_for_the_new_volumes() {
+    let (mut scene, store) = begin("in-place-quota").await;
+    scene.expect_refusals();
+    scene.cluster("db", 2).await;
+    let id = converged(&scene, "db", 2, LIMIT).await.status_or_default().cluster_id;
+    let pods = Vec::from_iter(scene.pods().await.iter().map(|pod| pod.uid()));
+    save(&scene, &store).await;
+
+    // Each volume has 1Gi. First no new volume fits, then only one of the two.
+    for size in ["2Gi", "3Gi"] {
+        let quotas = resource_quota(&scene, "q", json!({"requests.storage": size})).await;
+        let request = json!({"clusterID": id, "source": snapshots::source(&store, "one"), "skipSnapshot": true,
+            "stopFirst": true});
+        scene.edit("db", json!({"spec": {"progressDeadlineSeconds": 60, "restoreInPlace": request}})).await;
+        let ends_or_stops = |db: &EtcdCluster| {
+            let phase = db.status_or_default().restore_in_place.map(|restore| restore.phase);
+            message(db).contains("RequestExpired") || phase == Some(RestoreInPlacePhase::Fencing)
+        };
+        let db = scene.wait_within("db", "the request expires", LIMIT, ends_or_stops).await;
+        assert!(
+            message(&db).contains("RequestExpired") && message(&db).contains("quota"),
+            "{}",
+            message(&db)
+        );
+        let are_kept = |all: &[Pod]| all.iter().map(|pod| pod.uid()).eq(pods.iter().cloned());
+        scene.already_all("the members keep their Pods", are_kept).await;
+        scene.already_all("no volume is created", |all: &[PersistentVolumeClaim]| all.len() == 2).await;
+        ask(&scene, &["put", "meanwhile", size]).await;
+
+        scene.edit("db", json!({"spec": {"restoreInPlace": null}})).await;
+        assert_eq!(converged(&scene, "db", 2, LIMIT).await.status_or_default().cluster_id, id);
+        quotas.delete("q", &DeleteParams::default()).await.unwrap();
+    }
     scene.finish().await;
 }

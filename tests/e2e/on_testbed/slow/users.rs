@@ -1,9 +1,10 @@
 //! Users and roles from the spec, checked with real clients.
 
-use etcd_operator_api::conditions::USERS_READY;
+use etcd_operator_api::{EtcdCluster, conditions::USERS_READY, labels};
 use etcd_operator_testbed::eventually;
-use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::{Patch, PatchParams};
+use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use kube::ResourceExt as _;
+use kube::api::{DeleteParams, Patch, PatchParams};
 use serde_json::json;
 
 use crate::auth;
@@ -85,5 +86,40 @@ async fn users_of_the_spec_get_and_lose_access_and_no_member_restarts() {
     converged(&scene, "db", 3, LIMIT).await;
     assert_eq!(pods.objects(), 3, "users restart no member");
     auth::nowhere_to_be_read(&scene, &[ROOT, FIRST, SECOND]).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_deleted_client_service_returns_open_and_authentication_still_waits_for_the_users() {
+    tls::on();
+    let scene = Scene::new("users-service").await;
+    auth::wish(&scene, ROOT).await;
+    scene.cluster("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    secret(&scene, FIRST, "another").await;
+    let mut auth = json!(auth::with_root());
+    auth["users"] = json!([{"name": "app", "passwordSecretRef": {"name": "app"}, "roles": ["writer"]}]);
+    auth["roles"] = json!([{"name": "writer", "permissions": [{"prefix": "/app/", "access": "readwrite"}]}]);
+    scene.edit("db", json!({"spec": {"auth": auth}})).await;
+    let waits = [USERS_READY, "False", "UserPasswordUnusable", "Secret app"];
+    wait_condition_within(&scene, "db", waits, LIMIT).await;
+
+    let (services, history) = (scene.api::<Service>(), History::<Service>::start(scene.api()).await);
+    let old = services.get("db-client").await.unwrap().uid();
+    services.delete("db-client", &DeleteParams::default()).await.unwrap();
+    scene.wait::<Service>("db-client", "the Service returns", |service| service.uid() != old).await;
+    // The operator would turn authentication on before it adds a member.
+    scene.scale("db", 2).await;
+    let has_grown = |db: &EtcdCluster| db.status_or_default().ready_members == 2;
+    let db = scene.wait_within("db", "the cluster grows", LIMIT, has_grown).await;
+    assert!(!db.status_or_default().auth_enabled, "{}", message(&db));
+    let is_closed = |service: &Service| json!(service.spec)["selector"].get(labels::AWAITS_AUTH).is_some();
+    assert!(history.first(is_closed).is_none(), "the Service was closed");
+    answers(&scene, "put /app/k v", None).await;
+
+    secret(&scene, FIRST, "db").await;
+    answers(&scene, "put /app/k v", Some("permission denied")).await;
+    answers(&scene, &format!("put /app/k v --user=app:{FIRST}"), None).await;
+    converged(&scene, "db", 2, LIMIT).await;
     scene.finish().await;
 }

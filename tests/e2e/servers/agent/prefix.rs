@@ -271,6 +271,23 @@ async fn a_restore_that_starts_late_does_not_undo_a_newer_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_expired_restore_does_not_begin_and_one_that_has_begun_is_finished() {
+    let etcd = Shared::with_small_requests().await;
+    // The years 2001 and 2100.
+    let [past, future] = ["1000000000", "4102444800"].map(|time| ("RESTORE_EXPIRES", time));
+    etcd.put("/b/later", "acknowledged").await;
+    let before = etcd.revision().await;
+    let late = [SMALL_REQUESTS, REPLACE, past];
+    fails(etcd.restore("late", "/b/", &late), &["status: 0", "expired", "Nothing was changed"]);
+    assert_eq!(etcd.revision().await, before);
+
+    etcd.interrupt("begun", "/b/", &[REPLACE, future]).await;
+    let artifact = etcd.restore("begun", "/b/", &late).unwrap();
+    assert!(etcd.under("/b/").await == etcd.under("/a/").await);
+    assert_eq!(etcd.restore("begun", "/b/", &late), Ok(artifact), "its answer was lost");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn copies_are_refused_before_the_cluster_reaches_its_quota() {
     let etcd = Shared::start("3.6", &["--quota-backend-bytes=4000000"]).await;
     // The size that wastes most of a page.
