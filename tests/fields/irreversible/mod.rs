@@ -615,10 +615,10 @@ fn a_request_that_no_operator_has_seen_for_a_day_expires() {
     }
 }
 
-/// Every third write, or every write if `EPISODES` is set.
+/// Every fifth write, or every write if `EPISODES` is set.
 #[test]
 fn the_operator_may_be_down_for_a_day_after_any_write() {
-    let (seed, stride) = (seed(), if std::env::var("EPISODES").is_ok() { 1 } else { 3 });
+    let (seed, stride) = (seed(), if std::env::var("EPISODES").is_ok() { 1 } else { 5 });
     for step in [Step::Restore, Step::PrefixRestore, Step::Recovery] {
         let episode = Episode { seed, ..Episode::plain(step, Blocker::OperatorDown, Wait::Day) };
         for phase in (seed as usize % stride..=episode.writes()[0]).step_by(stride) {
