@@ -297,7 +297,7 @@ fn an_address_of_the_client_service_is_corrected() {
     follow_edit(
         Reason::ClientServiceFieldIgnored,
         secured(json!({})),
-        address("10.0.0.256"),
+        address("fd00:1:2"),
         address("10.0.0.1"),
     );
 }

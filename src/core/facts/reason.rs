@@ -713,7 +713,8 @@ reasons! {
     /// No node fits the member's Pod. The message is from the scheduler.
     ///
     /// Add a node that fits, or change the resources, nodeSelector, affinity or tolerations with `kubectl edit etcdcluster
-    /// <cluster>`.
+    /// <cluster>`. If an anti-affinity needs more nodes than there are, lower replicas first, because running Pods keep their
+    /// rule.
     Warning PodUnschedulable,
     /// The image cannot be pulled.
     ///

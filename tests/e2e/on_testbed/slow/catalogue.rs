@@ -419,7 +419,7 @@ async fn more_members_than_nodes() {
             create(scene, json!({"replicas": 4, "affinity": spec::one_on_a_node("db")})).await;
         },
         async |scene, printed, _| {
-            printed.edit(scene, json!({"affinity": null})).await;
+            printed.edit(scene, json!({"replicas": 3})).await;
         },
     )
     .await;

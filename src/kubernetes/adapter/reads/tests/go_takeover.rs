@@ -127,6 +127,7 @@ impl World {
             schedules: Vec::new(),
             unprotected: None,
             from_member: false,
+            is_saving: false,
             own: BTreeMap::from_iter(
                 [
                     self.get::<Service>("Service", &names::headless_service(name)).map(|live| {
