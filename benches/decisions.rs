@@ -136,6 +136,7 @@ fn facts(n: u64) -> MemberFacts {
         restarts: 0,
         rewrites: false,
         not_raised: None,
+        restoring_since: None,
         last_exit: None,
         made_from: 1,
         restore: None,

@@ -136,7 +136,8 @@ fn judge(status: &EtcdClusterStatus, accepted: bool, generation: Option<i64>) ->
     // The deadline of an earlier spec says nothing about the spec that corrects it.
     let overdue = accepted && matches!(progress, Reason::BootstrapFailed | Reason::DeadlineExceeded);
     let unfinished = !accepted || status.progress_deadline.is_some();
-    let held = progress == Reason::ReconcilePaused && unfinished;
+    let migrates = is(available, "Unknown") && reason(available) == Reason::ReconcilePaused;
+    let held = progress == Reason::ReconcilePaused && unfinished && !migrates;
     if let Some(cause) = [progressing, degraded].into_iter().find(stalls) {
         return (State::Stalled, reason_and_message(cause));
     }

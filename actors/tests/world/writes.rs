@@ -726,6 +726,7 @@ fn create_pod(
         restarts: 0,
         rewrites: false,
         not_raised: None,
+        restoring_since: None,
         last_exit: None,
         restore: fills.then_some(Restore::Running),
         made_from: state.truth.members.get(&member.uid).map_or(0, |m| m.view.generation),

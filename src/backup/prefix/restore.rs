@@ -85,6 +85,7 @@ pub(crate) async fn restore() -> Result<Value, Failure> {
         Stage::New if is_late => Err(Failure::Permanent(format!(
             "{EXPIRED}, because it could not begin in time. Nothing was changed. If you still want it, create another EtcdPrefixRestore"
         ))),
+        Stage::Clearing if is_late => Err(Failure::Permanent(unfinished(EXPIRED))),
         _ => {
             let outcome = restore.run(&mut record).await;
             outcome.map_err(|failure| match failure {

@@ -12,7 +12,7 @@ use crate::{
     status::{alarm, isolated, not_started, trouble_of},
     time::Time,
     topics::{halt::halts, maintenance::nospace, membership::pause, recovery::quorum_loss},
-    view::{ObjectState, Owned, Presence, ServiceKind},
+    view::{ObjectState, Owned, PodView, Presence, ServiceKind},
 };
 
 /// An operator sees an edit within a second, or within its Lease's duration if another replica takes over.
@@ -89,7 +89,11 @@ fn fault(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Option
     let name = &m.member.name;
     let lost =
         || format!("the PersistentVolume of PVC data-{name} is gone, or its claimRef names another UID");
-    let is_late = m.pod.present().is_some_and(|pod| s.now.since(pod.created) >= STUCK)
+    // The age of a joiner's Pod includes the wait for its turn, and the operator reports a joiner that is stuck.
+    let has_waited = |pod: &PodView| {
+        pod.ip.is_some() && s.is_formed() && !m.member.had_data() && around.operator == OperatorState::Running
+    };
+    let is_late = m.pod.present().is_some_and(|pod| s.now.since(pod.created) >= STUCK && !has_waited(pod))
         || around.warnings.contains_key(name);
     let (reason, mut message) = (around.nodes_down.get(name).map(|why| (Reason::NodeNotReady, why.clone())))
         .or_else(|| around.volumes_lost.contains(name).then(|| (Reason::VolumeMissing, lost())))
@@ -217,6 +221,10 @@ fn symptom(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Opti
         }
         // The operator has planned this.
         _ if is_new && s.serving() > 0 && (s.is_restarting(m) || !m.member.stays()) => None,
+        // It was promoted after its Pod was read.
+        (Presence::Present(pod), _) if !pod.has_run() && !m.member.recorded.is_voter && !m.member.adopted => {
+            None
+        }
         _ if is_new && (!s.is_formed() || pause::transition(s).is_some()) => None,
         // It only waits for the others.
         (_, Some(_)) if s.serving() == 0 => None,

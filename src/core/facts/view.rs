@@ -377,6 +377,8 @@ pub struct PodView {
     pub not_raised: Option<NotRaised>,
     /// The progress of restoring a snapshot into the volume. None if the Pod runs etcd.
     pub restore: Option<Restore>,
+    /// When the attempt that runs began, by the node's clock. None if the Pod runs etcd.
+    pub restoring_since: Option<Time>,
 }
 
 /// Why a recovery Pod does not raise the revision.

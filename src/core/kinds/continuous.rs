@@ -248,8 +248,12 @@ impl ContinuousView {
             span.from.revision
         );
         if !self.has_base(span) {
-            // A new destination has no snapshot yet.
-            return Some(if is_new || self.bases.is_empty() { starting() } else { (Reason::BackupGap, gap) });
+            // A new destination has no snapshot yet, nor has the data after a recovery or a restore in place.
+            return Some(if is_new || self.bases.len() <= self.former {
+                starting()
+            } else {
+                (Reason::BackupGap, gap)
+            });
         }
         lagging("users or roles have changed. The operator takes a snapshot, which stores them")
             .filter(|_| self.lacks_users(report))

@@ -13,8 +13,8 @@ pub const REPORT_AFTER: Duration = Duration::from_secs(15);
 /// The failures of one writer since its last success.
 #[derive(Debug, Default)]
 pub struct Refusal {
-    /// Time of the first failure, and the message of the last.
-    streak: Option<(Instant, String)>,
+    /// The times of the first failure and the last, and the message of the last.
+    streak: Option<(Instant, Instant, String)>,
     /// The message that [`Refusal::take_unpublished`] returned last.
     published: Option<String>,
 }
@@ -32,8 +32,8 @@ impl Refusal {
             }
             other => other.to_string(),
         };
-        let since = self.streak.take().map_or_else(Instant::now, |(since, _)| since);
-        self.streak = Some((since, message));
+        let since = self.streak.take().map_or_else(Instant::now, |(since, ..)| since);
+        self.streak = Some((since, Instant::now(), message));
     }
 
     /// Call this when a write has succeeded, or is no longer needed.
@@ -41,12 +41,12 @@ impl Refusal {
         *self = Self::default();
     }
 
-    /// The last message, once the failures have lasted for [`REPORT_AFTER`].
+    /// The last message, once the failures have gone on for [`REPORT_AFTER`]. One failure and a long wait are no refusal.
     pub fn message(&self) -> Option<&str> {
         self.streak
             .as_ref()
-            .filter(|(since, _)| since.elapsed() >= REPORT_AFTER)
-            .map(|(_, message)| message.as_str())
+            .filter(|(first, last, _)| last.duration_since(*first) >= REPORT_AFTER)
+            .map(|(.., message)| message.as_str())
     }
 
     /// Like [`Refusal::message`], but returns each message only once. For an Event, where no condition can be written.

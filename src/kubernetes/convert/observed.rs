@@ -343,6 +343,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         // The kubelet restarts all of the operator's other Pods, and the policy is immutable.
         rewrites: policy == Some("Never"),
         not_raised: (policy == Some("Never")).then(|| recovery::not_raised(object)).flatten(),
+        restoring_since: (container.filter(|_| restore.is_some()))
+            .and_then(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref())
+            .map(from_api),
         restore,
     }
 }

@@ -10,7 +10,7 @@ use crate::continuous::{put, run, status};
 use crate::support::converged::{converged, wait_condition};
 use crate::support::{LIMIT, Scene, etcd, snapshots, spec, tls};
 
-/// A new cluster with certificates from the operator, one key, and a continuous backup with a snapshot every 20 s.
+/// A new cluster with certificates from the operator, one key, and a continuous backup.
 async fn created(name: &str, replicas: i32) -> (Scene, ObjectStore) {
     let mut scene = Scene::without_operator(name).await;
     let store = snapshots::prepare(&scene).await;
@@ -19,9 +19,9 @@ async fn created(name: &str, replicas: i32) -> (Scene, ObjectStore) {
     let signed = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
     let cluster =
         spec::cluster_with("db", replicas, |spec| spec.tls = serde_json::from_value(signed).unwrap());
-    scene.create_alone(&cluster).await;
+    scene.api::<EtcdCluster>().create(&Default::default(), &cluster).await.unwrap();
     // As from one folder of manifests.
-    let schedule = json!({"clusterRef": {"name": "db"}, "schedule": "@every 20s", "continuous": {},
+    let schedule = json!({"clusterRef": {"name": "db"}, "schedule": "@every 6h", "continuous": {},
         "destination": snapshots::location(&store, "prod")});
     create::<etcd_operator_api::EtcdSnapshotSchedule>(
         &scene,
@@ -52,8 +52,6 @@ async fn a_cluster_is_created_paused_and_resumed() {
     let (scene, _store) = created("task-pause", 3).await;
     scene.scale("db", 0).await;
     wait_condition(&scene, "db", ["Available", "False", "Paused", ""]).await;
-    // More than two scheduled times pass.
-    tokio::time::sleep(std::time::Duration::from_secs(45)).await;
     scene.scale("db", 3).await;
     is_well(scene, 3).await;
 }

@@ -119,9 +119,15 @@ impl Alarms {
     }
 
     /// Fails on the alarms that are not declared. With `ALARMS_REPORT=file`, appends all alarms to that file instead.
-    pub(crate) async fn check(&self) {
+    pub(crate) async fn check(&self, has_operator: bool) {
         let Some(test) = test_name() else { return };
         self.doctor.ask().await;
+        if !has_operator {
+            // Whether `doctor` notices that depends on the Leases of other tests.
+            let is_about_operator =
+                |reason: &str| ["OperatorNotRunning", "SpecNotObserved"].contains(&reason);
+            self.doctor.seen.lock().unwrap().retain(|(reason, _), _| !is_about_operator(reason));
+        }
         let declarations = Declarations::read();
         let (declared, seen) = (declarations.of(&test), self.doctor.seen.lock().unwrap().clone());
         if let Some(path) = std::env::var_os("ALARMS_REPORT") {

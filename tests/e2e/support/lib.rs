@@ -282,7 +282,7 @@ impl Scene {
 
     /// Ends the operator, checks what must be true of every run, and deletes the namespace.
     pub async fn finish(mut self) {
-        self.alarms.check().await;
+        self.alarms.check(self.operator.is_some()).await;
         if let Some(operator) = &mut self.operator {
             let early = operator.wait(Duration::ZERO).await.ok();
             assert_eq!(early, None, "the operator ended by itself; its log is {:?}", operator.log_path());

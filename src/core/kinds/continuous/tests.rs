@@ -73,6 +73,7 @@ fn a_gap_is_reported_and_counts_as_lag_until_a_snapshot_follows() {
         (Some(Reason::BackupGap), Some(FOR_GAPS))
     );
     assert_eq!(gap.status(at(1_301)).lag.as_secs(), 301);
+    assert_eq!(reason(&ContinuousView { former: 1, ..gap }, 1_301), Some(Reason::RecorderStarting));
     let closed = view(&recorded, &[100, 1_250], 1);
     assert_eq!((reason(&closed, 1_301), closed.needs_snapshot(at(1_301))), (None, None));
     assert_eq!(closed.status(at(1_301)).windows, [span(100, 1_000), span(1_250, 1_300)]);

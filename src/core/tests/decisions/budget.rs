@@ -91,6 +91,9 @@ fn a_new_cluster_gets_the_quota_that_its_volumes_hold_and_no_warning() {
 fn a_quota_in_the_spec_and_that_of_an_existing_or_restored_cluster_stay_and_are_warned_of() {
     let (mut default, mut restored, mut begun) = (new(sized(GIB)), new(sized(GIB)), new(sized(GIB)));
     (default.cluster.has_quota, restored.cluster.restores) = (true, true);
+    assert_eq!(warning(&restored), None, "its quota follows when the data is known");
+    record(&mut restored);
+    restored.cluster.recorded.cluster_id = Some(CLUSTER);
     begun.cluster.recorded.target = existing(sized(GIB)).cluster.recorded.target;
     let mut unrecorded = existing(sized(GIB));
     unrecorded.cluster.recorded.target = None;

@@ -97,6 +97,17 @@ fn a_request_expires_while_no_operator_runs() {
 }
 
 #[test]
+fn an_attempt_that_has_run_ever_since_outlasts_the_operators_absence() {
+    let day = NOW + Duration::from_secs(86_400);
+    for (since, expires) in [(NOW, false), (day, true)] {
+        let mut s = at(RestoreStage::Preparing);
+        let pod = PodView { restore: Some(Restore::Running), restoring_since: Some(since), ..idle_pod(8) };
+        (staged(&mut s).member.restores, staged(&mut s).pod) = (true, Presence::Present(pod));
+        assert_eq!(has_expired(&ClusterSituation { now: day, ..s }), expires);
+    }
+}
+
+#[test]
 fn a_recovery_whose_pods_do_not_end_is_cancelled_and_refused() {
     let mut s = cluster(3, vec![voter(0), dead(1), dead(2)]);
     (s.members[0].probe, s.members[0].pod) = (answers(0), Presence::Present(idle_pod(0)));

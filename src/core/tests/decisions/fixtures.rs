@@ -154,6 +154,7 @@ pub(crate) fn pod(n: u64) -> PodView {
         made_from: 1,
         rewrites: false,
         not_raised: None,
+        restoring_since: None,
         last_exit: None,
         restore: None,
     }

@@ -268,6 +268,7 @@ impl Server {
                     restarts: 0,
                     rewrites: false,
                     not_raised: None,
+                    restoring_since: None,
                     last_exit: None,
                     restore: source.as_ref().map(|_| Restore::Waiting),
                     made_from: *generation,

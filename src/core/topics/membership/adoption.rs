@@ -363,10 +363,10 @@ pub(crate) fn fewer_than_quorum(s: &ClusterSituation) -> bool {
         < quorum(s.cluster.replicas)
 }
 
-/// Whether the cluster has been paused since its creation with a cluster ID, as by `etcd-migrate`, and not all members serve.
+/// Whether the cluster has been paused since its creation with a cluster ID, as by `etcd-migrate`.
 pub(crate) fn is_migrating(s: &ClusterSituation) -> bool {
     let is_new = s.cluster.recorded.drift.is_none() && s.now.since(s.cluster.created) < MIGRATION;
-    s.cluster.paused && is_new && s.is_formed() && s.serving() < s.cluster.replicas
+    s.cluster.paused && is_new && s.is_formed()
 }
 
 /// A migration takes minutes. One that was given up must not hide faults for ever.

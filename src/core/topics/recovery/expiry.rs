@@ -20,6 +20,8 @@ const SHORTEST: Duration = Duration::from_secs(60);
 pub(super) enum Progress {
     /// A step has ended, so earlier problems are over.
     Advanced,
+    /// An attempt has run since this time, with or without an operator.
+    Runs(Time),
     /// Nothing is known against it.
     Works,
     /// It waits for this cause to end.
@@ -47,7 +49,9 @@ pub(super) fn record(
     if request.expired.is_some() {
         return request;
     }
-    if s.now.since(request.seen) >= UNATTENDED {
+    let progress = halt_reason(s).map_or_else(progress, |(_, why)| Progress::Blocked(why));
+    let has_kept_running = matches!(progress, Progress::Runs(since) if since < request.seen + UNATTENDED);
+    if s.now.since(request.seen) >= UNATTENDED && !has_kept_running {
         let why = format!("no operator has worked on it for {} minutes", UNATTENDED.as_secs() / 60);
         return Request { expired: Some(why), ..request };
     }
@@ -56,10 +60,10 @@ pub(super) fn record(
     if request.seen > now || now.since(request.seen) >= HEARTBEAT {
         request.seen = now;
     }
-    match halt_reason(s).map_or_else(progress, |(_, why)| Progress::Blocked(why)) {
+    match progress {
         Progress::Advanced => request.blocked_since = None,
         // An attempt that runs may fail like the last one, so it only suspends the expiry.
-        Progress::Works => {}
+        Progress::Runs(_) | Progress::Works => {}
         Progress::Blocked(why) => {
             let since = request.blocked_since.map_or(now, |since| since.min(now));
             let patience = patience(s.cluster.progress_deadline_seconds);

@@ -125,7 +125,7 @@ pub(super) fn progress(s: &ClusterSituation, r: &InPlace, step: impl FnOnce() ->
     match (r.stage, pod.and_then(|pod| pod.restore)) {
         (_, Some(Restore::Done(_))) => Progress::Advanced,
         (RestoreStage::Preparing | RestoreStage::Saving | RestoreStage::Starting, Some(Restore::Running)) => {
-            Progress::Works
+            pod.and_then(|pod| pod.restoring_since).map_or(Progress::Works, Progress::Runs)
         }
         (RestoreStage::Saving, _) if is_saving => Progress::Works,
         (RestoreStage::Starting, _) if opens_database => Progress::Works,

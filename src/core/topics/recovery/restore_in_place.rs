@@ -6,6 +6,8 @@
 //! Until that write, the request can be withdrawn. A request names the cluster ID that it replaces, so it never acts twice.
 //! A request that cannot act now [expires](expiry).
 
+use std::time::Duration;
+
 use crate::{
     action::{ClusterAction, ClusterDecision, MemberDecision, Wait, delete, delete_pod, unless_held, wait},
     condition::ReasonMessage,
@@ -236,6 +238,8 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
             r.replaced = s.members.iter().map(|m| m.member.name.clone()).collect();
             r.replaced_at = Some(s.now);
             record.cluster_id = Some(m.member.founds);
+            // The cluster grows like a new one, and is Degraded only if that is late.
+            record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
             // That recovery concerned the members that are given up now.
             (record.recovery, record.restore_request) = (None, None);
         }
