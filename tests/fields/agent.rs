@@ -65,7 +65,7 @@ pub(super) fn status(platform: &Platform, pod: &Value, target: Option<(&Value, &
 
     let (etcd, api) = (&mut world.lock().etcd, &mut *platform.api.state());
     let connects = is_restore || etcd.processes.values().any(|process| etcd.serves(process));
-    let works = connects && api.outage != Some(Outage::NoBucket);
+    let works = connects && api.outage != Some(Outage::AgentFails);
     if works && command == "restore-prefix" {
         let variable = |name| Some(text(&list(&container["env"]).find(|it| it["name"] == name)?["value"]));
         let cleared = Deed::Cleared(variable("RESTORE_UID").unwrap().to_owned());

@@ -59,15 +59,15 @@ impl Bad {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Outage {
     /// No node has room for another Pod.
-    NoRoom,
+    NodesFull,
     /// New Pods get a node and never start, without an error.
-    NoStart,
+    PodsHang,
     /// The operator may create nothing.
-    NoCreate,
+    CreatesRefused,
     /// Deleted Pods stay.
-    NoTermination,
+    PodsStay,
     /// Every attempt of the agent fails.
-    NoBucket,
+    AgentFails,
 }
 
 /// What a Pod has done to data.
@@ -184,7 +184,7 @@ impl Api {
             request = Request::delete(pod).body(options).unwrap();
         }
         if request.method() != Method::GET && !path.contains("/events") {
-            if request.method() == Method::POST && self.state().outage == Some(Outage::NoCreate) {
+            if request.method() == Method::POST && self.state().outage == Some(Outage::CreatesRefused) {
                 let refusal = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
                     "reason": "Forbidden", "message": "an admission policy refuses new objects"});
                 let body = Body::from(refusal.to_string().into_bytes());

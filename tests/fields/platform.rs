@@ -97,7 +97,7 @@ impl Platform {
             let is_used = || of_kind(objects, "Pod").any(|pod| claim(pod) == Some(&meta["name"]));
             if kind == "Pod" || (kind == "PersistentVolumeClaim" && !is_used()) {
                 self.stop(text(&meta["uid"]));
-                let stays = kind == "Pod" && self.api.state().outage == Some(Outage::NoTermination);
+                let stays = kind == "Pod" && self.api.state().outage == Some(Outage::PodsStay);
                 let unready =
                     json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]});
                 let mut object = object.clone();
@@ -161,11 +161,11 @@ impl Platform {
         };
         let (outage, creating) =
             (self.api.state().outage, json!({"waiting": {"reason": "ContainerCreating"}}));
-        if outage == Some(Outage::NoRoom) && pod["spec"]["nodeName"].is_null() {
+        if outage == Some(Outage::NodesFull) && pod["spec"]["nodeName"].is_null() {
             return unschedulable("0/3 nodes are available: 3 Insufficient cpu");
         }
         let state = &pod["status"]["containerStatuses"][0]["state"];
-        if outage == Some(Outage::NoStart) && (state.is_null() || *state == creating) {
+        if outage == Some(Outage::PodsHang) && (state.is_null() || *state == creating) {
             return status(false, creating);
         }
         let Some(member) = find(objects, "EtcdMember", &pod["metadata"]["name"]) else {

@@ -427,7 +427,7 @@ fn a_failed_snapshot_is_created_again_once_its_store_is_back() {
         Reason::SnapshotFailed,
         &start(json!({})),
         async |api| {
-            api.state().outage = Some(Outage::NoBucket);
+            api.state().outage = Some(Outage::AgentFails);
             assert_eq!(snapshot(api, "db").await, "Failed");
         },
         async |api, _| {

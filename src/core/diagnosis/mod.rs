@@ -137,7 +137,8 @@ pub fn diagnose(
     all
 }
 
-const PLANNED: [Reason; 4] = [Reason::WaitingForSeed, Reason::AuthPending, Reason::Dormant, Reason::MemberWoken];
+const PLANNED: [Reason; 4] =
+    [Reason::WaitingForSeed, Reason::AuthPending, Reason::Dormant, Reason::MemberWoken];
 
 /// Sorts the findings, and drops each that an earlier one repeats or explains.
 fn ranked(mut all: Vec<Finding>) -> Vec<Finding> {

@@ -11,8 +11,8 @@ pub(crate) mod page_size;
 pub mod patch;
 pub mod rbac;
 pub mod refusal;
-pub(crate) mod retry_after;
 pub(crate) mod request_times;
+pub(crate) mod retry_after;
 pub mod supervisor;
 
 use std::{future::Future, path::Path, time::Duration};

@@ -61,11 +61,11 @@ enum Blocker {
 }
 
 const BLOCKERS: [Blocker; 9] = [
-    Blocker::Outage(Outage::NoRoom),
-    Blocker::Outage(Outage::NoStart),
-    Blocker::Outage(Outage::NoCreate),
-    Blocker::Outage(Outage::NoTermination),
-    Blocker::Outage(Outage::NoBucket),
+    Blocker::Outage(Outage::NodesFull),
+    Blocker::Outage(Outage::PodsHang),
+    Blocker::Outage(Outage::CreatesRefused),
+    Blocker::Outage(Outage::PodsStay),
+    Blocker::Outage(Outage::AgentFails),
     Blocker::ReconcilePaused,
     Blocker::ScaledToZero,
     Blocker::OperatorDown,
@@ -603,7 +603,7 @@ fn a_volume_is_deleted_only_when_its_data_is_not_needed() {
 fn a_restore_that_finds_no_node_expires_unless_it_gets_one_within_the_deadline() {
     for step in [Step::Restore, Step::PrefixRestore] {
         for wait in [Wait::Minute, Wait::Long] {
-            Episode::plain(step, Blocker::Outage(Outage::NoRoom), wait).check();
+            Episode::plain(step, Blocker::Outage(Outage::NodesFull), wait).check();
         }
     }
 }

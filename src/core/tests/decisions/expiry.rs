@@ -11,7 +11,7 @@ use etcd_operator_core::{
 
 use crate::{
     fixtures::*,
-    restore_in_place::{asked, at, next, request, staged},
+    restore_in_place::{Change, asked, at, next, request, staged},
 };
 
 /// The operator writes the status twice a minute.
@@ -33,7 +33,7 @@ fn restores(s: &mut ClusterSituation, restore: Restore, trouble: Option<PodFailu
 
 #[test]
 fn a_blocked_restore_expires_and_only_another_request_acts() {
-    let cases: [(RestoreStage, fn(&mut ClusterSituation)); 8] = [
+    let cases: [(RestoreStage, Change); 8] = [
         (RestoreStage::Preparing, |s| s.staged = None),
         (RestoreStage::Preparing, |s| {
             restores(s, Restore::Waiting, Some(PodFailure::Unschedulable("".into())))

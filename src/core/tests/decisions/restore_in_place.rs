@@ -93,7 +93,7 @@ pub(crate) fn at(wanted: RestoreStage) -> ClusterSituation {
     s
 }
 
-type Change = fn(&mut ClusterSituation);
+pub(crate) type Change = fn(&mut ClusterSituation);
 
 #[test]
 fn members_that_a_restore_is_about_to_give_up_are_not_restarted_for_a_changed_spec() {

@@ -2299,6 +2299,9 @@ spec:
               authEnabled:
                 description: Whether authentication has been turned on in etcd. Never goes back to false.
                 type: boolean
+              authPending:
+                description: Whether the cluster was created with auth, and has let no client in yet.
+                type: boolean
               brokenLinks:
                 description: The voters that serve but cannot connect to each other.
                 items:
@@ -3479,6 +3482,27 @@ spec:
                 - request
                 - survivor
                 type: object
+              recoveryRequest:
+                description: The request in the annotation recover-from, until it has acted, is refused or is removed.
+                properties:
+                  blockedSince:
+                    description: When the current step was first blocked.
+                    format: date-time
+                    type: string
+                  expired:
+                    description: Why the request has expired. Absent while it may act.
+                    type: string
+                  id:
+                    description: Identifies the request. Any edit makes a new request.
+                    type: string
+                  seenAt:
+                    description: When an operator last recorded that it works on the request.
+                    format: date-time
+                    type: string
+                required:
+                - id
+                - seenAt
+                type: object
               refusedRecovery:
                 description: The request in the annotation recover-from, if the operator has refused it.
                 properties:
@@ -3580,6 +3604,27 @@ spec:
                 - revision
                 - since
                 - sourceHash
+                type: object
+              restoreRequest:
+                description: The request in spec.restoreInPlace, until it has acted or is removed.
+                properties:
+                  blockedSince:
+                    description: When the current step was first blocked.
+                    format: date-time
+                    type: string
+                  expired:
+                    description: Why the request has expired. Absent while it may act.
+                    type: string
+                  id:
+                    description: Identifies the request. Any edit makes a new request.
+                    type: string
+                  seenAt:
+                    description: When an operator last recorded that it works on the request.
+                    format: date-time
+                    type: string
+                required:
+                - id
+                - seenAt
                 type: object
               runningVersion:
                 description: The etcd versions that the voters run, separated by commas.
