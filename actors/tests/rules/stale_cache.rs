@@ -122,7 +122,8 @@ async fn a_cluster_that_cannot_be_read_live_lets_no_member_go() {
     world.run_for(secs(600)).await;
     assert_eq!(world.done().len(), before);
     let reads = world.at(|s| s.journal.begun.iter().filter(|b| b.verb == "ReadCluster").count());
-    assert!(reads <= 20, "{reads} reads in ten minutes");
+    // A refusal is retried every ten seconds, so that its alarm ends soon after it.
+    assert!(reads <= 60, "{reads} reads in ten minutes");
     // Neither does a store that is wrong about it.
     world.clear_faults();
     world.run_for(secs(600)).await;

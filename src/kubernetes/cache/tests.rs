@@ -354,8 +354,8 @@ async fn a_crd_that_is_missing_is_named_with_its_remedy_and_the_work_begins_once
     assert_eq!(
         stores.waits_for().as_deref(),
         Some(
-            "CustomResourceDefinition etcdmembers.etcd-operator.cozystack.io is not installed. Install it with: \
-             kubectl apply --server-side -f deploy/crds"
+            "CustomResourceDefinition etcdmembers.etcd-operator.cozystack.io is not installed. Install it with \
+             `kubectl apply --server-side -f deploy/crds`"
         )
     );
     api.faults(|_| Fault::None);

@@ -13,8 +13,8 @@ pub const REPORT_AFTER: Duration = Duration::from_secs(15);
 /// The failures of one writer since its last success.
 #[derive(Debug, Default)]
 pub struct Refusal {
-    /// The times of the first failure and the last, and the message of the last.
-    streak: Option<(Instant, Instant, String)>,
+    /// The time of the first failure, that of the last if it was a conflict, and the message of the last.
+    streak: Option<(Instant, Option<Instant>, String)>,
     /// The message that [`Refusal::take_unpublished`] returned last.
     published: Option<String>,
 }
@@ -33,7 +33,7 @@ impl Refusal {
             other => other.to_string(),
         };
         let since = self.streak.take().map_or_else(Instant::now, |(since, ..)| since);
-        self.streak = Some((since, Instant::now(), message));
+        self.streak = Some((since, matches!(failure, ApiFailure::Conflict(_)).then(Instant::now), message));
     }
 
     /// Call this when a write has succeeded, or is no longer needed.
@@ -41,11 +41,13 @@ impl Refusal {
         *self = Self::default();
     }
 
-    /// The last message, once the failures have gone on for [`REPORT_AFTER`]. One failure and a long wait are no refusal.
+    /// The last message, once the failures have lasted for [`REPORT_AFTER`]. A conflict says nothing about the time after it.
     pub fn message(&self) -> Option<&str> {
         self.streak
             .as_ref()
-            .filter(|(first, last, _)| last.duration_since(*first) >= REPORT_AFTER)
+            .filter(|(first, last, _)| {
+                last.unwrap_or_else(Instant::now).duration_since(*first) >= REPORT_AFTER
+            })
             .map(|(.., message)| message.as_str())
     }
 

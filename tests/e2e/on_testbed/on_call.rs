@@ -131,7 +131,9 @@ mod slow {
         let phase = |db: &EtcdCluster| db.status_or_default().restore_in_place.map(|it| it.phase);
         assert!(history.first(|db| phase(db) == Some(RestoreInPlacePhase::Starting)).is_some());
         run(&scene, "health db").await;
-        assert_eq!(scene.get("db").await.spec.restore_in_place, None);
+        scene
+            .already("db", "the request is withdrawn", |db: &EtcdCluster| db.spec.restore_in_place.is_none())
+            .await;
         converged(&scene, "db", 1, LIMIT).await;
         assert_eq!(keys(&scene, "db").await, 2);
         scene.finish().await;

@@ -210,6 +210,9 @@ status:
   refusedRecovery:
     request: example-a1b2c
     why: "recover-from: the data of example-a1b2c is lost; name another voter"
+  restoreRequest: {id: "5f1c0e7a", seenAt: "2026-01-01T00:10:00Z", blockedSince: "2026-01-01T00:00:00Z", expired: it was blocked}
+  recoveryRequest: {id: example-a1b2c, seenAt: "2026-01-01T00:10:00Z", blockedSince: "2026-01-01T00:00:00Z", expired: it was blocked}
+  authPending: true
   certificates: {clientExpires: "2026-04-01T00:00:00Z", peerExpires: "2026-04-01T00:00:00Z"}
   clientCAs: [{fingerprint: 0f3a, subject: CN=old, former: true, until: "2026-04-01T00:00:00Z"}]
   rejectedCertificates: [{port: peer, fingerprint: 9c1e, member: example-a1b2c, refusedByPeers: true, retryAt: "2026-01-02T00:00:00Z"}]

@@ -89,7 +89,8 @@ fn no_certificate_is_created_over_a_foreign_secret_and_the_status_names_the_secr
         assert_ne!(decide(&s), ClusterDecision::Act(ClusterAction::Create(PEER)));
         let said = report(&s);
         let name = &s.cluster.name;
-        let cure = format!("secret {name}-peer-tls --overwrite cert-manager.io/certificate-name={name}-peer`");
+        let cure =
+            format!("secret {name}-peer-tls --overwrite cert-manager.io/certificate-name={name}-peer`");
         assert_eq!(said.degraded.reason, Reason::ForeignObject, "{members}");
         assert!(said.degraded.message.ends_with(&cure), "{}", said.degraded.message);
         assert_eq!(said.available.status == ConditionStatus::True, members > 0);

@@ -152,7 +152,7 @@ impl World {
         let Some(id) = self.cluster_id().map(|id| if mistyped { ClusterId(1) } else { id }) else { return };
         let source = if damaged { DAMAGED.into() } else { format!("{}.db", self.server.new_version()) };
         let request = InPlaceRequest {
-            id: self.server.new_version().to_string(),
+            id: format!("{source} at {:?}", self.now),
             made: None,
             is_saving: false,
             replaces: Some(id),

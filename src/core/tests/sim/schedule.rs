@@ -461,6 +461,12 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
             idle = 0;
             continue;
         }
+        // A request that cannot act has yet to expire.
+        let request = w.server.cluster.as_ref().and_then(|c| c.view.recorded.restore_request.as_ref());
+        if idle > 3 && request.is_some_and(|request| request.expired.is_none()) && rests() {
+            w.pass(120_000);
+            continue;
+        }
         if idle > 28 || (idle > 3 && rests()) {
             let unfinished = w.unfinished();
             if let (Some(what), true) = (&unfinished, must) {
