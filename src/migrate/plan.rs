@@ -82,7 +82,8 @@ pub fn plan(observed: &Observed, live: Result<&EtcdState, &str>, overrides: &Ove
                 return plan;
             }
             // The StatefulSet may have recreated a Pod just before it was deleted.
-            plan.steps = transfer_ownership(observed, cluster, &ours);
+            plan.steps.extend(retain(observed, cluster));
+            plan.steps.extend(transfer_ownership(observed, cluster, &ours));
             plan.steps.extend(delete_statefulset(observed));
             plan.steps.extend(finish(observed, cluster));
         }
@@ -179,6 +180,7 @@ fn plan_before_cutover(
     plan.steps.extend(create(observed, live, &cluster, &members));
     plan.steps.extend(transfer_ownership(observed, &cluster, &members));
     plan.steps.extend(delete_statefulset(observed));
+    plan.steps.extend(retain(observed, &cluster));
     if observed.legacy.standalone {
         plan.steps.extend(transfer_volumes(observed, &members, true));
     }
@@ -203,13 +205,20 @@ fn manifest(cluster: &EtcdCluster) -> Value {
 
 /// The volumes would have outlived a standalone StatefulSet: any other is refused. Not for the old API, because Cozystack
 /// restores such a cluster by deleting it and creating it again.
-///
-/// The EtcdCluster gets this setting with the last step. Before that, it must own the Secrets that a running operator writes
-/// for it, or they would outlive a rollback.
 fn retain_volumes(observed: &Observed, cluster: &mut Value) {
     if observed.legacy.standalone {
         cluster["spec"]["storage"]["whenDeleted"] = json!(WhenDeleted::Retain);
     }
+}
+
+/// The first step after the point of no return. Before that, the EtcdCluster must own the Secrets that a running operator
+/// writes for it, or they would outlive a rollback.
+fn retain(observed: &Observed, cluster: &EtcdCluster) -> Option<Step> {
+    let mut change = json!({});
+    retain_volumes(observed, &mut change);
+    let is_due = observed.legacy.standalone && !cluster.spec.storage.retains();
+    let action = is_due.then(|| patch(Kind::EtcdCluster, &cluster.metadata, change, false));
+    step("keep the volumes if the EtcdCluster is deleted", action)
 }
 
 /// The new operator logs in as root with a password. The old operator created root without one.
@@ -383,9 +392,7 @@ fn finish(observed: &Observed, cluster: &EtcdCluster) -> Vec<Step> {
     {
         services.push(Action::Create { kind: Kind::Service, object: json!(object) });
     }
-    let mut change =
-        json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: null, CLIENT_SERVICE: null}}});
-    retain_volumes(observed, &mut change);
+    let change = json!({"metadata": {"annotations": {labels::RECONCILE_PAUSED: null, CLIENT_SERVICE: null}}});
     let unpause = patch(Kind::EtcdCluster, &cluster.metadata, change, false);
     let what = if cluster.annotations().contains_key(CLIENT_SERVICE) {
         format!("move the cluster IP of Service {headless} to Service {client}, and make {headless} headless")

@@ -100,6 +100,13 @@ fn fault(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Option
         .or_else(|| trouble_of(s, m))
         .or_else(|| Some((Reason::PeerUnreachable, isolated(s, m).filter(|_| s.is_voter(m))?)))
         .or_else(|| Some((Reason::MemberNotStarted, not_started(m).filter(|_| is_late)?)))?;
+    // The source's volume may be the cause, which RestoreHeldBack says.
+    if reason == Reason::PodUnschedulable
+        && s.member(name).is_none()
+        && around.operator == OperatorState::Running
+    {
+        return None;
+    }
     if let Some(warning) = around.warnings.get(name).filter(|_| not_started(m).is_some()) {
         message = format!("{message}. Kubernetes says: {warning}");
     }

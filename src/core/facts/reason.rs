@@ -402,8 +402,8 @@ reasons! {
     Warning RestoreHeldBack,
     /// A restore could not go on, and [has expired](restore-in-place.md#a-blocked-request-expires). It never acts.
     ///
-    /// Remove restoreInPlace with `kubectl edit etcdcluster <cluster>`, or delete the EtcdPrefixRestore. If you still want
-    /// the restore, fix the cause that the message names and ask again.
+    /// Remove restoreInPlace or the EtcdPrefixRestore. If it comes from Git, remove it there, or the next sync asks again.
+    /// Otherwise use `kubectl edit etcdcluster <cluster>`. If you still want the restore, fix the cause and ask again.
     Warning RequestExpired,
     /// The operator refuses the request in restoreInPlace. The message says why.
     ///

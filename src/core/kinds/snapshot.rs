@@ -233,7 +233,10 @@ impl Cause {
     /// This cause, or the expiry that it leads to. After a failed attempt the agent decides: only it knows whether it has begun.
     #[must_use]
     pub fn or_expired(self, snapshot: &SnapshotView, now: Time) -> Self {
-        let is_blocked = self.phase() == Phase::Pending || matches!(self, Cause::Trouble(_));
+        // A Pod that replaces an evicted one may need a moment to find a node.
+        let pending = snapshot.pod.as_ref().and_then(|pod| pod.pending.as_ref());
+        let is_stuck = pending.is_some_and(|pending| now >= pending.since + HELPER_SLOW);
+        let is_blocked = self.phase() == Phase::Pending || (matches!(self, Cause::Trouble(_)) && is_stuck);
         let is_late = snapshot.expires.is_some_and(|at| at <= now);
         if is_blocked && is_late { Cause::Expired(Box::new(self)) } else { self }
     }

@@ -38,7 +38,10 @@ pub(crate) fn is_halted_anyway(s: &ClusterSituation) -> bool {
 
 fn paused(s: &ClusterSituation) -> Option<ReasonMessage> {
     let message = "reconciliation is paused by the annotation reconcile-paused. The operator only renews certificates. Remove the annotation to continue";
-    s.cluster.paused.then(|| (Reason::ReconcilePaused, message.into()))
+    let is_new = s.is_formed() && s.cluster.recorded.drift.is_none();
+    let migration =
+        if is_new { ". If etcd-migrate has set it, let that finish or run it again instead" } else { "" };
+    s.cluster.paused.then(|| (Reason::ReconcilePaused, format!("{message}{migration}")))
 }
 
 fn spec_refused(s: &ClusterSituation) -> Option<ReasonMessage> {

@@ -18,7 +18,7 @@ pub(super) struct CachedObjects {
     pub(super) cluster: Option<Arc<EtcdCluster>>,
     /// The EtcdSnapshot that a change of version or a restore in place waits for.
     pub(super) snapshot: Option<Arc<EtcdSnapshot>>,
-    /// Whether the agent of that snapshot runs.
+    /// Whether the agent of that snapshot runs, or has just succeeded.
     pub(super) is_saving: bool,
     /// Whether the restore's source is the volume of an EtcdMember of any cluster.
     pub(super) from_member: bool,

@@ -38,8 +38,8 @@ use crate::{
     cache::{CacheEntry, Stored},
     client::error::ApiFailure,
     convert::{
-        adoption, clients, diagnosis, jwt, observed, restore_in_place, root_password, secret_names,
-        self_signed, tls, upgrade, users,
+        adoption, clients, diagnosis, helper_pod, jwt, observed, restore_in_place, root_password,
+        secret_names, self_signed, tls, upgrade, users,
     },
     ports::{ClusterKey, KubeReads},
     resources::{
@@ -198,7 +198,7 @@ impl Kubernetes {
             snapshot.and_then(|name| self.0.stores.get(&key.namespace, &name));
         let agents = snapshot.iter().filter_map(|it| it.metadata.uid.clone());
         let is_saving = (agents.flat_map(|uid| self.0.stores.owned_by::<Pod>(&uid.into())))
-            .any(|pod| crate::convert::helper_pod::agent(&pod, None).running);
+            .any(|pod| helper_pod::agent(&pod, None).running || helper_pod::succeeded(&pod));
         let source = cluster.as_deref().and_then(restore_in_place::source_member);
         let of_clients = cluster.iter().flat_map(|cluster| clients::certificate_names(cluster));
         CachedObjects {

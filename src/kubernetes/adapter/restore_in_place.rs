@@ -45,7 +45,12 @@ impl Kubernetes {
             Err(ApiFailure::Forbidden(_)) => return Ok(()),
             quotas => quotas?,
         };
-        let exceeded = resource_quota::exceeded_by_volumes(&quotas, pvc, cluster.spec.replicas);
+        // Admission adds the default class, which the old volumes probably have.
+        let class_of = |pvc: &PersistentVolumeClaim| pvc.spec.as_ref()?.storage_class_name.clone();
+        let old =
+            self.0.stores.of_cluster::<PersistentVolumeClaim>(&key.cluster.namespace, &key.cluster.name);
+        let class = class_of(pvc).or_else(|| old.iter().find_map(|old| class_of(old)));
+        let exceeded = resource_quota::exceeded_by_volumes(&quotas, pvc, class, cluster.spec.replicas);
         // The quota counts a PVC that the cache does not show yet.
         match exceeded {
             Some(why) if self.live_pvc(key).await?.is_none() => Err(ApiFailure::Forbidden(why)),

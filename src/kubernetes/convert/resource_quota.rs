@@ -114,15 +114,16 @@ fn counts(quota: &ResourceQuota, pod: &PodSpec) -> bool {
     })
 }
 
-/// Why the quotas have no room for `count` more PVCs like this one. None if they have.
+/// Why the quotas have no room for `count` more PVCs like this one, of this StorageClass. None if they have.
 pub(crate) fn exceeded_by_volumes(
     quotas: &[ResourceQuota],
     pvc: &PersistentVolumeClaim,
+    class: Option<String>,
     count: i32,
 ) -> Option<String> {
     let spec = pvc.spec.as_ref()?;
     let size = amount(&spec.resources.as_ref()?.requests, "storage")?;
-    let class = spec.storage_class_name.iter().map(|class| format!("{class}.storageclass.storage.k8s.io/"));
+    let class = class.iter().map(|class| format!("{class}.storageclass.storage.k8s.io/"));
     let entries: Vec<(String, i128)> = (class.chain([String::new(), "count/".to_owned()]))
         .flat_map(|of| {
             [(format!("{of}persistentvolumeclaims"), 1_000), (format!("{of}requests.storage"), size)]
@@ -192,6 +193,23 @@ pub(crate) fn exceeded(
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_restore_needs_room_for_the_volumes_of_all_members_in_their_class() {
+        let pvc = serde_json::json!({"spec": {"resources": {"requests": {"storage": "1Gi"}}}});
+        let pvc = serde_json::from_value(pvc).unwrap();
+        for (entry, used, hard, room) in [
+            ("requests.storage", "3Gi", "5Gi", 2),
+            ("persistentvolumeclaims", "3", "4", 1),
+            ("fast.storageclass.storage.k8s.io/requests.storage", "3Gi", "4608Mi", 1),
+        ] {
+            let quota = serde_json::json!({"status": {"used": {entry: used}, "hard": {entry: hard}}});
+            let quotas = [serde_json::from_value(quota).unwrap()];
+            let fits =
+                |count| super::exceeded_by_volumes(&quotas, &pvc, Some("fast".into()), count).is_none();
+            assert!(fits(room) && !fits(room + 1), "{entry}");
+        }
+    }
+
     use serde_json::{Value, from_value, json};
 
     use super::*;

@@ -27,8 +27,9 @@ fn has_expired(s: &ClusterSituation) -> bool {
 }
 
 fn restores(s: &mut ClusterSituation, restore: Restore, trouble: Option<PodFailure>) {
+    let ended = matches!(restore, Restore::Done(_));
     staged(s).member.restores = true;
-    staged(s).pod = Presence::Present(PodView { restore: Some(restore), trouble, ..idle_pod(8) });
+    staged(s).pod = Presence::Present(PodView { restore: Some(restore), trouble, ended, ..idle_pod(8) });
 }
 
 #[test]
@@ -57,7 +58,8 @@ fn a_blocked_restore_expires_and_only_another_request_acts() {
         pass(&mut s, 2);
         assert_eq!(next(&s), Some(RestoreStage::Cancelled), "case {n}");
         assert_eq!(report(&s).progressing.reason, Reason::RequestExpired, "case {n}");
-        request(&mut s).id = "edited".into();
+        pass(&mut s, 20);
+        (request(&mut s).id, request(&mut s).made) = ("without a field".into(), Some(NOW));
         assert_eq!((next(&s), has_expired(&s)), (Some(RestoreStage::Preparing), false), "case {n}");
     }
 }
@@ -77,9 +79,11 @@ fn a_restore_that_runs_never_expires_and_one_that_keeps_failing_does() {
     restores(&mut s, Restore::Done(None), None);
     pass(&mut s, 1);
     (staged(&mut s).member.restores, staged(&mut s).pod) = (false, Presence::Absent);
-    (request(&mut s).snapshot, request(&mut s).is_saving) = (Some(SnapshotState::Running(None)), true);
+    request(&mut s).snapshot = Some(SnapshotState::Running(Some((Reason::PodUnschedulable, String::new()))));
+    pass(&mut s, 2);
+    request(&mut s).is_saving = true;
     pass(&mut s, 24 * 60);
-    request(&mut s).snapshot = Some(SnapshotState::Stored);
+    (request(&mut s).snapshot, request(&mut s).is_saving) = (Some(SnapshotState::Stored), false);
     assert_eq!(next(&s), Some(RestoreStage::Fencing));
 }
 

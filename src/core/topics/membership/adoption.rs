@@ -369,8 +369,8 @@ pub(crate) fn is_migrating(s: &ClusterSituation) -> bool {
     s.cluster.paused && is_new && s.is_formed()
 }
 
-/// A migration takes minutes. One that was given up must not hide faults for ever.
-const MIGRATION: std::time::Duration = std::time::Duration::from_secs(3_600);
+/// The handover takes a minute. One that was interrupted must not hide faults for long.
+const MIGRATION: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// The message while no adopted member serves yet.
 pub(crate) fn awaiting_quorum(s: &ClusterSituation) -> Option<String> {

@@ -44,7 +44,7 @@ pub(super) fn record(
     let mut request = match before {
         Some(same) if same.id == id => same.clone(),
         // Kubernetes records no time for an edit that only removes a field.
-        _ => new(id, made.map_or(s.now, |made| before.map_or(made, |before| before.seen.max(made)))),
+        _ => new(id, made.filter(|made| before.is_none_or(|before| *made > before.seen)).unwrap_or(s.now)),
     };
     if request.expired.is_some() {
         return request;

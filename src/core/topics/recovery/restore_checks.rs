@@ -116,14 +116,27 @@ fn names_a_volume(why: &str) -> bool {
     })
 }
 
+/// Whether the data has just been restored or saved. No status may have been written while the finished Pod existed.
+fn has_advanced(s: &ClusterSituation, r: &InPlace) -> bool {
+    let is_restored = s.staged.as_deref().is_some_and(|m| {
+        let is_done = m.pod.present().is_some_and(|pod| matches!(pod.restore, Some(Restore::Done(_))));
+        (is_done && m.member.restores) || (r.restored.is_none() && m.member.restored.is_some())
+    });
+    let snapshot = s.cluster.in_place.as_ref().and_then(|request| request.snapshot.as_ref());
+    let is_saved = r.stage == RestoreStage::Saving && snapshot == Some(&SnapshotState::Stored);
+    is_restored || ((is_saved || r.stage == RestoreStage::Preparing) && may_stop_members(s))
+}
+
 /// A process that runs may take any time. Without one, a problem blocks the restore, and so does a long silence.
 pub(super) fn progress(s: &ClusterSituation, r: &InPlace, step: impl FnOnce() -> String) -> Progress {
+    if has_advanced(s, r) {
+        return Progress::Advanced;
+    }
     let pod = s.staged.as_ref().and_then(|m| m.pod.present()).filter(|pod| !pod.deleting && !pod.ended);
     let is_saving = s.cluster.in_place.as_ref().is_some_and(|request| request.is_saving);
     let opens_database = pod.is_some_and(|pod| pod.restore.is_none() && pod.running && !pod.started);
     let since = pod.map_or(r.since, |pod| pod.created.max(r.since));
     match (r.stage, pod.and_then(|pod| pod.restore)) {
-        (_, Some(Restore::Done(_))) => Progress::Advanced,
         (RestoreStage::Preparing | RestoreStage::Saving | RestoreStage::Starting, Some(Restore::Running)) => {
             pod.and_then(|pod| pod.restoring_since).map_or(Progress::Works, Progress::Runs)
         }

@@ -145,7 +145,7 @@ fn is_expired(s: &ClusterSituation) -> bool {
 pub(crate) fn expired(record: &ClusterRecord) -> Option<ReasonMessage> {
     let why = record.restore_request.as_ref()?.expired.as_ref()?;
     let message = format!(
-        "restoreInPlace has expired and never acts, so the cluster keeps its data. Remove the field, and set it again if you still want the restore. The request expired because {why}"
+        "restoreInPlace has expired and never acts, so the cluster keeps its data. Remove the field, in Git if it comes from there. Putting it back, also by a sync, asks for the restore again. The request expired because {why}"
     );
     Some((Reason::RequestExpired, message))
 }
