@@ -146,7 +146,10 @@ pub(super) fn others(s: &ClusterSituation, around: &Surroundings) -> Vec<Finding
         alarm(s).map(|(reason, message)| Finding::new(Rank::Fault, Severity::Outage, reason, message)),
     );
     // An observer may be older than the operator, and know fewer versions.
-    for (reason, message) in halts(s).filter(|(reason, _)| *reason != Reason::InvalidSpec) {
+    let own = halts(s).filter(|(reason, _)| *reason != Reason::InvalidSpec);
+    // It reads the EtcdMembers before etcd's list, so the operator may have added a learner in between.
+    let grows = around.operator == OperatorState::Running && s.members.len() < s.cluster.replicas;
+    for (reason, message) in own.filter(|(reason, _)| !(grows && *reason == Reason::UnexplainedMember)) {
         let severity = if reason == Reason::ForeignClusterID { Severity::Outage } else { Severity::Warning };
         all.push(Finding::new(Rank::Halt, severity, reason, message));
     }

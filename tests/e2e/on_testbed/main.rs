@@ -46,6 +46,7 @@ mod rbac;
 mod readme;
 mod recovery;
 mod regressions;
+mod remedies;
 mod rollouts;
 mod scaling;
 mod schedules;

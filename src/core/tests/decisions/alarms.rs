@@ -51,6 +51,19 @@ fn a_member_that_is_paused_or_resumed_is_no_outage_until_it_is_late() {
 }
 
 #[test]
+fn a_learner_that_was_added_between_two_reads_of_the_plugin_is_no_stranger() {
+    let mut s = cluster(3, vec![voter(0)]);
+    (s.list, s.members_confirmed) =
+        (ObservedList::Known { at: NOW, list: list(vec![listed(0), nameless(1)]) }, Some(NOW));
+    let finds = |s: &ClusterSituation| {
+        diagnose(s, &[], &Surroundings::default()).iter().any(|f| f.reason == Reason::UnexplainedMember)
+    };
+    assert!(!finds(&s));
+    s.cluster.replicas = 1;
+    assert!(finds(&s));
+}
+
+#[test]
 fn a_migration_has_lost_no_member_but_a_paused_cluster_may() {
     let mut s = cluster(3, vec![]);
     (s.cluster.paused, s.list) = (true, ObservedList::Unknown { since: NOW });
