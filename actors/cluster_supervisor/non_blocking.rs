@@ -24,6 +24,10 @@ impl NonBlockingActions {
         let name = action.non_blocking_key()?;
         let (requeue, done) = self.0.entry(name.clone()).or_default();
         match result {
+            // Each of these creates another member. The short backoff bounds a loop with a policy that changes them.
+            Ok(Outcome::Done) if done.is_some() && *action == ClusterAction::PrepareMember => {
+                requeue.outdated(now)
+            }
             // The same action twice in a row: something reverted the first write.
             Ok(Outcome::Done) if done.as_ref() == Some(action) => {
                 let what = match action {
@@ -103,6 +107,15 @@ mod tests {
         assert!(non_blocking.refused().unwrap().contains("exceeded quota"));
         assert!(non_blocking.drop_expired(NOW + Duration::from_secs(90)), "it is not wanted any more");
         assert_eq!((non_blocking.refused(), non_blocking.delay(NOW)), (None, None));
+    }
+
+    #[test]
+    fn several_waiting_members_in_a_row_are_no_refusal() {
+        let mut non_blocking = NonBlockingActions::default();
+        for _ in 0..6 {
+            non_blocking.record("c", &ClusterAction::PrepareMember, &Ok(Outcome::Done), NOW);
+        }
+        assert_eq!(non_blocking.refused(), None);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::{
 const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::Unknown, migrating),
     (ConditionStatus::True, halted_by_problem),
-    (ConditionStatus::True, certificates_missing),
+    (ConditionStatus::True, certificates_unusable),
     (ConditionStatus::True, operator_fault),
     (ConditionStatus::True, object_refused),
     (ConditionStatus::True, foreign_object),
@@ -88,6 +88,11 @@ fn link_broken(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 fn halted_by_problem(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     case.halt.clone().filter(|(reason, _)| *reason != Reason::ReconcilePaused)
+}
+
+/// A Secret that has not been read yet is no problem.
+fn certificates_unusable(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    certificates_missing(case).filter(|(reason, _)| reason.is_warning())
 }
 
 fn operator_fault(case: &StatusInput<'_>) -> Option<ReasonMessage> {

@@ -227,7 +227,8 @@ pub(crate) fn records(s: &ClusterSituation) -> (Option<Recovery>, Option<Refused
     };
     if let Some(why) = self::request(s).and_then(|request| request.expired) {
         return refuse(format!(
-            "recover-from has expired, and no data was changed. To retry, run kubectl etcd recover, or give the annotation a value that it has not had, by adding any word after the name. The request expired because {why}"
+            "recover-from has expired, and no data was changed. To retry, run `kubectl etcd recover {}`, or add a new word to the annotation. The request expired because {why}",
+            s.cluster.name
         ));
     }
     let refused = old.refused_recovery.clone().filter(|refused| refused.request == *request);
