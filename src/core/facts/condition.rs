@@ -48,6 +48,7 @@ pub struct Condition {
 impl Condition {
     /// Whether an existing condition of this type is kept, because the new status is not known yet.
     pub fn keeps_previous(&self) -> bool {
-        self.status == ConditionStatus::Unknown && self.reason != Reason::OperatorCutOff
+        self.status == ConditionStatus::Unknown
+            && !matches!(self.reason, Reason::OperatorCutOff | Reason::ReconcilePaused)
     }
 }

@@ -47,7 +47,9 @@ async fn a_cluster_without_members_is_restored_in_place() {
     let release = Patch::Merge(json!({"metadata": {"finalizers": null}}));
     members.patch(&name, &PatchParams::default(), &release).await.unwrap();
     members.delete(&name, &DeleteParams::default()).await.unwrap();
-    scene.wait_gone::<PersistentVolumeClaim>(&format!("data-{name}")).await;
+    let volume = format!("data-{name}");
+    scene.api::<PersistentVolumeClaim>().delete(&volume, &DeleteParams::default()).await.unwrap();
+    scene.wait_gone::<PersistentVolumeClaim>(&volume).await;
     scene.start(&[snapshots::IMAGE]).await;
     wait_condition(&scene, "db", ["Degraded", "True", "AllMembersLost", ""]).await;
     let remedy = Reason::AllMembersLost.remedy().unwrap().replace("<cluster>", "db");

@@ -70,4 +70,7 @@ fn a_migration_has_lost_no_member_but_a_paused_cluster_may() {
     assert_eq!(alarms(&s), [true; 2]);
     s.cluster.recorded.drift = None;
     assert_eq!(alarms(&s), [false; 2]);
+    (s.cluster.recorded.cluster_id, s.cluster.created) = (None, NOW);
+    let available = report(&s).available;
+    assert!(available.status == ConditionStatus::Unknown && !available.keeps_previous(), "{available:?}");
 }

@@ -365,8 +365,9 @@ pub(crate) fn fewer_than_quorum(s: &ClusterSituation) -> bool {
 
 /// Whether the cluster has been paused since its creation with a cluster ID, as by `etcd-migrate`.
 pub(crate) fn is_migrating(s: &ClusterSituation) -> bool {
-    let is_new = s.cluster.recorded.drift.is_none() && s.now.since(s.cluster.created) < MIGRATION;
-    s.cluster.paused && is_new && s.is_formed()
+    // The ID follows the creation at once.
+    let limit = if s.is_formed() { MIGRATION } else { MIGRATION / 10 };
+    s.cluster.paused && s.cluster.recorded.drift.is_none() && s.now.since(s.cluster.created) < limit
 }
 
 /// The handover takes a minute. One that was interrupted must not hide faults for long.

@@ -217,6 +217,9 @@ fn next_server_ca(s: &ClusterSituation) -> Option<ReasonMessage> {
 /// All TLS warnings of a formed cluster.
 pub(crate) fn warnings(s: &ClusterSituation) -> Vec<ReasonMessage> {
     let problem = problem(s).filter(|(reason, _)| s.is_formed() && *reason != Reason::NotKnownYet);
+    // The operator is about to write what is missing.
+    let problem = problem
+        .filter(|(reason, _)| *reason != Reason::CertificatesUnusable || self_signed::decide(s).is_none());
     let taken = Port::ALL.iter().filter_map(|port| self_signed::foreign_secret(s.cluster.tls.port(*port)?));
     let taken: Vec<_> = taken.filter(|notice| s.is_formed() && problem.as_ref() != Some(notice)).collect();
     problem
