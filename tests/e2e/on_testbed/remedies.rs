@@ -54,7 +54,7 @@ async fn a_cluster_without_members_is_restored_in_place() {
     wait_condition(&scene, "db", ["Degraded", "True", "AllMembersLost", ""]).await;
     let remedy = Reason::AllMembersLost.remedy().unwrap().replace("<cluster>", "db");
     let command = remedy.split('`').nth(1).unwrap().strip_prefix("kubectl etcd ").unwrap();
-    run(&scene, &format!("{command} --yes")).await;
+    run(&scene, &format!("{command} --yes --identity-secret age")).await;
     has_the_key(scene, "db").await;
 }
 
