@@ -169,6 +169,7 @@ fn facts(n: u64) -> MemberFacts {
         dry_run: None,
         failed_pods: FailedPods::default(),
         stranded: None,
+        node_lost: None,
         no_progress_since: None,
         crash_loop_at: None,
         last_up: None,

@@ -1,4 +1,4 @@
-//! Whether a member is stranded on a lost node, judged by its Pod.
+//! Whether a member is stranded on a lost node, judged by its Node and its Pod.
 //!
 //! A lost node looks the same as one that will come back. So for a voter this counts only if the user has set
 //! `--replace-lost-node-after`. A learner has no vote and its data is a copy, so it is replaced without that flag.
@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use crate::{
+    evidence::placement,
+    nodes::NodeView,
     situation::{ClusterSituation, MemberFacts},
     view::{PodFailure, Presence},
 };
@@ -18,10 +20,8 @@ const OUT_OF_REACH: [&str; 2] =
 /// the taint.
 const TAINTED: &str = "node(s) had untolerated taint";
 
-/// Whether the node that the member needs seems to be gone: no available node can mount its volume, or its Pod is stuck
+/// Whether the Pod alone suggests that the member's node is gone: no available node can mount its volume, or the Pod is stuck
 /// terminating and does not answer.
-///
-/// Also true for a node that is only down for a while. The caller measures the duration.
 pub fn is_stranded(m: &MemberFacts) -> bool {
     let Presence::Present(pod) = &m.pod else { return false };
     if m.member.memory || !pod.ours {
@@ -34,6 +34,27 @@ pub fn is_stranded(m: &MemberFacts) -> bool {
         Some(PodFailure::Unschedulable(message)) => pod.node.is_none() && no_node_has_the_volume(message),
         _ => false,
     }
+}
+
+/// Whether the member's last Node is deleted or not Ready, and the member cannot run elsewhere. The Pod alone decides if that
+/// Node is unknown.
+///
+/// Also true for a node that is only down for a while. The caller measures the duration.
+pub(crate) fn is_on_lost_node(m: &MemberFacts, node: Option<&NodeView>) -> bool {
+    // Without a record, this is the node for which the volume was provisioned. A network volume may have left it long ago.
+    let is_last = m.member.recorded.node.is_some() || !m.member.had_data();
+    match node {
+        Some(node) if !node.down => false,
+        Some(_) if is_last => is_stranded(m) || is_held_by_volume(m),
+        _ => is_stranded(m),
+    }
+}
+
+/// Whether the scheduler has refused a node because of the volume. Otherwise the volume may only be waiting for a node with room.
+fn is_held_by_volume(m: &MemberFacts) -> bool {
+    let is_pending = m.pod.present().is_some_and(|pod| pod.ours && !pod.deleting && pod.node.is_none());
+    let Some(PodFailure::Unschedulable(message)) = m.trouble() else { return false };
+    is_pending && OUT_OF_REACH.iter().any(|text| message.contains(text))
 }
 
 /// A full or cordoned node still exists. Any other entry in the scheduler's message may be about the node with the volume.
@@ -55,10 +76,10 @@ fn no_node_has_the_volume(message: &str) -> bool {
 /// member can join while the learner exists.
 const LEARNER: Duration = Duration::from_secs(300);
 
-/// Whether the member has been stranded long enough to be replaced.
+/// Whether the member's node has been lost long enough for the member to be replaced.
 pub(crate) fn is_lost(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let learner = s.list.at(&m.member.peer_url).is_some_and(|listed| listed.is_learner);
     let after = s.lost_node_after.into_iter().chain(learner.then_some(LEARNER)).min();
-    let (Some(after), Some(since)) = (after, m.stranded) else { return false };
-    is_stranded(m) && s.now.since(since) >= after
+    let (Some(after), Some(since)) = (after, m.node_lost) else { return false };
+    is_on_lost_node(m, placement::node(s, m)) && s.now.since(since) >= after
 }

@@ -58,26 +58,37 @@ pub(crate) fn is_due(s: &ClusterSituation, m: &MemberFacts) -> bool {
     due(s, m).is_some_and(|due| due <= s.now)
 }
 
+fn leaves(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    !m.member.stays() || is_to_be_replaced(s, m) || is_due(s, m)
+}
+
 /// Where the Pod of a new member must go. None if it replaces no member that still exists.
 pub(crate) fn successor(s: &ClusterSituation, m: &MemberFacts) -> Option<Successor> {
-    let leaves = |m: &&MemberFacts| !m.member.stays() || is_to_be_replaced(s, m) || is_due(s, m);
     let others = || s.members.iter().chain(&s.waiting).filter(|other| other.member.name != m.member.name);
-    (!s.is_voter(m) && others().any(|other| leaves(&other))).then(|| {
-        let evacuates = others().filter(leaves).any(|other| is_retired(s, other));
-        let needs_own_node = evacuates && !(most_on_a_node(s) > 1 && has_room(s));
-        let taken = others().filter(|other| !leaves(other)).filter_map(|other| node(s, other));
+    let leaving = || others().filter(|other| leaves(s, other));
+    (!s.is_voter(m) && leaving().next().is_some()).then(|| {
+        let evacuates = leaving().any(|other| is_retired(s, other));
         let name = |m: &MemberFacts| m.member.name.clone();
         Successor {
-            staying: others().filter(|other| !leaves(other)).map(name).collect(),
-            leaving: others().filter(leaves).map(name).collect(),
-            avoided_nodes: taken.filter(|_| needs_own_node).map(|node| node.name.clone()).collect(),
+            staying: others().filter(|other| !leaves(s, other)).map(name).collect(),
+            leaving: leaving().map(name).collect(),
+            needs_own_node: evacuates && !(most_on_a_node(s) > 1 && has_room(s)),
         }
     })
 }
 
+/// The member whose node this waiting member has taken, although it needs a node of its own. The scheduler allows that while the
+/// member restarts, because it counts only Pods.
+pub(crate) fn crowds<'a>(s: &'a ClusterSituation, m: &MemberFacts) -> Option<&'a MemberFacts> {
+    let taken = m.pod.present()?.node.as_ref()?;
+    let is_there = |other: &&MemberFacts| node(s, other).is_some_and(|node| node.name == *taken);
+    let other = s.members.iter().filter(is_there).find(|other| !leaves(s, other))?;
+    successor(s, m)?.needs_own_node.then_some(other)
+}
+
 /// Whether the Pod of a waiting member has a node. A ResourceQuota may admit that Pod only once the old member is gone.
 fn has_successor(s: &ClusterSituation) -> bool {
-    s.waiting.iter().filter(|m| m.member.stays()).any(|m| match m.pod.present() {
+    s.waiting.iter().filter(|m| m.member.stays() && crowds(s, m).is_none()).any(|m| match m.pod.present() {
         Some(pod) => pod.node.is_some() && !pod.deleting,
         None => m.refused.is_some() && has_room(s),
     })

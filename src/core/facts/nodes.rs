@@ -24,6 +24,8 @@ pub struct NodeView {
     pub zone: Option<String>,
     /// Whether it is cordoned, is deleted, or has a taint that members do not tolerate. Taints for node conditions do not count.
     pub unschedulable: bool,
+    /// Whether it is deleted or not Ready.
+    pub down: bool,
 }
 
 /// What the scheduler must know about a member that replaces others.
@@ -33,6 +35,6 @@ pub struct Successor {
     pub staying: Vec<MemberName>,
     /// The members that are to leave. Never empty.
     pub leaving: Vec<MemberName>,
-    /// The nodes of members that stay, if its Pod is to stay Pending rather than share one.
-    pub avoided_nodes: Vec<String>,
+    /// Whether its Pod is to stay Pending rather than share a node with a member that stays.
+    pub needs_own_node: bool,
 }

@@ -183,7 +183,8 @@ reasons! {
     /// With one or two voters, no Pod can be evicted without losing quorum, so the PDB [blocks node
     /// drains](troubleshooting.md#a-drain-is-blocked).
     ///
-    /// Set replicas to 3, or delete the Pod and accept an outage. A member in memory loses its data with its Pod.
+    /// Set replicas to 3, or [evacuation](maintenance.md#replacing-nodes) to move members off drained nodes. Or delete the Pod
+    /// and accept an outage. A member in memory loses its data with its Pod.
     Normal BudgetBlocksDrain,
     /// The PDB refuses evictions for now, because a voter does not serve, has yet to join, is being defragmented or has a
     /// broken link. Node drains wait until that is over.

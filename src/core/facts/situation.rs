@@ -51,9 +51,11 @@ pub struct MemberFacts {
     pub dry_run: Option<DryRun>,
     /// The Pods that were created for this member and in which etcd never answered.
     pub failed_pods: FailedPods,
-    /// Since when [`crate::lost_node::is_stranded`] has held without a break. A restart of the operator resets the timer,
-    /// which is the safe side.
+    /// Since when the member's Pod or Node has suggested, without a break, that its node is gone.
     pub stranded: Option<Time>,
+    /// Since when [`crate::lost_node`] has had the evidence for a replacement, without a break. A restart of the operator resets
+    /// the timer, which is the safe side.
+    pub node_lost: Option<Time>,
     /// The restart count at which the member last served.
     pub last_up: Option<LastUp>,
     /// From when a crash counts as a loop: it is the third in ten minutes, or the kubelet's backoff is long.
@@ -509,7 +511,7 @@ pub struct MemberSituation {
     pub leader_transfer: Option<LeaderTransfer>,
     /// Where its Pod must go, if it replaces another member.
     pub successor: Option<Successor>,
-    /// Whether its node is recorded, for an evacuation.
+    /// Whether a change of its node alone is recorded, for an evacuation.
     pub records_node: bool,
     /// Whether the guard has just granted the restart of its present Pod.
     pub granted: bool,

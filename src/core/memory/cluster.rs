@@ -202,7 +202,8 @@ impl ClusterMemory {
         let defragmenting = self.defragmenting.as_ref() == Some(uid);
         let id = self.list.at(&observed.member.peer_url).map(|listed| listed.id);
         let receiving = id.is_some_and(|id| self.members.values().any(|m| m.sends_snapshot_to(id)));
-        self.members.entry(uid.clone()).or_default().facts(observed, defragmenting, receiving, now)
+        let node = self.nodes.of_members.get(uid);
+        self.members.entry(uid.clone()).or_default().facts(observed, node, defragmenting, receiving, now)
     }
 
     /// The input of a decision about the EtcdMember with this UID. None if the cache does not have it.

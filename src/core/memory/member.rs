@@ -10,7 +10,8 @@ use crate::{
     history::History,
     ids::{MemberId, Uid},
     links::{PeerMetrics, Peers},
-    lost_node::is_stranded,
+    lost_node::{is_on_lost_node, is_stranded},
+    nodes::NodeView,
     observed::ObservedMember,
     situation::{DryRun, FailedPods, LastUp, MemberFacts, MemberSituation},
     time::Time,
@@ -49,6 +50,8 @@ pub(super) struct MemberMemory {
     serving_since: Option<Time>,
     /// Since when the member's node has seemed to be gone without a break.
     stranded: Option<Time>,
+    /// A timer of its own, so that time on a Ready node does not count once the watch of Nodes fails.
+    node_lost: Option<Time>,
     last_up: Option<LastUp>,
     restarts: Option<u32>,
     crash_loop: Option<CrashLoop>,
@@ -82,6 +85,7 @@ impl MemberMemory {
     pub(super) fn facts(
         &mut self,
         observed: &ObservedMember,
+        node: Option<&NodeView>,
         defragmenting: bool,
         receiving: bool,
         now: Time,
@@ -143,14 +147,17 @@ impl MemberMemory {
             cannot_grow: self.cannot_grow.as_ref().map(|(message, _)| message.clone()),
             failed_pods: self.failed_pods,
             stranded: None,
+            node_lost: None,
             last_up: self.last_up.clone(),
             crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
             no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
             defragmenting,
             metadata_drift: observed.metadata_drift.clone(),
         };
-        self.stranded = is_stranded(&facts).then(|| self.stranded.unwrap_or(now));
-        facts.stranded = self.stranded;
+        self.node_lost = is_on_lost_node(&facts, node).then(|| self.node_lost.unwrap_or(now));
+        self.stranded =
+            (is_stranded(&facts) || self.node_lost.is_some()).then(|| self.stranded.unwrap_or(now));
+        (facts.stranded, facts.node_lost) = (self.stranded, self.node_lost);
         facts
     }
 

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     condition::{Condition, ConditionStatus},
+    evidence::placement,
     health,
     reason::Reason,
     running::known,
@@ -151,6 +152,10 @@ fn all_voters_deleted(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     };
     let lost: Vec<String> =
         case.s.voters().filter(doomed).map(|m| format!("data-{}", m.member.name)).collect();
+    // This is how the only member is evacuated.
+    if lost.is_empty() && case.s.voters().all(|m| placement::is_retired(case.s, m)) {
+        return None;
+    }
     let lead = "all voters are marked for deletion. Each keeps running";
     let message = if lost.is_empty() {
         format!(

@@ -304,7 +304,7 @@ impl Kubernetes {
         let put = self.put(key, wanted).await?;
         if put == Put::Created && blocks {
             let message = format!(
-                "PodDisruptionBudget {} allows no evictions, because one or two voters cannot lose a Pod without losing quorum. Node drains will block. Set spec.replicas to 3, or delete the Pod by hand. That is an outage, and destroys data that is kept in memory",
+                "PodDisruptionBudget {} allows no evictions, because one or two voters cannot lose a Pod without losing quorum. Node drains will block. Set spec.replicas to 3, or spec.evacuation to move members off drained nodes. Deleting the Pod by hand is an outage, and destroys data that is kept in memory",
                 names::disruption_budget(&key.name)
             );
             self.publish_event(key, Reason::BudgetBlocksDrain, None, message);

@@ -6,14 +6,16 @@ use etcd_operator_api::{EtcdMember, EtcdMemberSpec, labels};
 use etcd_operator_core::{ids::MemberName, nodes::Successor};
 use k8s_openapi::{
     api::core::v1::{
-        Affinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodAffinityTerm,
-        PodAntiAffinity, PodSpec, TopologySpreadConstraint, WeightedPodAffinityTerm,
+        Affinity, Pod, PodAffinityTerm, PodAntiAffinity, PodSpec, TopologySpreadConstraint,
+        WeightedPodAffinityTerm,
     },
     apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
 };
 
 /// The highest weight that Kubernetes allows.
 pub(super) const WEIGHT: i32 = 100;
+
+const HARD: &str = "DoNotSchedule";
 
 /// The part of a Pod's spec that the scheduler reads.
 ///
@@ -63,20 +65,35 @@ pub(crate) fn place_successor(pod: &mut Pod, cluster: &str, successor: &Successo
         // It must outweigh the preferences of both Pods for a node of their own, because the vacated zone may have only one.
         preferred.get_or_insert_default().extend(std::iter::repeat_n(term, 3));
     }
-    // An autoscaler adds a node only for a Pending Pod. An anti-affinity would not do: it lets this Pod take the node of a member
-    // that restarts, and then keeps that member from its volume.
-    for node in &successor.avoided_nodes {
-        let affinity = pod.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
-        let any = || NodeSelector { node_selector_terms: vec![NodeSelectorTerm::default()] };
-        let required = affinity.required_during_scheduling_ignored_during_execution.get_or_insert_with(any);
-        for term in &mut required.node_selector_terms {
-            // A requirement for a field takes only one value.
-            term.match_fields.get_or_insert_default().push(NodeSelectorRequirement {
-                key: "metadata.name".to_owned(),
-                operator: "NotIn".to_owned(),
-                values: Some(vec![node.clone()]),
-            });
-        }
+    if !successor.needs_own_node {
+        return;
+    }
+    // An autoscaler adds a node only for a Pending Pod. Karpenter ignores a Pod whose node affinity names nodes. An anti-affinity
+    // is the second choice: if this Pod takes the node of a member that restarts, it keeps that member from its volume.
+    let spreads = pod.topology_spread_constraints.get_or_insert_default();
+    if spreads
+        .iter()
+        .any(|spread| spread.topology_key == labels::HOSTNAME && spread.when_unsatisfiable == HARD)
+    {
+        // The API server refuses a second hard spread with the same key.
+        let required = &mut anti(pod).required_during_scheduling_ignored_during_execution;
+        required.get_or_insert_default().push(apart(labels::HOSTNAME.to_owned()));
+    } else {
+        spreads.push(one_on_a_node(cluster, &successor.leaving));
+    }
+}
+
+/// A spread that allows only nodes without a member that stays. The selector must match the Pod itself, or a skew of 1 allows two.
+fn one_on_a_node(cluster: &str, leaving: &[MemberName]) -> TopologySpreadConstraint {
+    let match_expressions = Some(vec![by_name("NotIn", leaving)]);
+    TopologySpreadConstraint {
+        label_selector: siblings(cluster).map(|all| LabelSelector { match_expressions, ..all }),
+        max_skew: 1,
+        // With fewer nodes than this, the skew is measured against 0, even if every node has a member.
+        min_domains: Some(i32::MAX),
+        topology_key: labels::HOSTNAME.to_owned(),
+        when_unsatisfiable: HARD.to_owned(),
+        ..Default::default()
     }
 }
 
@@ -89,7 +106,7 @@ fn hard_selector(spread: &mut TopologySpreadConstraint) -> Option<&mut LabelSele
         && selector.match_labels.as_ref().is_none_or(|all| all.is_empty())
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty);
     let counts_others = !is_empty && !keys.iter().any(|key| key == labels::COMPONENT);
-    (spread.when_unsatisfiable == "DoNotSchedule" && counts_others).then_some(selector)
+    (spread.when_unsatisfiable == HARD && counts_others).then_some(selector)
 }
 
 fn spread_keys(pod: &PodSpec) -> BTreeSet<String> {

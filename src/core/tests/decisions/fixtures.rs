@@ -228,6 +228,7 @@ pub(crate) fn voter(n: u64) -> MemberFacts {
         dry_run: None,
         failed_pods: FailedPods::default(),
         stranded: None,
+        node_lost: None,
         no_progress_since: None,
         crash_loop_at: None,
         last_up: Some(last_up(&format!("pod{n}"), 0)),

@@ -6,6 +6,8 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
     condition::ConditionStatus,
     lost_node::is_stranded,
+    memory::ClusterMemory,
+    nodes::{NodeView, NodesView},
     reason::Reason,
     situation::*,
     time::Time,
@@ -23,7 +25,7 @@ const NOWHERE: [&str; 2] = [
 
 /// Stranded for as long as the fixtures' clock shows.
 fn stranded(m: MemberFacts) -> MemberFacts {
-    MemberFacts { stranded: Some(Time(0)), ..m }
+    MemberFacts { stranded: Some(Time(0)), node_lost: Some(Time(0)), ..m }
 }
 
 /// No node takes its Pod, in these words.
@@ -116,6 +118,72 @@ fn only_words_that_leave_no_node_with_the_volume_count() {
         "0/3 nodes are available: 3 node(s) didn't find available persistent volumes to bind",
     ] {
         assert!(!says(message), "{message}");
+    }
+}
+
+/// The message for members with a node pool, in a Kubernetes cluster with other nodes.
+const POOL: &str = "0/9 nodes are available: 1 Insufficient cpu, 1 node(s) were unschedulable, 5 node(s) didn't match Pod's node affinity/selector, 2 node(s) didn't match PersistentVolume's node affinity";
+const TAINT: &str = "0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 node(s) didn't match PersistentVolume's node affinity";
+
+/// Whether a Node is down. None while the operator cannot read Nodes.
+type Seen = Option<bool>;
+const DOWN: Seen = Some(true);
+const READY: Seen = Some(false);
+
+fn recorded(mut m: MemberFacts) -> MemberFacts {
+    m.member.recorded.node = Some("n".into());
+    m
+}
+
+/// Whether a new operator process replaces the member, after it has seen these states of its Node, half of `AFTER` apart.
+fn is_replaced(m: &MemberFacts, states: &[Seen]) -> bool {
+    let s = cluster(3, vec![voter(0), voter(1), m.clone()]);
+    let (mut memory, mut now, mut last) = (ClusterMemory::new(NOW, Some(AFTER)), NOW, None);
+    memory.listed(s.list.clone());
+    for m in &s.members {
+        memory.probed(&m.member.uid, m.pod.present().unwrap().uid.clone(), m.probe.clone());
+    }
+    for state in states {
+        let node = state.map(|down| NodeView { name: "n".into(), zone: None, unschedulable: true, down });
+        let of_members = node.map(|node| (m.member.uid.clone(), node)).into_iter().collect();
+        memory.set_nodes(NodesView { of_members, ..NodesView::default() }, now);
+        last = memory.situation(&observed(&s), now);
+        now = now + AFTER / 2;
+    }
+    let s = last.unwrap();
+    etcd_operator_core::lost::lost(&s, &s.members[2]) == Some(Reason::NodeLost)
+}
+
+#[test]
+fn the_node_decides_whatever_the_scheduler_says_of_other_nodes() {
+    for (m, without_nodes) in [(unplaced(2, POOL), false), (unplaced(2, TAINT), true), (not_ending(2), true)]
+    {
+        let found = [DOWN, READY, None].map(|state| is_replaced(&recorded(m.clone()), &[state; 3]));
+        assert_eq!(found, [true, false, without_nodes], "{:?}", m.pod);
+    }
+}
+
+#[test]
+fn a_member_that_may_only_wait_for_room_keeps_its_volume() {
+    for m in [unplaced(2, "0/2 nodes are available: 2 Insufficient cpu"), dead(2), voter(2)] {
+        assert!(!is_replaced(&recorded(m), &[DOWN; 3]));
+    }
+}
+
+#[test]
+fn the_node_for_which_a_volume_was_provisioned_counts_only_if_the_member_never_ran() {
+    let mut m = unplaced(2, POOL);
+    assert!(!is_replaced(&m, &[DOWN; 3]));
+    assert!(is_replaced(&unplaced(2, NOWHERE[0]), &[DOWN; 3]), "the message suffices");
+    m.member.recorded.member_id = None;
+    assert!(is_replaced(&m, &[DOWN; 3]));
+}
+
+#[test]
+fn time_on_a_ready_node_never_counts() {
+    let m = recorded(unplaced(2, TAINT));
+    for states in [[READY, READY, READY, None], [READY, READY, DOWN, DOWN], [DOWN, DOWN, READY, DOWN]] {
+        assert!(!is_replaced(&m, &states), "{states:?}");
     }
 }
 

@@ -73,7 +73,8 @@ fn the_directory_in_which_a_member_answers_is_recorded_with_whatever_else_is_new
         (m.member.recorded.ready, m.probe) = (ready, probe);
         decide(&situation(m))
     };
-    let recorded = MemberRecord { data_dir: Some("default.etcd".into()), ..voter(1).member.recorded };
+    let (data_dir, node) = (Some("default.etcd".into()), pod(1).node);
+    let recorded = MemberRecord { data_dir, node, ..voter(1).member.recorded };
     assert_eq!(adopted(serves(1), false), MemberDecision::Record(recorded));
     assert_eq!(adopted(serves(1), true), MemberDecision::Settled);
     assert!(!matches!(adopted(unknown(), false), MemberDecision::Record(_)), "its data may be elsewhere");

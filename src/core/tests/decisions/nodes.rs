@@ -23,7 +23,12 @@ fn on(nodes: &str, usable: usize) -> ClusterSituation {
     let mut s = healthy(nodes.len() as u64);
     (s.cluster.evacuate_after, s.nodes.usable_nodes) = (Some(Duration::from_secs(900)), usable);
     for (m, node) in s.members.iter().zip(nodes.chars()) {
-        let view = NodeView { name: node.into(), zone: Some("z".into()), unschedulable: node.is_uppercase() };
+        let view = NodeView {
+            name: node.into(),
+            zone: Some("z".into()),
+            unschedulable: node.is_uppercase(),
+            down: false,
+        };
         s.unschedulable_since.extend(view.unschedulable.then(|| (m.member.uid.clone(), NOW)));
         s.nodes.of_members.insert(m.member.uid.clone(), view);
     }
@@ -91,7 +96,7 @@ fn an_evacuation_begins_with_a_pending_pod_that_needs_its_own_node_and_blocks_no
         let all = ClusterSituation { members: [s.members.clone(), vec![pending]].concat(), ..s.clone() };
         let rules = memory.member(&observed(&all), &"uid9".into(), s.now).unwrap().successor.unwrap();
         let (staying, leaving) = (vec!["m0".into(), "m2".into()], vec!["m1".into()]);
-        assert_eq!(rules, Successor { staying, leaving, avoided_nodes: vec!["a".into(), "c".into()] });
+        assert_eq!(rules, Successor { staying, leaving, needs_own_node: true });
         if !is_drained {
             edit(&mut s, |b| b.metadata = "a label".into());
             s.cluster.restart = Some("now".into());
@@ -128,6 +133,58 @@ fn a_successor_on_a_cordoned_node_is_discarded() {
     pass(&mut s, 900);
     s.unschedulable_since.insert(successor.member.uid.clone(), s.now);
     assert_eq!(evacuated_for(s, 0, successor), Some("m9".into()));
+}
+
+#[test]
+fn a_successor_that_took_the_node_of_a_restarting_member_is_discarded_once_that_member_is_back() {
+    let deleted = |nodes: &str, usable, change: fn(&mut ClusterSituation)| {
+        let (mut s, mut successor) = (on(nodes, usable), successor());
+        pod_of(&mut successor).node = Some("a".into());
+        change(&mut s);
+        pass(&mut s, 900);
+        s.waiting.push(successor);
+        match decide(&s) {
+            ClusterDecision::Act(ClusterAction::DeleteMember { name, .. }) => Some(name.0),
+            _ => None,
+        }
+    };
+    assert_eq!(deleted("aBc", 2, |_| ()), Some("m9".into()));
+    let restarts = |s: &mut ClusterSituation| {
+        stop(s, 1, Some(PodFailure::Unschedulable("volume node affinity conflict".into())));
+        pod_of(&mut s.members[0]).deleting = true;
+    };
+    assert_eq!(deleted("aBc", 2, restarts), None, "the drained member stays too");
+    assert_eq!(deleted("aBccd", 3, |_| ()), Some("m1".into()), "members share nodes already");
+}
+
+#[test]
+fn the_only_member_is_evacuated_and_stays_until_its_successor_votes() {
+    let mut s = on("A", 1);
+    assert_has(&report(&s).disruptions.unwrap().message, &["spec.evacuation"]);
+    assert_eq!(evacuated(s.clone(), 900), Some("m0".into()));
+    s.members[0].member.deleting = Some(NOW);
+    let departure = etcd_operator_core::topics::membership::removal_check::departure(&s, &"m0".into());
+    assert_eq!(departure, RemovalCheck::Hold(Reason::ReplacementFirst));
+    assert_ne!(report(&s).degraded.reason, Reason::LastMemberKept);
+    s.cluster.evacuate_after = None;
+    assert_eq!(report(&s).degraded.reason, Reason::LastMemberKept);
+}
+
+#[test]
+fn the_node_is_recorded_with_any_other_change_and_alone_only_for_an_evacuation() {
+    let recorded = |records_node, was_ready| {
+        let mut m = voter(0);
+        (pod_of(&mut m).node, m.member.recorded.ready) = (Some("a".into()), was_ready);
+        match etcd_operator_core::member::decide(&MemberSituation { records_node, ..situation(m) }) {
+            MemberDecision::Record(record) => record.node,
+            _ => None,
+        }
+    };
+    let node = Some("a".to_owned());
+    assert_eq!(
+        [recorded(false, true), recorded(false, false), recorded(true, true)],
+        [None, node.clone(), node]
+    );
 }
 
 #[test]

@@ -66,11 +66,14 @@ impl World {
     pub(crate) fn show_maintenance(&self, memory: &mut ClusterMemory, seen: &ObservedCluster) {
         // Other schedules need nodes only for the eviction before a removal.
         if self.calendar.is_none() && seen.members.iter().all(|m| m.member.stays()) {
+            memory.set_nodes(NodesView::default(), self.now);
             return;
         }
         let node = |m: &ObservedMember| {
-            let unschedulable = self.is_cordoned(member_of(m.member.name.as_str()).unwrap());
-            (m.member.uid.clone(), NodeView { name: m.member.name.to_string(), zone: None, unschedulable })
+            let (name, n) = (m.member.name.to_string(), member_of(m.member.name.as_str()).unwrap());
+            let down = self.server.pod(n).is_some_and(|pod| pod.node_lost)
+                || self.server.pvc(n).is_some_and(|pvc| pvc.node_gone);
+            (m.member.uid.clone(), NodeView { name, zone: None, unschedulable: self.is_cordoned(n), down })
         };
         let of_members = seen.members.iter().map(node).collect();
         memory.set_nodes(NodesView { of_members, usable_nodes: 9, usable_zones: 0 }, self.now);

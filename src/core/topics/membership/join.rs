@@ -75,7 +75,7 @@ pub(crate) fn record(s: &MemberSituation, pod: Option<&PodView>) -> Option<Membe
     if let Some(pod) = pod.filter(|p| p.ours && !keeps) {
         new.pod_uid = Some(pod.uid.clone());
     }
-    new.node = pod.and_then(|pod| pod.node.clone()).or(new.node).filter(|_| s.records_node);
+    new.node = pod.and_then(|pod| pod.node.clone()).or(new.node);
     match &s.facts.probe {
         // An answer from another cluster or another member says nothing about this member.
         Probe::Answered { status, .. }
@@ -96,6 +96,10 @@ pub(crate) fn record(s: &MemberSituation, pod: Option<&PodView>) -> Option<Membe
     }
     // The data directory alone causes no write: CRDs older than this operator would prune the field every time.
     let mut compared = MemberRecord { data_dir: old.data_dir.clone(), ..new.clone() };
+    // The same goes for the node, unless an evacuation needs it. CRDs with `evacuation` have that field.
+    if !s.records_node {
+        compared.node.clone_from(&old.node);
+    }
     if compared == *old {
         return None;
     }

@@ -49,7 +49,12 @@ pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
         // After a drain, its volume may be bound to a node that takes no Pod.
         let is_evicted = m.pod.present().is_some_and(|pod| pod.deleting && !pod.ended)
             || (m.failed_pods.pods > 1 && matches!(m.trouble(), Some(PodFailure::Unschedulable(_))));
+        // Until the other member is back on its node, the next Pod would be scheduled there too.
+        let shares_node = placement::crowds(s, m)
+            .and_then(|other| other.pod.present())
+            .is_some_and(|pod| pod.node.is_some() && !pod.deleting && !pod.ended);
         let why = why
+            .or(shares_node.then_some(Reason::SingleFailureDomain))
             .or(placement::is_retired(s, m).then_some(Reason::NodeUnschedulable))
             .or(is_evicted.then_some(Reason::PodTerminating));
         Some(delete(m, why.or((place >= allowed(s)).then_some(Reason::ScalingDown))?))

@@ -187,7 +187,7 @@ pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord, no_quorum:
         0 => return None,
         n if blocks_every_eviction(n) => {
             let message = "with one or two voters, no Pod can be evicted without losing quorum. Node drains will block. Set \
-                 spec.replicas to 3, or accept an outage: delete the Pod, or drain with --disable-eviction";
+                 spec.replicas to 3, or spec.evacuation to move members off drained nodes. Or accept an outage: delete the Pod, or drain with --disable-eviction";
             (ConditionStatus::False, Reason::BudgetBlocksDrain, message)
         }
         n if no_quorum || s.voters().filter(serves).count() <= quorum(n) || hidden_weakness(s).is_some() => {

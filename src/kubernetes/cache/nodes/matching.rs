@@ -81,6 +81,7 @@ impl Placement {
             name: name.to_owned(),
             zone: node.and_then(|node| node.zone.clone()),
             unschedulable: node.is_none_or(|node| node.deleting || node.taints.iter().any(repels)),
+            down: node.is_none_or(|node| !node.ready),
         }
     }
 

@@ -37,6 +37,17 @@ fn only_a_taint_that_retires_a_node_makes_it_unschedulable() {
 }
 
 #[test]
+fn only_a_node_that_is_deleted_or_not_ready_is_down() {
+    let placement = Placement::of(&target(json!({})));
+    let is_down = |node: Option<Node>| placement.view("n", node.map(NodeFacts::of).as_ref()).down;
+    let retired = node("n", json!({"unschedulable": true, "taints": [{"key": "a", "effect": "NoExecute"}]}));
+    let status =
+        serde_json::from_value(json!({"conditions": [{"type": "Ready", "status": "Unknown"}]})).unwrap();
+    let silent = Node { status, ..node("n", json!({})) };
+    assert_eq!([Some(retired), Some(silent), None].map(is_down), [false, true, true]);
+}
+
+#[test]
 fn selectors_match_as_in_the_scheduler() {
     let fits = |spec| Placement::of(&target(spec)).can_use("n", &NodeFacts::of(node("n", json!({}))));
     assert!(fits(json!({"nodeSelector": {"cores": "8"}})));

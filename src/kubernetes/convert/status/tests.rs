@@ -275,6 +275,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         dry_run: None,
         failed_pods: FailedPods::default(),
         stranded: None,
+        node_lost: None,
         no_progress_since: None,
         last_up: None,
         crash_loop_at: None,

@@ -88,13 +88,12 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
 /// Like [`scheduled`], for the successor of the member `leaves`.
-fn placed(spec: Value, staying: &[&str], avoided: &[&str]) -> Value {
+fn placed(spec: Value, staying: &[&str], needs_own_node: bool) -> Value {
     let mut spec = scheduled(spec);
     spec["containers"] = json!([]);
     let mut pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
     let staying = staying.iter().copied().map(MemberName::from).collect();
-    let avoided_nodes = avoided.iter().map(ToString::to_string).collect();
-    place_successor(&mut pod, "db", &Successor { staying, leaving: vec!["leaves".into()], avoided_nodes });
+    place_successor(&mut pod, "db", &Successor { staying, leaving: vec!["leaves".into()], needs_own_node });
     let mut spec = json!(pod.spec);
     spec.as_object_mut().unwrap().remove("containers");
     spec
@@ -124,13 +123,13 @@ fn a_successor_avoids_the_members_that_stay_by_every_key_of_the_spread() {
             vec![json!({"weight": 100, "podAffinityTerm": term}); 3]
         };
         let wanted: Vec<Value> = keys.into_iter().flat_map(term).collect();
-        let pod = placed(spec, &["stays"], &[]);
+        let pod = placed(spec, &["stays"], false);
         let anti = &pod["affinity"]["podAntiAffinity"];
         assert_eq!(anti[PREFERRED].as_array().unwrap()[own..], wanted[..]);
         assert_eq!(anti.get(REQUIRED), None);
     }
     let none = json!({"affinity": {}});
-    assert_eq!(placed(none.clone(), &["stays"], &[]), none, "no spread is wanted");
+    assert_eq!(placed(none.clone(), &["stays"], false), none, "no spread is wanted");
 }
 
 #[test]
@@ -138,7 +137,7 @@ fn a_hard_spread_does_not_count_the_members_that_leave() {
     let of = |spread: &Value| json!({ "topologySpreadConstraints": [spread] });
     let hard = spread_over_racks("DoNotSchedule", &siblings());
     let wanted = spread_over_racks("DoNotSchedule", &siblings_by_name("NotIn", "leaves"));
-    assert_eq!(placed(of(&hard), &[], &[]), of(&wanted));
+    assert_eq!(placed(of(&hard), &[], false), of(&wanted));
 
     let mut by_own_label = hard;
     by_own_label["matchLabelKeys"] = json!([labels::COMPONENT]);
@@ -148,21 +147,37 @@ fn a_hard_spread_does_not_count_the_members_that_leave() {
         json!({"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"}),
         by_own_label,
     ] {
-        assert_eq!(placed(of(&unchanged), &[], &[]), of(&unchanged));
+        assert_eq!(placed(of(&unchanged), &[], false), of(&unchanged));
     }
 }
 
+// Karpenter adds no node for a Pod with `matchFields` or a host name in its node affinity.
 #[test]
-fn a_successor_that_needs_its_own_node_is_never_scheduled_beside_a_member_that_stays() {
-    let affinity =
-        |terms: Value| json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": terms}}}});
-    let not = ["a", "b"].map(|node| json!({"key": "metadata.name", "operator": "NotIn", "values": [node]}));
-    assert_eq!(
-        placed(json!({"affinity": {}}), &["stays"], &["a", "b"]),
-        affinity(json!([{"matchFields": not}]))
-    );
-    let pools = ["x", "y"].map(|pool| json!([{"key": pool, "operator": "Exists"}]));
-    let own = affinity(json!(pools.clone().map(|pool| json!({"matchExpressions": pool}))));
-    let both = affinity(json!(pools.map(|pool| json!({"matchExpressions": pool, "matchFields": not}))));
-    assert_eq!(placed(own, &["stays"], &["a", "b"]), both);
+fn a_successor_that_needs_its_own_node_gets_a_hard_spread_and_no_node_affinity() {
+    let own_node = json!({"maxSkew": 1, "minDomains": i32::MAX, "topologyKey": labels::HOSTNAME,
+        "whenUnsatisfiable": "DoNotSchedule", "labelSelector": siblings_by_name("NotIn", "leaves")});
+    let terms = json!([{"matchExpressions": [{"key": "pool", "operator": "Exists"}]}]);
+    let soft = json!({"maxSkew": 1, "topologyKey": labels::HOSTNAME, "whenUnsatisfiable": "ScheduleAnyway"});
+    for spec in [
+        json!({}),
+        json!({"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": terms}}}}),
+        json!({"topologySpreadConstraints": [soft, spread_over_racks("DoNotSchedule", &siblings())]}),
+    ] {
+        let mut wanted = placed(spec.clone(), &["stays"], false);
+        let mut spreads = wanted["topologySpreadConstraints"].as_array().cloned().unwrap_or_default();
+        spreads.push(own_node.clone());
+        wanted["topologySpreadConstraints"] = json!(spreads);
+        assert_eq!(placed(spec, &["stays"], true), wanted);
+    }
+    assert_eq!(placed(json!({}), &[], true), scheduled(json!({})), "no member stays");
+}
+
+#[test]
+fn a_users_hard_spread_over_nodes_is_neither_repeated_nor_replaced() {
+    let spec = json!({"topologySpreadConstraints": [{"maxSkew": 2, "topologyKey": labels::HOSTNAME,
+        "whenUnsatisfiable": "DoNotSchedule", "labelSelector": siblings()}]});
+    let mut wanted = placed(spec.clone(), &["stays"], false);
+    wanted["affinity"]["podAntiAffinity"][REQUIRED] =
+        json!([{"topologyKey": labels::HOSTNAME, "labelSelector": siblings_by_name("In", "stays")}]);
+    assert_eq!(placed(spec, &["stays"], true), wanted);
 }

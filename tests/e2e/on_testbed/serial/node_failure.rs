@@ -133,6 +133,7 @@ mod slow {
 
     use super::*;
     use crate::continuous::{back_up, put, windows};
+    use crate::slow::cloud::{offer, own_nodes};
     use crate::support::snapshots;
 
     #[tokio::test]
@@ -179,20 +180,26 @@ mod slow {
         scene.finish().await;
     }
 
-    // For whoever has said for how long a node may be gone. Its volume is on that node and on no other.
+    // The volume is on that node and on no other. The members have a node pool, so the scheduler's message also names a node
+    // outside it.
     #[tokio::test]
     async fn a_member_whose_node_is_gone_for_good_is_replaced_after_the_time_that_was_set() {
         let mut scene = Scene::without_operator("gone").await;
         scene.start(&[("ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", "60s")]).await;
-        scene.cluster("db", 3).await;
+        offer(&scene, &scene.testbed.nodes()[..2], true).await;
+        let pool = serde_json::from_value(own_nodes(&scene)).unwrap();
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.node_selector = pool)).await;
         converged(&scene, "db", 3, LIMIT).await;
         let writer = Writer::start(&scene, "db").await;
-        let victim = scene.pods().await.remove(0).metadata.name.unwrap();
+        let pods = scene.pods().await;
+        let on = |pod: &Pod| scene.testbed.node_of(pod).unwrap().name();
+        let is_alone = |pod: &&Pod| pods.iter().filter(|other| on(other) == on(pod)).count() == 1;
+        let victim = pods.iter().find(is_alone).expect("members prefer nodes of their own").name_any();
         let node = node_of(&scene, &victim).await;
         let name = node.name();
         let down = Down::all(vec![node]).await;
         Api::<KubeNode>::all(scene.testbed.client()).delete(&name, &DeleteParams::default()).await.unwrap();
-        let told = [conditions::DEGRADED, "True", "PodUnschedulable", "node affinity"];
+        let told = [conditions::DEGRADED, "True", "PodUnschedulable", "node affinity/selector"];
         wait_condition_within(&scene, "db", told, COLLECTED + NOTICED).await;
         eventually("it is replaced", LIMIT, async || {
             let names: Vec<_> = scene.members().await.into_iter().filter_map(|m| m.metadata.name).collect();

@@ -17,15 +17,19 @@ async fn nodes(scene: &Scene) -> Vec<String> {
 }
 
 /// Creates the cluster, and returns its nodes.
-async fn start(scene: &Scene, after_seconds: i32) -> Vec<String> {
+async fn start(scene: &Scene, replicas: u8, after_seconds: i32) -> Vec<String> {
     scene
-        .create(&spec::cluster_with("db", 3, |spec| spec.evacuation = Some(Evacuation { after_seconds })))
+        .create(&spec::cluster_with("db", replicas.into(), |spec| {
+            spec.evacuation = Some(Evacuation { after_seconds })
+        }))
         .await;
-    converged(scene, "db", 3, LIMIT).await;
+    converged(scene, "db", replicas.into(), LIMIT).await;
     let has_node =
         |member: &&EtcdMember| member.status.as_ref().is_some_and(|status| status.node_name.is_some());
     scene
-        .wait_all("three members have recorded their nodes", |all| all.iter().filter(has_node).count() == 3)
+        .wait_all("the members have recorded their nodes", |all| {
+            all.iter().filter(has_node).count() == usize::from(replicas)
+        })
         .await;
     nodes(scene).await
 }
@@ -34,7 +38,7 @@ async fn start(scene: &Scene, after_seconds: i32) -> Vec<String> {
 async fn all_three_nodes_are_replaced_while_a_client_writes() {
     let scene = Scene::new("evacuate").await;
     assert!(scene.testbed.nodes().len() >= 6, "successors need free nodes: run TESTBED_NODES=6 make testbed");
-    let old = start(&scene, 10).await;
+    let old = start(&scene, 3, 10).await;
     let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     let mut retired = Vec::new();
@@ -59,9 +63,39 @@ async fn all_three_nodes_are_replaced_while_a_client_writes() {
 }
 
 #[tokio::test]
+async fn the_node_of_the_only_member_is_drained_without_an_outage() {
+    let scene = Scene::new("evacuate-one").await;
+    let old = start(&scene, 1, 10).await;
+    let id = scene.get("db").await.status_or_default().cluster_id;
+    let writer = Writer::start(&scene, "db").await;
+    let drained = drain(&scene.testbed.node(&old[0]).unwrap()).await;
+    eventually("one member, on another node", LIMIT, async || {
+        let now = nodes(&scene).await;
+        if now.len() == 1 && now != old { Ok(()) } else { Err(format!("{now:?}")) }
+    })
+    .await
+    .unwrap();
+    assert_eq!(converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id, id);
+    let before = writer.count();
+    eventually("a write to the successor", LIMIT, async || {
+        if writer.count() > before { Ok(()) } else { Err(format!("still {before} writes")) }
+    })
+    .await
+    .unwrap();
+    // The leader transfer may drop one write, and the end of the old Pod another.
+    let failures = writer.failures_in_a_row();
+    assert!(failures <= 2, "{failures} writes in a row failed");
+    writer.finish(&scene).await;
+    let counts = membership_log::check(&scene, &[]);
+    assert_eq!((counts["member-add"], counts["member-remove"]), (1, 1), "{counts:?}");
+    drop(drained);
+    scene.finish().await;
+}
+
+#[tokio::test]
 async fn a_node_that_is_uncordoned_in_time_loses_nothing() {
     let scene = Scene::new("uncordon").await;
-    let old = start(&scene, 90).await;
+    let old = start(&scene, 3, 90).await;
     let before = identities(&scene).await;
     let writer = Writer::start(&scene, "db").await;
     let drained = drain(&scene.testbed.node(&old[0]).unwrap()).await;
