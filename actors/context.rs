@@ -44,8 +44,10 @@ pub struct Context {
     pub creations: Queues,
     /// One queue for each namespace. A new cluster passes it before it joins [`Self::creations`].
     pub creations_in_namespace: Queues,
-    /// One queue for each namespace.
+    /// One queue for the process.
     pub rollouts: Queues,
+    /// One queue for each namespace. A rollout passes it before it joins [`Self::rollouts`].
+    pub rollouts_in_namespace: Queues,
     pub starts: StartRateLimit,
     /// How long a member's node may be gone before the member is replaced. None means never replace it.
     pub lost_node_after: Option<Duration>,

@@ -6,25 +6,52 @@ use etcd_operator_core::{
     observed::ObservedCluster,
     situation::ClusterSituation,
     time::Time,
-    topics::{creation_limit::creation, rollout_limit::rollout},
+    topics::{
+        creation_limit::creation,
+        rollout_limit::{Phase, rollout},
+    },
     view::Presence,
 };
 
 use super::SupervisorState;
-use crate::queues::Turn;
+use crate::queues::{Place, Turn};
+
+/// A cluster passes the queue of its namespace, and then that of the process.
+#[derive(Default)]
+struct TurnInBoth {
+    namespace: Turn,
+    process: Turn,
+}
+
+impl TurnInBoth {
+    /// See [`Turn::is_held`].
+    fn is_held(
+        &mut self,
+        phase: Option<Phase>,
+        now: Time,
+        join_namespace: impl FnOnce() -> Place,
+        join_process: impl FnOnce() -> Place,
+    ) -> bool {
+        // Waiting for the process's limit uses up none of the time, or a namespace could fill that queue.
+        if !self.process.is_admitted() {
+            self.namespace.renew(now);
+        }
+        self.namespace.is_held(phase, now, join_namespace) || self.process.is_held(phase, now, join_process)
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Turns {
-    creation_in_namespace: Turn,
-    creation: Turn,
-    rollout: Turn,
+    creation: TurnInBoth,
+    rollout: TurnInBoth,
 }
 
 impl Turns {
     /// The time until a turn runs out. No watch event marks that moment.
     pub(super) fn expire_in(&self, now: Time) -> Option<Duration> {
-        let queued = [&self.creation_in_namespace, &self.creation, &self.rollout]
+        let queued = [&self.creation, &self.rollout]
             .into_iter()
+            .flat_map(|both| [&both.namespace, &both.process])
             .filter_map(|turn| turn.expires_in(now));
         queued.map(|time| time.max(Duration::from_secs(1))).min()
     }
@@ -47,16 +74,12 @@ impl SupervisorState {
             let me = me.clone();
             move || me.wake()
         };
-        let phase = s.as_deref().and_then(|s| creation(s, turns.creation.is_admitted()));
-        // Waiting for the process's limit uses up none of the time, or a namespace could fill that queue.
-        if !turns.creation.is_admitted() {
-            turns.creation_in_namespace.renew(now);
-        }
+        let phase = s.as_deref().and_then(|s| creation(s, turns.creation.process.is_admitted()));
         let join = || context.creations_in_namespace.join(&key.namespace, waker());
-        let creation = turns.creation_in_namespace.is_held(phase, now, join)
-            || turns.creation.is_held(phase, now, || context.creations.join("", waker()));
+        let creation = turns.creation.is_held(phase, now, join, || context.creations.join("", waker()));
         let phase = s.as_deref().and_then(rollout);
-        let rollout = turns.rollout.is_held(phase, now, || context.rollouts.join(&key.namespace, waker()));
+        let join = || context.rollouts_in_namespace.join(&key.namespace, waker());
+        let rollout = turns.rollout.is_held(phase, now, join, || context.rollouts.join("", waker()));
         s?;
         self.shared.with(|memory| {
             memory.hold_in_queues(creation, rollout);

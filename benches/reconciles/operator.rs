@@ -42,6 +42,7 @@ pub(crate) async fn run(client: kube::Client, etcd: Arc<dyn EtcdPorts>) -> Resul
         creations: queues(),
         creations_in_namespace: queues(),
         rollouts: queues(),
+        rollouts_in_namespace: queues(),
         starts: StartRateLimit::new(NonZeroU32::MAX),
         lost_node_after: None,
         names: Arc::new(|cluster| cluster.into()),

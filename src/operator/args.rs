@@ -1,6 +1,10 @@
 //! The command-line flags, including those of the Go operator for the same API group.
 
-use std::{num::NonZeroU32, path::PathBuf, time::Duration};
+use std::{
+    num::{NonZeroU32, NonZeroUsize},
+    path::PathBuf,
+    time::Duration,
+};
 
 use clap::{
     ArgAction, Parser,
@@ -57,6 +61,11 @@ pub(crate) struct Args {
     /// Maximum number of clusters that may replace a lost member at once. 0 disables replacement.
     #[arg(long, default_value = "5")]
     pub(crate) max_concurrent_replacements: usize,
+
+    /// Maximum number of clusters that may restart their members at once, at least 1. Further rollouts wait, unless they are
+    /// urgent.
+    #[arg(long, env = "ETCD_OPERATOR_MAX_CONCURRENT_ROLLOUTS", default_value = "20")]
+    pub(crate) max_concurrent_rollouts: NonZeroUsize,
 
     /// Maximum number of calls to the API server at once, from 5 to 1000. Further calls wait. Lease renewals never wait.
     #[arg(long, default_value = "50", value_parser = clap::value_parser!(u16).range(5..=1_000))]
@@ -225,6 +234,13 @@ mod tests {
     }
 
     // The numbers are those of Go's time.ParseDuration.
+    #[test]
+    fn a_limit_that_would_stop_all_rollouts_is_refused() {
+        assert_eq!(parse(&[]).max_concurrent_rollouts.get(), 20);
+        assert_eq!(parse(&["--max-concurrent-rollouts", "1"]).max_concurrent_rollouts.get(), 1);
+        assert!(Args::try_parse_from(["etcd-operator", "--max-concurrent-rollouts=0"]).is_err());
+    }
+
     #[test]
     fn a_duration_is_read_as_go_reads_it() {
         for (text, millis) in [

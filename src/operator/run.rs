@@ -10,7 +10,7 @@ use etcd_operator_core::{
     reason::Reason,
     topics::{
         creation_limit::{CREATION_TIMEOUT, MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE},
-        rollout_limit::{MAX_ROLLOUTS, ROLLOUT_TIMEOUT},
+        rollout_limit::{MAX_ROLLOUTS_IN_NAMESPACE, ROLLOUT_TIMEOUT},
     },
 };
 use etcd_operator_etcd::Channels;
@@ -92,6 +92,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         etcd_image_repository,
         allowed_etcd_image_repositories,
         max_concurrent_replacements,
+        max_concurrent_rollouts,
         max_api_calls,
         max_starts_per_second,
         max_idle_connections,
@@ -206,7 +207,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         replacements: ReplacementLimit::new(max_concurrent_replacements),
         creations: Queues::new(MAX_CREATIONS, CREATION_TIMEOUT),
         creations_in_namespace: Queues::new(MAX_CREATIONS_IN_NAMESPACE, CREATION_TIMEOUT),
-        rollouts: Queues::new(MAX_ROLLOUTS, ROLLOUT_TIMEOUT),
+        rollouts: Queues::new(max_concurrent_rollouts.get(), ROLLOUT_TIMEOUT),
+        rollouts_in_namespace: Queues::new(MAX_ROLLOUTS_IN_NAMESPACE, ROLLOUT_TIMEOUT),
         lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
         channels,
         starts: StartRateLimit::new(max_starts_per_second),

@@ -226,6 +226,7 @@ async fn operator(client: kube::Client, world: Arc<Shared>, takes_snapshots: boo
         creations: Queues::new(1, LIMIT),
         creations_in_namespace: Queues::new(1, LIMIT),
         rollouts: Queues::new(1, LIMIT),
+        rollouts_in_namespace: Queues::new(1, LIMIT),
         starts: StartRateLimit::new(NonZeroU32::MIN),
         lost_node_after: None,
         names: Arc::new(move |cluster| {

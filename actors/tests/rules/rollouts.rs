@@ -1,4 +1,4 @@
-//! Rollouts wait for the PDB's status, and for each other. The fake world allows two at once.
+//! Rollouts wait for the PDB's status, and for each other. The fake world allows two of a namespace at once.
 
 use std::cell::Cell;
 
@@ -30,8 +30,42 @@ fn is_rolled(world: &World, cluster: &str) -> bool {
 }
 
 async fn fleet(names: &[&str]) -> World {
-    let mut world = World::new(1);
+    let world = World::new(1);
     names.iter().for_each(|name| world.create_cluster(name, 3));
+    settled(world, names).await
+}
+
+/// The first letter of a cluster's name is its namespace. The limits are those of [`World::max_rollouts`].
+async fn tenants(max_rollouts: (usize, usize), names: &[&str]) -> World {
+    let mut world = World::new(1);
+    world.max_rollouts = max_rollouts;
+    names.iter().for_each(|name| world.create_cluster_in(&name[..1], name, 3));
+    settled(world, names).await
+}
+
+/// Edits the clusters in this order. Their rollouts hang at their PDBs.
+async fn hang(world: &World, names: &[&str]) {
+    for name in names {
+        set_pdb_refuses(world, name, true);
+        edit(world, name);
+        world.run_for(secs(1)).await;
+    }
+}
+
+/// Edits all clusters at once. Returns the highest number of members that restarted at the same time.
+async fn most_at_once(world: &World, names: &[&str]) -> usize {
+    let most = Cell::new(0);
+    names.iter().for_each(|name| edit(world, name));
+    let done = |w: &World| {
+        let rolling = w.at(|s| s.truth.members.values().filter(|m| m.view.permit.is_some()).count());
+        most.set(most.get().max(rolling));
+        names.iter().all(|name| is_rolled(w, name))
+    };
+    world.until("all have restarted", secs(200), done).await;
+    most.get()
+}
+
+async fn settled(mut world: World, names: &[&str]) -> World {
     world.start_operator().await;
     for name in names {
         world.until_settled(name, 3, secs(120)).await;
@@ -73,15 +107,7 @@ async fn a_restart_waits_for_the_pdb_says_so_and_follows_its_watch_event() {
 #[tokio::test(start_paused = true)]
 async fn no_more_clusters_restart_members_at_once_than_the_limit_allows() {
     let names = ["a", "b", "c", "d", "e"];
-    let (world, most) = (fleet(&names).await, Cell::new(0));
-    names.iter().for_each(|name| edit(&world, name));
-    let done = |w: &World| {
-        let rolling = w.at(|s| s.truth.members.values().filter(|m| m.view.permit.is_some()).count());
-        most.set(most.get().max(rolling));
-        names.iter().all(|name| is_rolled(w, name))
-    };
-    world.until("all have restarted", secs(200), done).await;
-    assert_eq!(most.get(), 2);
+    assert_eq!(most_at_once(&fleet(&names).await, &names).await, 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,4 +144,52 @@ async fn the_queue_forms_again_after_an_operator_restart() {
     assert_eq!((evictions(&world, "c"), progressing(&world, "c")), (0, "RolloutQueued"));
     set_pdb_refuses(&world, "a", false);
     world.until("c has restarted", secs(120), |w| is_rolled(w, "c")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_change_of_many_namespaces_restarts_no_more_clusters_at_once_than_the_process_allows() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+    let world = tenants((3, 2), &names).await;
+    assert_eq!(most_at_once(&world, &names).await, 3);
+    world.check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_whose_rollout_hangs_holds_up_the_others_for_five_minutes() {
+    let world = tenants((1, 2), &["a", "b"]).await;
+    hang(&world, &["a"]).await;
+    edit(&world, "b");
+    world.until("b says that it waits", secs(2), |w| progressing(w, "b") == "RolloutQueued").await;
+    assert!(world.status("b").unwrap().progressing.message.contains("--max-concurrent-rollouts"));
+    let waited = world.until("b begins", secs(310), |w| evictions(w, "b") == 1).await;
+    assert!(waited > secs(290), "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_the_process_uses_up_neither_the_turn_in_the_namespace_nor_the_deadline() {
+    let world = tenants((1, 1), &["a", "b", "c", "d1", "d2", "e"]).await;
+    hang(&world, &["a", "b", "c"]).await;
+    for name in ["d1", "d2"] {
+        edit(&world, name);
+        world.run_for(secs(1)).await;
+    }
+    world.run_for(secs(800)).await;
+    assert_eq!((progressing(&world, "d1"), world.degraded("d1")), ("RolloutQueued", "Reconciled"));
+    // If the turn of d1 in its namespace had run out, d2 would be ahead of e.
+    edit(&world, "e");
+    world.until("e begins", secs(250), |w| evictions(w, "e") == 1).await;
+    assert_eq!((evictions(&world, "d1"), evictions(&world, "d2")), (3, 0));
+    world.until("d2 has restarted", secs(200), |w| is_rolled(w, "d2")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_a_member_down_does_not_wait_for_other_namespaces() {
+    let world = tenants((1, 2), &["a", "b"]).await;
+    hang(&world, &["a"]).await;
+    edit(&world, "b");
+    world.until("b says that it waits", secs(2), |w| progressing(w, "b") == "RolloutQueued").await;
+    let down = world.members("b")[1].clone();
+    world.hold(&down);
+    let restarted = |w: &World| w.done().iter().any(|done| done.verb == "DeletePod" && done.member == down);
+    world.until("it gets the new spec", secs(10), restarted).await;
 }

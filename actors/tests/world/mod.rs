@@ -59,6 +59,8 @@ pub(crate) struct World {
     pub(crate) starts_per_second: u32,
     /// In the process, and in a namespace.
     pub(crate) max_creations: (usize, usize),
+    /// The same for rollouts.
+    pub(crate) max_rollouts: (usize, usize),
     /// The metrics of the operator that is started next.
     pub(crate) series: Series,
 }
@@ -96,6 +98,7 @@ impl World {
             lost_node_after,
             starts_per_second: 20,
             max_creations: (MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE),
+            max_rollouts: (20, 2),
             series,
         }
     }
@@ -152,7 +155,8 @@ impl World {
             replacements: ReplacementLimit::new(5),
             creations: Queues::new(self.max_creations.0, CREATION_TIMEOUT),
             creations_in_namespace: Queues::new(self.max_creations.1, CREATION_TIMEOUT),
-            rollouts: Queues::new(2, ROLLOUT_TIMEOUT),
+            rollouts: Queues::new(self.max_rollouts.0, ROLLOUT_TIMEOUT),
+            rollouts_in_namespace: Queues::new(self.max_rollouts.1, ROLLOUT_TIMEOUT),
             starts: StartRateLimit::new(self.starts_per_second.try_into().unwrap()),
             lost_node_after: self.lost_node_after,
             names,
@@ -206,10 +210,15 @@ impl World {
 
     /// What an operator of another version, or a person, made before this one came.
     pub(crate) fn create_cluster(&self, name: &str, replicas: usize) {
+        self.create_cluster_in(NAMESPACE, name, replicas);
+    }
+
+    /// The name must be unique across namespaces.
+    pub(crate) fn create_cluster_in(&self, namespace: &str, name: &str, replicas: usize) {
         let now = self.now();
         self.at(|s| {
             let uid = s.uid(name);
-            let key = ClusterKey { namespace: NAMESPACE.into(), name: name.to_owned(), uid: uid.clone() };
+            let key = ClusterKey { namespace: namespace.into(), name: name.to_owned(), uid: uid.clone() };
             let view = ClusterView {
                 name: name.to_owned(),
                 uid: uid.clone(),

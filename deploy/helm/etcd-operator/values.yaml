@@ -21,6 +21,8 @@ manager:
   watchSelector: ""
   # Number of shards that the replicas divide among themselves, ideally a multiple of replicaCount. See docs/fleets.md.
   shards: 1
+  # Maximum number of clusters that one replica rolls out at once. See docs/fleets.md.
+  maxConcurrentRollouts: 20
   # More flags, such as --replace-lost-node-after=2h. docs/cli.md lists them.
   extraArgs: []
   # Default: the resources of the plain manifest, which has no CPU limit.

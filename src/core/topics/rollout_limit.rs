@@ -1,5 +1,7 @@
-//! Which rollouts wait for the limit on rollouts in a namespace, and which count against it.
+//! Which rollouts wait for the limits on rollouts, and which count against them.
 //!
+//! One limit is for the process: one chart may render every tenant's cluster, and each restart mounts a volume and may pull an
+//! image. The other is for a namespace.
 //! For each change of a Pod, Kubernetes' disruption controller tests every PDB of the namespace, with one worker. Too many
 //! rollouts at once make it fall behind, and then it delays them all, and node drains too.
 //!
@@ -20,7 +22,7 @@ use crate::{
 };
 
 /// The number of clusters of a namespace that roll out at once.
-pub const MAX_ROLLOUTS: usize = 20;
+pub const MAX_ROLLOUTS_IN_NAMESPACE: usize = 20;
 
 /// A rollout that takes longer stops counting, and continues. It may never finish. A member usually restarts within a minute.
 pub const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -68,7 +70,7 @@ fn is_urgent(s: &ClusterSituation, why: Option<Reason>) -> bool {
         || !rotation::expiring(s).is_empty()
 }
 
-/// Holds back the first restart while the namespace has too many rollouts.
+/// Holds back the first restart while the namespace or the process has too many rollouts.
 pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
     (s.rollout_held && rollout(s) == Some(Phase::Due)).then_some(ClusterDecision::Wait(Wait::RolloutQueued))
 }
@@ -76,6 +78,6 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// The message for a cluster that waits.
 pub(crate) fn message() -> String {
     format!(
-        "{MAX_ROLLOUTS} other clusters in this namespace are restarting their members. This rollout starts when its turn comes"
+        "other clusters are restarting their members. The operator rolls out at most --max-concurrent-rollouts clusters at once, and at most {MAX_ROLLOUTS_IN_NAMESPACE} in one namespace. This rollout starts when its turn comes"
     )
 }

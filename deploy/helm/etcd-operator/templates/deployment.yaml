@@ -23,6 +23,11 @@
 {{- if gt (int .Values.manager.shards) 1 }}
 {{- $env = append $env (dict "name" "ETCD_OPERATOR_SHARDS" "value" (toString .Values.manager.shards)) }}
 {{- end }}
+{{- /* helm upgrade --reuse-values does not add the defaults of new values. */}}
+{{- $rollouts := int (.Values.manager.maxConcurrentRollouts | default 20) }}
+{{- if ne $rollouts 20 }}
+{{- $env = append $env (dict "name" "ETCD_OPERATOR_MAX_CONCURRENT_ROLLOUTS" "value" (toString $rollouts)) }}
+{{- end }}
 {{- $containers := list $operator }}
 {{- with .Values.kubeRbacProxy }}
 {{- if $proxy }}

@@ -192,6 +192,7 @@ fn everything() -> Value {
             "watchNamespaces": ["a", "b"],
             "watchSelector": "team in (a,b)",
             "shards": 6,
+            "maxConcurrentRollouts": 50,
             "extraArgs": ["--replace-lost-node-after=2h"],
             "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"cpu": "500m", "memory": "128Mi"}},
         },
@@ -256,6 +257,7 @@ fn with_everything_on_each_object_is_one_that_the_api_knows() {
     assert_eq!(env["WATCH_NAMESPACE"], Some("a,b"));
     assert_eq!(env["ETCD_OPERATOR_WATCH_SELECTOR"], Some("team in (a,b)"));
     assert_eq!(env["ETCD_OPERATOR_SHARDS"], Some("6"));
+    assert_eq!(env["ETCD_OPERATOR_MAX_CONCURRENT_ROLLOUTS"], Some("50"));
     assert_eq!(env["ETCD_IMAGE_REPOSITORY"], Some("mirror/etcd"));
     let args =
         ["--metrics-bind-address=127.0.0.1:8080", "--leader-elect=true", "--replace-lost-node-after=2h"]
@@ -397,6 +399,7 @@ fn values_that_cannot_work_are_refused_with_their_name() {
         (json!({"image": image, "manager": {"resource": {}}}), "resource"),
         (json!({"image": image, "replicaCount": "two"}), "replicaCount"),
         (json!({"image": image, "manager": {"shards": 0}}), "shards"),
+        (json!({"image": image, "manager": {"maxConcurrentRollouts": 0}}), "maxConcurrentRollouts"),
         (json!({"image": image, "crds": {"keep": "no"}}), "keep"),
         (json!({"image": image, "serviceAccount": {"create": false}}), "serviceAccount.name is missing"),
     ] {
