@@ -91,6 +91,8 @@ pub(crate) struct MemberState {
     requeue: RequeueTimer,
     /// The generation of the spec that the failures in `requeue` are about.
     pod_generation: u64,
+    /// Whether they are about a waiting member.
+    waiting: bool,
     /// Failed repairs of `additionalMetadata`.
     metadata_refusal: Refusal,
     /// Whether the refusal has been reported in the status since the last failure.
@@ -130,6 +132,7 @@ impl Actor for MemberActor {
             awaited: false,
             requeue: RequeueTimer::default(),
             pod_generation: 0,
+            waiting: false,
             metadata_refusal: Refusal::default(),
             reported: false,
             shared_version: 0,
@@ -323,10 +326,11 @@ impl MemberState {
             if own.metadata_drift.is_empty() {
                 self.metadata_refusal.clear();
             }
-            if own.member.pod_generation > self.pod_generation {
-                self.pod_generation = own.member.pod_generation;
+            if own.member.pod_generation > self.pod_generation || (self.waiting && !own.member.waiting) {
                 self.requeue.start_over();
             }
+            self.pod_generation = self.pod_generation.max(own.member.pod_generation);
+            self.waiting = own.member.waiting;
         }
         self.record_refusals();
         let (s, version) =

@@ -83,7 +83,6 @@ tests:
   on_call::a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_does_not_arrive: [InvalidSpec]
   on_call::slow::a_restore_that_fails_after_it_has_stopped_etcd_ends_only_when_etcd_serves_again: [restore-in-place, RestoreHeldBack]
   on_call::slow::a_restore_that_has_expired_ends_the_wait_and_the_same_command_asks_again: [restore-in-place, RequestExpired, RestoreHeldBack]
-  on_call::slow::members_join_although_the_operators_image_cannot_be_pulled: [ImagePullFailed]
   on_call::slow::the_plugin_alone_undoes_a_wrong_delete: [restore-in-place, ClusterNotFound, RestoreHeldBack]
   "outages::": [outage, crash]
   outages::a_dead_link_between_followers_is_named_and_keeps_the_leader_from_being_evicted: [PeerUnreachable]

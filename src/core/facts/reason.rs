@@ -594,8 +594,7 @@ reasons! {
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
     Normal RollingUpdate,
-    /// The rollout [waits for those of other clusters](maintenance.md#changing-the-spec) in the namespace, and starts by
-    /// itself.
+    /// The rollout [waits for those of other clusters](fleets.md#one-change-for-many-clusters), and starts by itself.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
     Normal RolloutQueued,
@@ -730,7 +729,8 @@ reasons! {
     ///
     /// Raise resources.limits.memory with `kubectl edit etcdcluster <cluster>`.
     Warning PodOutOfMemory,
-    /// The kubelet cannot create the container, usually because a Secret or a volume is missing.
+    /// The kubelet cannot create the container, usually because a Secret or a volume is missing. Or an injected container
+    /// fails, such as a mesh's sidecar.
     ///
     /// Correct what the message names. `kubectl describe pod <member>` has more.
     Warning PodCannotStart,

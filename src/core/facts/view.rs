@@ -350,7 +350,7 @@ pub struct PodView {
     pub labels_correct: bool,
     /// The join instruction in its annotations. None if they are missing or damaged.
     pub instruction: Option<JoinInstruction>,
-    /// Why the Pod does not run.
+    /// Why the Pod does not run, or which injected container keeps it from being Ready.
     pub trouble: Option<PodFailure>,
     /// Whether etcd's container runs, also before its startup probe passes or after the exit that `trouble` describes.
     pub running: bool,
@@ -471,7 +471,8 @@ pub enum PodFailure {
     Unschedulable(String),
     /// The image cannot be pulled. Holds the kubelet's message.
     ImagePull(String),
-    /// The kubelet cannot create the container or mount its volumes. Holds the kubelet's message.
+    /// The kubelet cannot create the container or mount its volumes. Holds the kubelet's message. Or an injected container
+    /// fails, and the message names it. etcd may serve beside such a sidecar.
     CannotStart(String),
     /// The container was OOM-killed.
     OutOfMemory,

@@ -67,6 +67,8 @@ pub(super) struct MemberMemory {
     refused_since: Option<Time>,
     /// The generation of the spec that `pods`, `failed_pods` and `refused` are about.
     pod_generation: Option<u64>,
+    /// Whether they are about a waiting member. Its Pod may have an init container that the next Pod lacks.
+    waiting: bool,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
     pub(super) failing_write: Option<String>,
     /// The API server's error for the PVC expansion, and its time.
@@ -91,9 +93,11 @@ impl MemberMemory {
         now: Time,
     ) -> MemberFacts {
         let generation = observed.member.pod_generation;
-        if self.pod_generation.is_some_and(|before| before < generation) {
+        let is_admitted = self.waiting && !observed.member.waiting;
+        if is_admitted || self.pod_generation.is_some_and(|before| before < generation) {
             (self.pods, self.failed_pods, self.refused) = (None, FailedPods::default(), None);
         }
+        self.waiting = observed.member.waiting;
         self.pod_generation = self.pod_generation.max(Some(generation));
         let pod = observed.pod.present();
         if let Some(pod) = pod {

@@ -6,7 +6,8 @@ use std::fmt::Debug;
 
 use etcd_operator_api::{
     EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
-    EtcdSnapshotSchedule, labels, names, pods::probe_reads_database,
+    EtcdSnapshotSchedule, labels, names,
+    pods::{is_ready, probe_reads_database},
 };
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -141,8 +142,8 @@ impl Watched for PersistentVolumeClaim {
     }
 }
 
-/// Whether the operator created this container. Injected containers are dropped.
-fn is_kept(container: &str) -> bool {
+/// Whether the operator created this container.
+fn is_own(container: &str) -> bool {
     names::OWN_CONTAINERS.contains(&container)
 }
 
@@ -150,7 +151,7 @@ impl Watched for Pod {
     fn prune(&mut self) {
         // Keeps only what messages name, the location of etcd's data, its quota, and an outdated liveness probe.
         let named = |containers: Vec<Container>| {
-            let kept = containers.into_iter().filter(|c| is_kept(&c.name));
+            let kept = containers.into_iter().filter(|c| is_own(&c.name));
             kept.map(|c| {
                 let is_outdated = probe_reads_database(&c);
                 let args = c
@@ -170,8 +171,10 @@ impl Watched for Pod {
             })
             .collect::<Vec<_>>()
         };
+        // An injected container matters only while it keeps the Pod from being Ready.
+        let ready = is_ready(self);
         let states = |all: Vec<ContainerStatus>| {
-            let kept = all.into_iter().filter(|c| is_kept(&c.name));
+            let kept = all.into_iter().filter(|c| is_own(&c.name) || !(ready || c.ready));
             kept.map(|c| ContainerStatus {
                 allocated_resources: None,
                 resources: None,

@@ -1,13 +1,16 @@
 //! Reads the state of a helper Pod and its agent's report.
 //!
-//! Only the operator's own containers count. The cache keeps no others.
+//! Only the operator's own containers count.
 
 use etcd_operator_api::{EtcdCluster, SnapshotReport, labels};
 use etcd_operator_core::kinds::snapshot::{AgentView, Pending, TerminationMessage};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt as _;
 
-use crate::convert::{pod_status, time};
+use crate::convert::{
+    pod_status::{self, own},
+    time,
+};
 
 /// Whether the agent has done its work. A Pod with an injected sidecar never reaches the phase Succeeded.
 pub(crate) fn succeeded(pod: &Pod) -> bool {
@@ -18,8 +21,8 @@ pub(crate) fn succeeded(pod: &Pod) -> bool {
 /// A helper Pod of `cluster`.
 pub(crate) fn agent(pod: &Pod, cluster: Option<&EtcdCluster>) -> AgentView {
     let status = pod.status.as_ref();
-    let container = status.and_then(|status| status.container_statuses.as_ref()?.first());
-    let install = status.and_then(|status| status.init_container_statuses.as_ref()?.first());
+    let container = status.and_then(|status| own(status.container_statuses.as_deref()).next());
+    let install = status.and_then(|status| own(status.init_container_statuses.as_deref()).next());
     let now = container.and_then(|c| c.state.as_ref()?.terminated.as_ref());
     let restarts = container.map_or(0, |c| u32::try_from(c.restart_count).unwrap_or_default());
     let (running, attempts) =
@@ -62,7 +65,7 @@ fn waits_for(pod: &Pod) -> String {
 
 /// The last termination of the Pod's container.
 pub(crate) fn last_termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
-    let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
+    let container = own(pod.status.as_ref()?.container_statuses.as_deref()).next()?;
     let states = [container.state.as_ref(), container.last_state.as_ref()];
     states.into_iter().flatten().find_map(|state| state.terminated.as_ref())
 }

@@ -12,10 +12,10 @@ use etcd_operator_core::{
     record::{ClusterRecord, MemberRecord, MtlsRecord, MtlsRemoval, Pass, VolumeReplacement},
     spec::{Blueprint, Drift, Permit, RefusedField, SpecWarning},
     status::NO_SPACE,
-    termination_message::restored_bytes,
+    termination_message::{Cause, cause, restored_bytes},
     topics::recovery::quorum_loss::LONGEST_REQUEST,
     version::EtcdVersion,
-    view::{ClusterView, JoinInstruction, MemberView, PodView, PvcView, Restore},
+    view::{ClusterView, JoinInstruction, MemberView, PodFailure, PodView, PvcView, Restore},
 };
 use k8s_openapi::{
     api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus},
@@ -27,7 +27,7 @@ use crate::{
     client::decode::{LARGEST_SPEC, weight},
     convert::{
         adoption, generation, helper_pod,
-        pod_status::{is_ready, is_running, termination_message, trouble},
+        pod_status::{injected_trouble, is_ready, is_running, own, termination_message, trouble},
         recovery, restore_in_place, target,
         time::from_api,
     },
@@ -301,6 +301,17 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let never_starts = may_go
         && instruction != Some(JoinInstruction::Wait)
         && waiter.is_some_and(|waiter| trouble(object, Some(waiter)).is_some());
+    // A container that waits for an init container reports no problem of its own.
+    let of_ours = ended.or_else(|| {
+        let mut needed = own(status.init_container_statuses.as_deref()).filter(|c| !(may_go && is_waiter(c)));
+        needed.find_map(|c| trouble(object, Some(c)))
+    });
+    // A restore or a recovery needs no sidecar once it has begun.
+    let has_begun = container.and_then(|c| c.state.as_ref()).is_some_and(|state| state.waiting.is_none());
+    let needs_sidecars = !has_begun || (restore.is_none() && policy != Some("Never"));
+    let injected = injected_trouble(object).filter(|_| {
+        needs_sidecars && of_ours.as_ref().is_none_or(|ours| may_follow_from_injected(ours, owner))
+    });
     PodView {
         uid: uid(object),
         ours: owners::is_of_member(&object.metadata, owner),
@@ -333,10 +344,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             .any(pods::probe_reads_database),
         restarts: restarts.map_or(0, |count| u32::try_from(count).unwrap_or_default()),
         running: container.is_some_and(is_running),
-        // A container that waits for an init container reports no problem of its own.
-        trouble: ended.or_else(|| {
-            status.init_container_statuses.iter().flatten().find_map(|c| trouble(object, Some(c)))
-        }),
+        trouble: injected.or(of_ours),
         last_exit: container.and_then(last_exit),
         data_dir: resources::data_dir(object),
         quota: resources::flags::quota(object),
@@ -347,6 +355,17 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             .and_then(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref())
             .map(from_api),
         restore,
+    }
+}
+
+/// Whether a failing injected container may explain this failure. Without its mesh, etcd reaches no peer. And after a reboot,
+/// the kubelet reports etcd's last exit until all init containers have run.
+fn may_follow_from_injected(failure: &PodFailure, owner: &EtcdMember) -> bool {
+    let PodFailure::CrashLooping(message) = failure else { return false };
+    match cause(message) {
+        Cause::Unknown => true,
+        Cause::EmptyDataDirectory => !member(owner).had_data(),
+        Cause::Damaged | Cause::Inconsistent | Cause::Configuration => false,
     }
 }
 

@@ -10,6 +10,15 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use crate::resources::waiting::is_held;
 
+/// The kubelet's reasons for an image that it cannot pull. "ErrImagePull" alternates with "ImagePullBackOff".
+const PULL_FAILURES: [&str; 4] =
+    ["ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"];
+
+/// Those of these containers that the operator has created.
+pub(crate) fn own(all: Option<&[ContainerStatus]>) -> impl Iterator<Item = &ContainerStatus> {
+    all.into_iter().flatten().filter(|c| names::OWN_CONTAINERS.contains(&c.name.as_str()))
+}
+
 /// Whether this container runs at this moment.
 pub(crate) fn is_running(container: &ContainerStatus) -> bool {
     container.state.as_ref().is_some_and(|state| state.running.is_some())
@@ -33,13 +42,8 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
     if let Some(waiting) = waiting {
         let message = waiting.message.as_deref();
         match waiting.reason.as_deref() {
-            // "ErrImagePull" alternates with "ImagePullBackOff". The user needs the image's name.
-            Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
-                let failed = format!("image {} cannot be pulled", image(pod, state));
-                return Some(PodFailure::ImagePull(match message.and_then(pull_cause) {
-                    Some(why) => format!("{failed}: {why}"),
-                    None => failed,
-                }));
+            Some(reason) if PULL_FAILURES.contains(&reason) => {
+                return Some(PodFailure::ImagePull(not_pulled(&image(pod, state), message)));
             }
             Some("CreateContainerConfigError") if message.is_some_and(is_held) => return None,
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
@@ -74,6 +78,52 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         ));
     }
     Some(PodFailure::CrashLooping(termination_message(terminated.message.as_deref())))
+}
+
+/// The first injected container that keeps the Pod from starting or from being Ready. Always [`PodFailure::CannotStart`]: the
+/// other failures count against etcd, its data or its image.
+pub(crate) fn injected_trouble(pod: &Pod) -> Option<PodFailure> {
+    // Sidecars exit with an error when their Pod is stopped.
+    let stops = |phase: &str| matches!(phase, "Failed" | "Succeeded");
+    let status = pod.status.as_ref().filter(|status| !status.phase.as_deref().is_some_and(stops))?;
+    if is_ready(pod) || pod.metadata.deletion_timestamp.is_some() {
+        return None;
+    }
+    let all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    let mut injected = all.filter(|c| !c.ready && !names::OWN_CONTAINERS.contains(&c.name.as_str()));
+    let message = injected.find_map(|c| Some(format!("injected container {} {}", c.name, failure(c)?)));
+    message.map(PodFailure::CannotStart)
+}
+
+/// How a container fails that is not ready. Its termination message is left out, because that may be its log, with secrets.
+fn failure(container: &ContainerStatus) -> Option<String> {
+    let now = container.state.as_ref()?;
+    let message = now.waiting.as_ref().and_then(|waiting| waiting.message.as_deref());
+    let backs_off = match now.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref()) {
+        None => false,
+        Some("CrashLoopBackOff") => true,
+        Some("PodInitializing" | "ContainerCreating") => return None,
+        Some(reason) if PULL_FAILURES.contains(&reason) => {
+            return Some(format!("cannot start: {}", not_pulled(&container.image, message)));
+        }
+        Some(reason) => return Some(format!("cannot start: {}", first_sentence(message.or(Some(reason))))),
+    };
+    let end = now.terminated.as_ref().or_else(|| container.last_state.as_ref()?.terminated.as_ref())?;
+    match end.reason.as_deref() {
+        // Its node has rebooted.
+        Some("Unknown" | "ContainerStatusUnknown") => None,
+        Some("StartError") => Some(format!("cannot start: {}", first_sentence(end.message.as_deref()))),
+        Some("OOMKilled") => Some("used more memory than its limit".to_owned()),
+        _ => (backs_off || end.exit_code != 0)
+            .then(|| format!("exited with code {}. See its log", end.exit_code)),
+    }
+}
+
+fn not_pulled(image: &str, message: Option<&str>) -> String {
+    match message.and_then(pull_cause) {
+        Some(why) => format!("image {image} cannot be pulled: {why}"),
+        None => format!("image {image} cannot be pulled"),
+    }
 }
 
 /// The innermost error of a failed pull. The rest has addresses and URLs that differ at each attempt. None if the message has

@@ -93,6 +93,15 @@ mod tests {
     }
 
     #[test]
+    fn a_reboot_does_not_pull_the_operators_image_again() {
+        let (member, _) = built(&Value::Null, &json!({}), JOINING);
+        let settings =
+            PodSettings { operator_image: Some("operator:latest".into()), ..PodSettings::default() };
+        let spec = json!(pod(&member, &settings, &JoinInstruction::Wait).unwrap().spec);
+        assert_eq!(spec["initContainers"][1]["imagePullPolicy"], "IfNotPresent");
+    }
+
+    #[test]
     fn crashes_of_the_init_container_count_as_restarts() {
         let (member, mut pod) = built(&peer_tls(), &json!({}), RESTARTED);
         pod.status = serde_json::from_value(json!({

@@ -40,6 +40,8 @@ pub(super) fn hold(mut pod: Pod, instruction: &JoinInstruction, operator_image: 
         let wait = Container {
             name: names::WAIT_CONTAINER.to_owned(),
             image: Some(image.to_owned()),
+            // It runs again after each reboot of the node. With the tag `latest`, the member would then need the registry.
+            image_pull_policy: Some("IfNotPresent".to_owned()),
             command: Some(vec![AGENT.to_owned()]),
             args: Some(vec![names::WAIT_CONTAINER.to_owned(), format!("{DIRECTORY}/existing")]),
             volume_mounts: Some(vec![mount.clone()]),

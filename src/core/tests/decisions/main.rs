@@ -31,6 +31,7 @@ mod fencing;
 mod fixtures;
 mod from_snapshot;
 mod idle;
+mod injected;
 mod judge;
 mod jwt_key;
 mod leadership;

@@ -27,7 +27,7 @@ pub(super) fn may_stop_members(s: &ClusterSituation) -> bool {
 /// What would block the restore once the old members are stopped. A cluster that does not serve has nothing to lose.
 fn later_obstacle(s: &ClusterSituation) -> Option<String> {
     let staged = s.staged.as_ref().filter(|_| s.serving() > 0)?;
-    let hangs = |pod: &PodView| !has_ended(pod) && (pod.deleting || (pod.started && pod.trouble.is_none()));
+    let hangs = |pod: &PodView| !has_ended(pod) && (pod.deleting || (pod.started && !pod.crashes()));
     if let Some(m) = s.members.iter().find(|m| m.probe.is_silent() && m.pod.present().is_some_and(hangs)) {
         return Some(format!(
             "member {} does not answer, so its Pod may never stop. If its node is down, make sure that the machine is off, then delete its Node",

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+mod injected;
+
 fn cluster_object(extra: Value) -> EtcdCluster {
     let mut object = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdCluster",
         "metadata": {"namespace": "ns", "name": "db", "uid": "u"}, "spec": {"version": "3.6.16"}});
