@@ -192,7 +192,10 @@ impl Crate {
             _ => match module.imports.get(first) {
                 Some(import) => return self.resolve(from, &[import, rest].concat(), depth),
                 None => {
-                    let globs = module.globs.iter().filter(|glob| glob[0] != *first);
+                    // The variants of an enum are no modules.
+                    let is_module =
+                        |glob: &&ModulePath| !glob[glob.len() - 1].starts_with(char::is_uppercase);
+                    let globs = module.globs.iter().filter(is_module).filter(|glob| glob[0] != *first);
                     let mut sources = globs.filter_map(|glob| self.resolve(from, glob, depth));
                     return sources.find_map(|source| self.resolve(&source, path, depth));
                 }
@@ -315,6 +318,19 @@ fn only_the_rollout_plan_updates_a_member() {
         source.contains("UpdateMember") && builds(&source, "UpdateMember")
     };
     assert_eq!(files.filter(updates).collect::<Vec<_>>(), [root().join("src/core/topics/rollout/plan.rs")]);
+}
+
+#[test]
+fn the_rollout_policy_sees_only_its_own_types() {
+    let source =
+        fs::read_to_string(root().join("src/core/topics/rollout/policy.rs")).expect("a file can be read");
+    for outside in ["crate::", "super::", "ClusterSituation", "MemberFacts"] {
+        assert!(!source.contains(outside), "the policy names {outside}");
+    }
+    assert!(
+        source.lines().count() <= 150,
+        "the policy no longer fits on a page: change a rule instead of adding one"
+    );
 }
 
 #[test]

@@ -15,6 +15,7 @@
     reason = "a test fails by panicking, its helpers too"
 )]
 
+mod policy;
 mod sim;
 
 use std::{fs, path::Path};

@@ -11,6 +11,7 @@ pub(crate) mod drift;
 pub(crate) mod liveness;
 pub mod log_padding;
 pub(crate) mod plan;
+pub mod policy;
 pub(crate) mod rollback;
 mod step;
 pub mod upgrade;
