@@ -212,7 +212,7 @@ impl MemberState {
             Some(MemberAction::DryRunPod { pod_uid, generation, .. })
                 if is_refused || result == Ok(Outcome::Done) =>
             {
-                let result = DryRun { at: now, refusal };
+                let result = DryRun::new(now, refusal);
                 shared.with(|memory| memory.dry_run_ended(uid, pod_uid.clone(), *generation, result));
                 self.requeue.succeeded();
                 return self.args.supervisor.wake();

@@ -98,6 +98,7 @@ fn facts(n: u64) -> MemberFacts {
         blueprint: Blueprint::default(),
         generation: 1,
         pod_generation: 0,
+        metadata_generation: 0,
         restart: None,
         permit: None,
         recorded: MemberRecord {
@@ -131,6 +132,7 @@ fn facts(n: u64) -> MemberFacts {
         matches_spec: false,
         probe_reads_database: false,
         gated: false,
+        awaits_injected: None,
         jwt_key: None,
         data_dir: Some(".".to_owned()),
         restarts: 0,

@@ -2442,7 +2442,7 @@ spec:
               lastGood:
                 description: |-
                   The spec that a member goes back to if it fails in the current rollout. Healthy members keep what they have. Absent once
-                  all members are healthy with `observed`.
+                  all members are healthy with `observed`. After an edit of additionalMetadata it stays until a new Pod is healthy.
                 properties:
                   brokenLinks:
                     description: The links that are broken with this template too. They cause no rollback.
@@ -2499,9 +2499,12 @@ spec:
                     description: Why a failed member goes back to this template. The rollout pauses while this is present.
                     properties:
                       generation:
-                        description: The generation of the spec that failed.
+                        description: The last generation of the spec with the settings that failed.
                         format: int64
                         type: integer
+                      keepsMetadata:
+                        description: Whether members that go back keep the spec's additionalMetadata, because a Pod without it was refused.
+                        type: boolean
                       mayCure:
                         description: 'Deprecated: no longer written.'
                         type: boolean
@@ -2513,6 +2516,9 @@ spec:
                         type: string
                       restartedAt:
                         description: The annotation restarted-at at that time.
+                        type: string
+                      revision:
+                        description: A digest of those settings. Without it, any edit ends the pause.
                         type: string
                     required:
                     - generation

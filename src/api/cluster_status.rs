@@ -69,7 +69,7 @@ pub struct EtcdClusterStatus {
     pub derived_snapshot_count: Option<i64>,
 
     /// The spec that a member goes back to if it fails in the current rollout. Healthy members keep what they have. Absent once
-    /// all members are healthy with `observed`.
+    /// all members are healthy with `observed`. After an edit of additionalMetadata it stays until a new Pod is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_good: Option<Box<LastGoodStatus>>,
 
@@ -216,12 +216,20 @@ pub struct RetryStatus {
     pub after: Time,
 }
 
-/// The failure that pauses a rollout until the next retry, or until the generation or the annotation restarted-at changes.
+/// The failure that pauses a rollout until the next retry, or until the Pods' settings or the annotation restarted-at change.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct RollbackStatus {
-    /// The generation of the spec that failed.
+    /// The last generation of the spec with the settings that failed.
     pub generation: i64,
+
+    /// A digest of those settings. Without it, any edit ends the pause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+
+    /// Whether members that go back keep the spec's additionalMetadata, because a Pod without it was refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_metadata: bool,
 
     /// The annotation restarted-at at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -130,6 +130,9 @@ pub const MEMBER_SPEC: &str = "etcd-operator.cozystack.io/member-spec";
 /// On an EtcdMember: `metadata.generation` of the last spec change that needs a new Pod. A Pod created from an earlier
 /// generation is outdated. Other spec changes raise `metadata.generation` too.
 pub const POD_GENERATION: &str = "etcd-operator.cozystack.io/pod-generation";
+/// On an EtcdMember: `metadata.generation` of the last change of `additionalMetadata`. Admission has not seen those labels and
+/// annotations on a Pod that was created from an earlier generation.
+pub const METADATA_GENERATION: &str = "etcd-operator.cozystack.io/metadata-generation";
 /// On an EtcdMember: the permit to restart or defragment it, as `<reason>/<generation>/<Pod UID>`. It is written before the
 /// guard is asked, and cleared when the member is a healthy voter again. Other members wait while a permit is open.
 pub const PERMIT: &str = "etcd-operator.cozystack.io/permit";

@@ -354,8 +354,10 @@ pub enum Part {
     Metadata,
     /// The size of its volume.
     Size,
-    /// Everything else, which needs a new Pod.
+    /// Everything but the size, which needs a new Pod.
     Pod,
+    /// The quota and the certificates, which need a new Pod and are not taken back with a revision.
+    Irreversible,
     /// No field of the spec: only the restart request, which needs a new Pod.
     Restart,
 }

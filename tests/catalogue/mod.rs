@@ -33,6 +33,8 @@ async fn the_status_that_the_operator_computes_now_names_the_true_cause() {
         let (mut observed, environment) = recording.replay();
         let status = observed.cluster.status.as_mut().unwrap();
         (status.conditions, status.problem) = (Vec::new(), None);
+        // The status is computed a minute after the recording, when a retry would be due.
+        status.last_good.iter_mut().for_each(|good| good.retry = None);
         let status = Box::pin(status::compute(&name, &observed, &environment)).await;
         let status = observed.cluster.status.insert(status).clone();
         let first = findings(&observed, &environment).into_iter().next();

@@ -256,15 +256,18 @@ impl KubeWrites for FakeApi {
             }
             ClusterAction::UpdateMember { name, uid, permit, .. } => {
                 let change = move |state: &mut State, now| {
-                    let wanted =
-                        state.truth.clusters.get(&cluster.uid).and_then(|c| c.view.recorded.target.clone());
+                    let wanted = state
+                        .truth
+                        .clusters
+                        .get(&cluster.uid)
+                        .and_then(|c| Some(c.view.recorded.revision()?.into_owned()));
                     let Some(wanted) = wanted.filter(|_| state.truth.members.contains_key(&uid)) else {
                         return Ok(Outcome::Outdated);
                     };
                     state.edit_member(now, &uid, |m| {
                         m.view.generation += 1;
                         m.view.pod_generation = m.view.generation;
-                        m.view.blueprint = wanted.blueprint;
+                        m.view.blueprint = wanted;
                         m.view.permit = permit;
                     });
                     Ok(Outcome::Done)
@@ -603,8 +606,8 @@ fn create_member(
     }
     let spec = &state.truth.clusters[&cluster.uid].view;
     // The staged member of a restore gets the spec, which the old members may be unable to follow.
-    let target = spec.recorded.target.as_ref().filter(|_| !restores);
-    let blueprint = target.map_or(&spec.blueprint, |target| &target.blueprint).clone();
+    let revision = spec.recorded.revision().filter(|_| !restores);
+    let blueprint = revision.as_deref().unwrap_or(&spec.blueprint).clone();
     let (rv, uid) = (state.next(), state.uid(name.as_str()));
     let peer_url = PeerUrl(format!("http://{name}.{}.{}.svc:2380", cluster.name, cluster.namespace));
     let view = MemberView {
@@ -621,6 +624,7 @@ fn create_member(
         blueprint,
         generation: 1,
         pod_generation: 0,
+        metadata_generation: 0,
         restart: None,
         restores,
         permit: None,
@@ -721,6 +725,7 @@ fn create_pod(
         matches_spec: false,
         probe_reads_database: false,
         gated: false,
+        awaits_injected: None,
         jwt_key: None,
         data_dir: Some(".".to_owned()),
         restarts: 0,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::{
     links::{Link, LinkState},
     record::{BrokenLink, LastGood},
-    running::{is_up, is_up_to_date},
+    running::{is_up, is_up_to_date, predates_metadata},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
@@ -158,6 +158,9 @@ pub(crate) fn unhealthy_without<'a>(
             "the Pod of member {name} waits for a readiness gate, such as a load balancer's"
         ));
     }
+    if let Some(why) = unready_sidecar(m).filter(|_| has_left_good(s, m)) {
+        return Some(format!("member {name}: {why}"));
+    }
     let good = fallback(s);
     let is_new = |link: &Direction<'_>| good.is_some_and(|good| !link.is_in(&good.broken_links));
     let counts = |link: &Direction<'_>| !without(link) && (is_new(link) || !link.is_down_for(LINK_TIMEOUT));
@@ -183,12 +186,7 @@ pub(crate) fn unhealthy_without<'a>(
 }
 
 fn runs_with(m: &MemberFacts, good: &LastGood) -> bool {
-    is_up_to_date(m) && has_good(m, good)
-}
-
-/// Whether the member's spec has the last good settings.
-pub(crate) fn has_good(m: &MemberFacts, good: &LastGood) -> bool {
-    !good.blueprint.differs_reversibly(&m.member.blueprint)
+    is_up_to_date(m) && !good.blueprint.differs_reversibly(&m.member.blueprint)
 }
 
 /// Whether the member's Pod has the target's settings, as far as they can be taken back.
@@ -196,9 +194,31 @@ pub(crate) fn has_target(s: &ClusterSituation, m: &MemberFacts) -> bool {
     is_up_to_date(m) && s.target().is_some_and(|target| !target.differs_reversibly(&m.member.blueprint))
 }
 
-/// Whether the member's Pod may have other settings than the last good ones.
+/// Whether the member's Pod may have another revision than the last good one.
 pub(crate) fn has_left_good(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good))
+    s.cluster.recorded.last_good.as_deref().is_some_and(|good| !runs_with(m, good)) || has_new_metadata(s, m)
+}
+
+/// Whether the member's Pod was created with other labels or annotations than the last good ones.
+pub(crate) fn has_new_metadata(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let good = s.cluster.recorded.last_good.as_deref().filter(|_| !predates_metadata(m));
+    good.is_some_and(|good| good.blueprint.metadata != m.member.blueprint.metadata)
+}
+
+/// Names the injected container that keeps the member's Pod from being Ready, and so out of the Services.
+pub(crate) fn unready_injected(m: &MemberFacts) -> Option<String> {
+    let name = m.pod.present()?.awaits_injected.as_ref()?;
+    Some(
+        m.trouble().map_or_else(
+            || format!("injected container {name} is not Ready"),
+            |why| why.message().to_owned(),
+        ),
+    )
+}
+
+/// The same, if etcd serves beside that container.
+pub(crate) fn unready_sidecar(m: &MemberFacts) -> Option<String> {
+    unready_injected(m).filter(|_| m.probe.serves())
 }
 
 /// Whether the member has served for less than `time`, and may have other settings than the last good ones.
@@ -206,9 +226,9 @@ pub(crate) fn is_young(s: &ClusterSituation, m: &MemberFacts, time: Duration) ->
     m.serving_since.is_some_and(|since| s.now.since(since) < time) && has_left_good(s, m)
 }
 
-/// What a rollback would restore. None if there is nothing to take back.
+/// What a rollback would restore. None during a pause, and if no setting that restarts members can be taken back.
 pub(crate) fn fallback(s: &ClusterSituation) -> Option<&LastGood> {
-    let target = s.target()?;
+    let target = s.target().filter(|_| s.cluster.recorded.pause().is_none())?;
     s.cluster.recorded.last_good.as_deref().filter(|good| good.blueprint.differs_reversibly(target))
 }
 

@@ -54,7 +54,10 @@ pub(crate) fn is_on_lost_node(m: &MemberFacts, node: Option<&NodeView>) -> bool 
 fn is_held_by_volume(m: &MemberFacts) -> bool {
     let is_pending = m.pod.present().is_some_and(|pod| pod.ours && !pod.deleting && pod.node.is_none());
     let Some(PodFailure::Unschedulable(message)) = m.trouble() else { return false };
-    is_pending && OUT_OF_REACH.iter().any(|text| message.contains(text))
+    // Before Kubernetes 1.31, the scheduler considers no other node than that of a local volume.
+    let is_only_node = message.contains(&format!("available: 1 {TAINTED}")) && !message.contains(", ");
+    let mut signs = OUT_OF_REACH.into_iter().chain([PodFailure::NO_SUCH_NODE]);
+    is_pending && (is_only_node || signs.any(|text| message.contains(text)))
 }
 
 /// A full or cordoned node still exists. Any other entry in the scheduler's message may be about the node with the volume.

@@ -13,7 +13,8 @@ use crate::{
     etcd::Probe,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
-    view::{PodView, Presence},
+    state::MemberState::Stalled,
+    view::{PodFailure, PodView, Presence},
 };
 
 /// Whether a process runs.
@@ -89,16 +90,20 @@ pub(crate) fn predates_spec(m: &MemberFacts, pod: &PodView) -> bool {
     pod.ours && !pod.matches_spec && (pod.outdated || (first..newest).contains(&pod.made_from))
 }
 
+/// Whether the member's labels or annotations were edited after its Pod was created. Admission has not seen them, so it may
+/// treat the next Pod differently.
+pub(crate) fn predates_metadata(m: &MemberFacts) -> bool {
+    m.pod.present().is_some_and(|pod| pod.made_from < m.member.metadata_generation.min(m.member.generation))
+}
+
 /// Whether the Pod predates the member's spec, and no permit replaces it yet.
 pub(crate) fn has_outdated_pod(m: &MemberFacts) -> bool {
-    let permitted = |pod: &PodView| m.member.permit.as_ref().is_some_and(|permit| !pod.fulfils(permit));
-    m.pod.present().is_some_and(|pod| predates_spec(m, pod) && !permitted(pod))
+    m.pod.present().is_some_and(|pod| predates_spec(m, pod)) && !m.awaits_restart()
 }
 
 /// Whether the Pod was created from the member's current spec.
 pub(crate) fn is_up_to_date(m: &MemberFacts) -> bool {
-    let permitted = |pod: &PodView| m.member.permit.as_ref().is_none_or(|permit| pod.fulfils(permit));
-    m.pod.present().is_some_and(permitted) && !has_outdated_pod(m)
+    m.pod.present().is_some_and(|pod| !predates_spec(m, pod)) && !m.awaits_restart()
 }
 
 /// Whether the member's spec has the version and the Pod settings of `blueprint`.
@@ -108,7 +113,9 @@ pub(crate) fn has_settings(m: &MemberFacts, blueprint: &Blueprint) -> bool {
 
 /// Whether etcd has started in the member's Pod and has not exited.
 pub(crate) fn is_up(m: &MemberFacts) -> bool {
-    m.pod.present().is_some_and(|pod| pod.started && pod.trouble.is_none()) && m.stranded.is_none()
+    // An injected container may fail beside it.
+    let runs = |pod: &PodView| pod.started && matches!(pod.trouble, None | Some(PodFailure::CannotStart(_)));
+    m.pod.present().is_some_and(runs) && m.stranded.is_none()
 }
 
 /// The other members in whose Pods etcd is up with the settings of `blueprint`.
@@ -179,4 +186,15 @@ pub(crate) fn known(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// The number of serving voters. None unless the state of every voter is known.
 pub(crate) fn ready(s: &ClusterSituation) -> Option<usize> {
     s.voters().all(|m| known(s, m)).then(|| s.serving())
+}
+
+/// A leaving member must run until etcd has removed it, which may need its own vote.
+pub(crate) fn must_run(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let listed = || s.list.list().is_none() || s.is_listed(m);
+    m.member.stays() || (listed() && !s.is_left_behind(&m.member.name) && !m.member.memory)
+}
+
+/// Whether a voter that the operator has restarted is about to be back.
+pub(crate) fn awaits_restarted(s: &ClusterSituation) -> bool {
+    s.voters().any(|m| s.is_restarting(m) && !m.probe.serves() && m.state < Stalled)
 }

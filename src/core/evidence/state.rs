@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use crate::{
     disk::COPY_RATE,
-    health::{Direction, directions, has_left_good, has_target},
+    health::{
+        Direction, directions, has_left_good, has_new_metadata, has_target, unready_injected, unready_sidecar,
+    },
     lost::lost_volume,
-    running::{Running, STUCK, is_up, largest_database, stalled_for, time_to_load},
-    situation::{ClusterSituation, MemberFacts},
+    running::{Running, STUCK, is_up, largest_database, runs_elsewhere, stalled_for, time_to_load},
+    situation::{ClusterSituation, MemberFacts, ObservedList},
     state::MemberState::{self, BackOff, Failed, Lost, Progressing, Ready, Stalled},
     termination_message::{Cause, cause},
     view::{PodFailure, PodView},
@@ -38,7 +40,16 @@ fn state(s: &ClusterSituation, m: &MemberFacts) -> MemberState {
         _ if is_lost => return Lost,
         Some(pod) if pod.deleting && stalled >= STUCK => return Lost,
         Some(pod) if pod.deleting => None,
-        Some(_) if m.probe.serves() => return broken_link(s, m).map_or(Ready, Failed),
+        // The previous Pod says nothing about the member's spec. It stays if the next one would be refused.
+        Some(_) if m.awaits_restart() && m.probe.serves() => return Ready,
+        Some(_) if m.awaits_restart() => m
+            .dry_run
+            .as_ref()
+            .filter(|last| s.now.since(last.since) >= REFUSED)
+            .and_then(|last| last.refusal.clone()),
+        Some(_) if m.probe.serves() => {
+            return broken_link(s, m).or_else(|| broken_sidecar(s, m)).map_or(Ready, Failed);
+        }
         Some(pod) if pod.crashes() => {
             let loops = exit == Some(Cause::Configuration)
                 || m.crash_loop_at.is_some_and(|at| at <= s.now)
@@ -73,19 +84,39 @@ fn patience(s: &ClusterSituation) -> Duration {
 
 fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<String> {
     let stalled = stalled_for(s, m);
-    let why = pod.trouble.as_ref().map_or("see the Pod's Events", PodFailure::message);
+    let injected = unready_injected(m);
+    let why = injected
+        .as_deref()
+        .or(pod.trouble.as_ref().map(PodFailure::message))
+        .unwrap_or("see the Pod's Events");
     let is_pull = matches!(pod.trouble, Some(PodFailure::ImagePull(_)));
     if is_pull && PodFailure::NO_SUCH_IMAGE.iter().any(|words| why.contains(words)) {
         return (stalled >= REFUSED).then(|| why.to_owned());
     }
-    // Its old settings would bring back a quorum that another member's fault has cost. One or two voters lose it in any restart.
-    let is_needed =
-        m.member.worked_before_restart() && s.voters().count() > 2 && !s.is_quorum(|other| !other.is_down());
-    if is_needed && stalled >= patience(s) {
+    if is_needed(s, m) && stalled >= patience(s).max(outage(s).saturating_sub(stalled)) {
         return Some(format!("its Pod was Pending while the quorum needed it: {why}"));
     }
     (stalled >= s.cluster.pending_timeout)
         .then(|| format!("its Pod was Pending for updateStrategy.pendingTimeoutSeconds: {why}"))
+}
+
+/// Whether the last good settings, or an attempt on another member, may bring back a quorum that another member's fault has cost.
+fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let is_tried = m.member.worked_before_restart() || !runs_elsewhere(s, m) || has_new_metadata(s, m);
+    let has_other_fault = s.voters().any(|other| other.member.name != m.member.name && other.is_down());
+    is_tried
+        && has_left_good(s, m)
+        && has_other_fault
+        && !s.is_quorum(|other| !other.is_down())
+        && !s.has_alarm("NOSPACE")
+}
+
+/// How long no quorum has answered. A Pod gets as long as the outage had lasted before it, so that a slow cure arrives.
+fn outage(s: &ClusterSituation) -> Duration {
+    match s.list {
+        ObservedList::Unknown { since } => s.now.since(since),
+        ObservedList::Known { .. } => Duration::ZERO,
+    }
 }
 
 fn hangs(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> bool {
@@ -121,4 +152,9 @@ fn broken_link(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
             && !link.is_in(&good.broken_links)
     };
     directions(s).find(counts).map(|link| link.message())
+}
+
+fn broken_sidecar(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+    let has_lasted = s.now.since(m.serving_since?) >= patience(s);
+    unready_sidecar(m).filter(|_| has_lasted && has_left_good(s, m))
 }

@@ -611,6 +611,8 @@ reasons! {
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
     Normal CertificatesChanged,
+    /// A member restarts for another quota. It keeps its other settings, because their rollout is paused.
+    Normal QuotaChanged,
     /// TLS is being turned on or off. Members restart one at a time, in up to three rollouts.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.

@@ -1,5 +1,7 @@
 //! The fields of the EtcdCluster and EtcdMember statuses that decisions rely on.
 
+use std::borrow::Cow;
+
 use crate::{
     certificates::{ClientCa, MemberTls, Rejection, Repair},
     ids::{ClusterId, MemberId, MemberName, Uid},
@@ -78,6 +80,25 @@ impl ClusterRecord {
         self.target.as_ref().filter(|_| self.drift == Some(Drift::Rolled)).map(|target| &target.blueprint)
     }
 
+    /// The last good settings, and the failure that pauses the rollout.
+    pub fn pause(&self) -> Option<(&Blueprint, &Rollback)> {
+        let good = self.last_good.as_deref()?;
+        Some((&good.blueprint, good.rollback.as_ref()?))
+    }
+
+    /// The settings that a new Pod gets.
+    pub fn revision(&self) -> Option<Cow<'_, Blueprint>> {
+        self.target.as_ref().map(|target| self.unless_paused(&target.blueprint))
+    }
+
+    /// These settings, or during a pause the same with the last good revision.
+    pub fn unless_paused<'a>(&self, settings: &'a Blueprint) -> Cow<'a, Blueprint> {
+        let Some((good, pause)) = self.pause() else { return Cow::Borrowed(settings) };
+        let Blueprint { version, wal, max_request, pod, .. } = good.clone();
+        let metadata = if pause.keeps_metadata { settings } else { good }.metadata.clone();
+        Cow::Owned(Blueprint { version, wal, max_request, pod, metadata, ..settings.clone() })
+    }
+
     /// When the last recovery began that gave up members. Every volume records this time: a recovery keeps the cluster ID,
     /// so nothing else tells the data before it from the data after it.
     pub fn last_recovered(&self) -> Option<Time> {
@@ -107,7 +128,7 @@ pub struct LastGood {
     pub broken_links: Vec<BrokenLink>,
     /// None if no member has failed with the newer settings, or if an earlier release recorded the rollback.
     pub retry: Option<Retry>,
-    /// Why these settings are the target for now. None while the rollout goes forward.
+    /// Why failed members go back to these settings. None while the rollout goes forward.
     pub rollback: Option<Rollback>,
 }
 
@@ -121,8 +142,12 @@ impl LastGood {
 /// A member's failure that pauses a rollout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rollback {
-    /// `metadata.generation` of the spec that failed.
+    /// The last `metadata.generation` with the revision that failed.
     pub generation: u64,
+    /// The digest of that revision. None if an earlier release recorded the pause.
+    pub revision: Option<String>,
+    /// Whether new Pods get the target's labels and annotations.
+    pub keeps_metadata: bool,
     /// The annotation `restarted-at` at that time.
     pub restart: Option<String>,
     /// The member on which the spec failed.

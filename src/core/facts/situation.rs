@@ -1,6 +1,7 @@
 //! The input of one decision: the observed objects, the results of probing etcd, and what this process remembers.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -93,6 +94,16 @@ impl MemberFacts {
     /// Whether it keeps its Pod, because the next one would be refused.
     pub(crate) fn keeps_its_pod(&self) -> bool {
         self.dry_run.as_ref().is_some_and(|last| last.refusal.is_some())
+    }
+
+    /// Whether the API server refuses one of its objects, or would refuse its next Pod.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.refused.is_some() || self.keeps_its_pod()
+    }
+
+    /// Whether its restart is permitted, and its previous Pod is still there.
+    pub(crate) fn awaits_restart(&self) -> bool {
+        self.pod.present().zip(self.member.permit.as_ref()).is_some_and(|(pod, permit)| !pod.fulfils(permit))
     }
 
     /// See [`PodView::crashes`].
@@ -360,13 +371,9 @@ impl ClusterSituation {
     }
 
     /// Whether the cluster must scale up before any member restarts. With one or two voters a restart loses the quorum, and
-    /// loses it for good if etcd does not start with the new spec. And the PDB allows no eviction until there are more
-    /// voters than a quorum of the wanted number. With a broken link Pods are deleted instead, and the growth may wait for the
-    /// restart that mends it.
+    /// loses it for good if etcd does not start with the new spec.
     pub fn grows_first(&self) -> bool {
-        let enough =
-            |wanted| if self.cluster.recorded.broken_links.is_empty() { quorum(wanted) + 1 } else { 3 };
-        self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(enough(wanted)))
+        self.wanted().is_some_and(|wanted| self.voters().count() < wanted.min(3))
     }
 
     /// Whether rollouts wait for the maintenance window.
@@ -388,12 +395,20 @@ impl ClusterSituation {
         self.cluster.recorded.followed()
     }
 
-    /// The rollback that holds for the present spec. An edit or a requested restart ends it.
+    /// The settings that a new Pod gets: those of the target, or during a pause the last good ones.
+    pub fn revision(&self) -> Option<Cow<'_, Blueprint>> {
+        self.cluster.recorded.revision()
+    }
+
+    /// The pause that holds for the present spec. Another revision or a requested restart ends it.
     pub fn rollback(&self) -> Option<(&Blueprint, &Rollback)> {
-        let good = self.cluster.recorded.last_good.as_deref()?;
-        let stands =
-            |r: &&Rollback| r.generation == self.cluster.generation && r.restart == self.cluster.restart;
-        Some((&good.blueprint, good.rollback.as_ref().filter(stands)?))
+        let is_of_spec =
+            |revision: &String| [false, true].iter().any(|alone| *revision == self.cluster.revision(*alone));
+        self.cluster.recorded.pause().filter(|(_, r)| {
+            let is_same =
+                r.generation == self.cluster.generation || r.revision.as_ref().is_some_and(is_of_spec);
+            is_same && r.restart == self.cluster.restart
+        })
     }
 
     /// The number of voters in the recorded target.
@@ -462,8 +477,17 @@ pub enum RecoveryRole {
 pub struct DryRun {
     /// When the API server answered.
     pub at: Time,
+    /// Since when it has given this answer for the member's present spec.
+    pub since: Time,
     /// None if it would admit the Pod.
     pub refusal: Option<String>,
+}
+
+impl DryRun {
+    /// The answer at this time.
+    pub fn new(at: Time, refusal: Option<String>) -> Self {
+        Self { at, since: at, refusal }
+    }
 }
 
 /// How a member carries out its restart permit.

@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use crate::{
     accounts::UsersView,
-    certificates::{CertificateKind, TlsView},
+    certificates::{CertificateKind, Port, TlsView},
     clients::ClientView,
     ids::{ClusterId, MemberName, PeerUrl, Uid},
     jwt::JwtView,
@@ -126,6 +126,20 @@ pub struct ClusterView {
     pub failing_backups: Option<String>,
     /// What its status records.
     pub recorded: ClusterRecord,
+}
+
+impl ClusterView {
+    /// A digest of what the spec puts into a Pod. Labels and annotations count only if `with_metadata`, so that an edit of them
+    /// does not repeat another setting's failure. The status stores it, so it must not change between releases.
+    pub(crate) fn revision(&self, with_metadata: bool) -> String {
+        let Blueprint { version, pod, metadata, .. } = &self.blueprint;
+        let version = version.map(|version| version.to_string()).unwrap_or_default();
+        let peer = self.tls.port(Port::Peer).map_or("", |port| &port.secret);
+        let text = [version.as_str(), pod, peer, if with_metadata { metadata } else { "-" }].join("\n");
+        // FNV-1a. A collision only keeps a pause until its retry.
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
+    }
 }
 
 /// The snapshot before a change of version.
@@ -259,6 +273,8 @@ pub struct MemberView {
     pub generation: u64,
     /// Generation of the last spec change that needs a new Pod. 0 if there was none, or if it was never recorded.
     pub pod_generation: u64,
+    /// Generation of the last change of `additionalMetadata`. 0 if there was none, or if it was never recorded.
+    pub metadata_generation: u64,
     /// The value of `restarted-at` that the member was last restarted for, or that was set when it was created.
     pub restart: Option<String>,
     /// Permit to restart the member. None if none is open.
@@ -342,6 +358,8 @@ pub struct PodView {
     pub ready: bool,
     /// Whether only a readiness gate keeps it from being Ready, as until a load balancer has registered it.
     pub gated: bool,
+    /// The injected container that the Pod waits for to become Ready. It may just be starting.
+    pub awaits_injected: Option<String>,
     /// [`crate::jwt::JwtKey::tag`] of the key that it was created with. None if it records none.
     pub jwt_key: Option<String>,
     /// Whether it carries the label `role=voter`.
@@ -485,6 +503,9 @@ pub enum PodFailure {
 impl PodFailure {
     /// A registry's answers for a tag that does not exist, as containerd and CRI-O report them.
     pub const NO_SUCH_IMAGE: [&str; 2] = ["manifest unknown", "not found"];
+
+    /// The error of a scheduler before Kubernetes 1.31 for a local volume whose Node is deleted.
+    pub const NO_SUCH_NODE: &str = "nodeinfo not found for node name";
 
     /// The reason for conditions.
     pub fn reason(&self) -> Reason {

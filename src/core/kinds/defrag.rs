@@ -12,6 +12,7 @@ use crate::{
     guard::{Change, DefragThreshold},
     ids::{MemberId, MemberName, Uid},
     reason::Reason,
+    running::awaits_restarted,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
     topics::{
@@ -19,7 +20,7 @@ use crate::{
         maintenance::nospace::{self, NospaceStep},
         membership::pause,
         recovery::quorum_loss,
-        rollout::{checks::awaits_restarted, liveness},
+        rollout::liveness,
     },
 };
 

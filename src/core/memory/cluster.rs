@@ -369,7 +369,10 @@ impl ClusterMemory {
 
     /// Records the result of a dry run that was made beside this Pod, with this generation of the member's spec.
     pub fn dry_run_ended(&mut self, member: &Uid, pod: Uid, generation: u64, result: DryRun) {
-        self.change(member).dry_run = Some((pod, generation, result));
+        let last = &mut self.change(member).dry_run;
+        let same = last.take().filter(|(_, _, last)| last.refusal.is_some() == result.refusal.is_some());
+        let since = same.map_or(result.since, |(_, _, last)| last.since);
+        *last = Some((pod, generation, DryRun { since, ..result }));
     }
 
     /// Records the API server's error while it keeps refusing an object of a member, or None when that is over. Returns

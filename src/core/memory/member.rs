@@ -94,11 +94,13 @@ impl MemberMemory {
     ) -> MemberFacts {
         let generation = observed.member.pod_generation;
         let is_admitted = self.waiting && !observed.member.waiting;
-        if is_admitted || self.pod_generation.is_some_and(|before| before < generation) {
+        let edited = generation.max(observed.member.metadata_generation);
+        if is_admitted || self.pod_generation.is_some_and(|before| before < edited) {
             (self.pods, self.failed_pods, self.refused) = (None, FailedPods::default(), None);
+            self.dry_run = None;
         }
         self.waiting = observed.member.waiting;
-        self.pod_generation = self.pod_generation.max(Some(generation));
+        self.pod_generation = self.pod_generation.max(Some(edited));
         let pod = observed.pod.present();
         if let Some(pod) = pod {
             // etcd may have crashed and come back between two probes.
@@ -124,8 +126,14 @@ impl MemberMemory {
         };
         self.progress = pod.filter(|pod| is_awaited && !awaits_guard(pod)).map(|pod| {
             let has_image = matches!(pod.trouble, Some(PodFailure::CannotStart(_)));
-            let stages =
-                [pod.node.is_some(), pod.ip.is_some(), has_image, pod.has_run(), pod.started || applied > 0];
+            let stages = [
+                pod.node.is_some(),
+                pod.ip.is_some(),
+                has_image,
+                pod.has_run(),
+                pod.started || applied > 0,
+                pod.deleting,
+            ];
             let progress =
                 (stages.iter().rposition(|reached| *reached).map_or(0, |stage| stage + 1), applied);
             let same =

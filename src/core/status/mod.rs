@@ -40,7 +40,7 @@ use crate::{
         membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::pdb,
-        rollout::budget,
+        rollout::{budget, pause::turn},
         target::{self, Resolution},
         tls::{mtls_removal, repair, rotation, self_signed},
     },
@@ -128,16 +128,18 @@ pub fn report(s: &ClusterSituation) -> Report {
 
 /// The status and the metrics for this situation.
 pub fn report_and_metrics(s: &ClusterSituation) -> (Report, ClusterGauges) {
+    // The version and the TLS stage follow in the write that records a pause or its end.
+    let good = turn(s, || Some(target::resolve(s)?.target.blueprint));
+    let Some(good) = good.filter(|_| halt_reason(s).is_none()) else { return report_as_recorded(s) };
+    let mut turned = s.clone();
+    turned.cluster.recorded.last_good = Some(good);
+    report_as_recorded(&turned)
+}
+
+fn report_as_recorded(s: &ClusterSituation) -> (Report, ClusterGauges) {
     let (halt, next) = (halt_reason(s), next(s));
     let resolved = target::resolve(s);
     let record = record::record(s, halt.is_some(), &next, resolved.as_ref());
-    // The target goes back in the write that records the rollback, so that no further member gets the failed spec.
-    let fails = record.last_good.as_ref().is_some_and(|good| good.rollback.is_some());
-    if fails && s.rollback().is_none() && record.last_good != s.cluster.recorded.last_good {
-        let mut rolled_back = s.clone();
-        rolled_back.cluster.recorded.last_good = record.last_good;
-        return report_and_metrics(&rolled_back);
-    }
     let is_spec = |r: &Resolution| r.held.is_empty() && record.target.as_ref() == Some(&r.target);
     let accepted = resolved.as_ref().is_some_and(is_spec) && bootstrap::outdated_seed(s).is_none();
     let held = resolved.map(|resolved| resolved.held).unwrap_or_default();

@@ -93,7 +93,7 @@ pub(super) fn record(
     }
     if let Some(resolved) = resolved {
         let good = rollback::record(s, &resolved.target.blueprint, record.drift);
-        record.last_good = good.filter(|_| restored.is_none());
+        record.last_good = good.filter(|good| restored.is_none() || good.rollback.is_some());
     }
     if record.cluster_id.is_none() {
         record.cluster_id = formed_by_seed(s);

@@ -7,10 +7,11 @@ use super::{
     stuck::{unbound, volume_full},
 };
 use crate::{
+    health::unready_injected,
     lost::{fatal_exit, lost_volume},
     lost_node::is_lost,
     reason::Reason,
-    running::may_have_quorum,
+    running::{STUCK, may_have_quorum},
     situation::{ClusterSituation, MemberFacts},
     topics::{
         maintenance::{corruption, nospace},
@@ -56,6 +57,10 @@ pub(crate) fn trouble_of(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason
     }
     // A Pod that reports its own problem is more informative.
     let silent = m.pod.present().is_none_or(|pod| pod.trouble.is_none());
+    let has_lasted = m.serving_since.or(m.no_progress_since).is_some_and(|since| s.now.since(since) >= STUCK);
+    if let Some(why) = unready_injected(m).filter(|_| silent && has_lasted) {
+        return Some((Reason::PodCannotStart, format!("member {name}: {why}")));
+    }
     if silent && m.failed_pods.pods > MANY_PODS {
         let message = format!(
             "Pod {name} was created {} times and etcd never started. Retrying with a growing delay. See the Pod's events",

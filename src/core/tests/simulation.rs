@@ -90,7 +90,7 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
         "PeerUnreachable",
         "OutsideMaintenanceWindow",
     ];
-    let edits = ["taken back", "a drain", "a dead link", "after a burst"];
+    let edits = ["taken back", "a drain", "a dead link", "after a burst", "old settings stop working"];
     let load = ["out of memory", "NOSPACE", "large values"];
     family.passes(&hits(&[
         ("cure", &cures),

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::{
     action::{ClusterDecision, Wait},
+    health::unready_sidecar,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::{
@@ -41,7 +42,7 @@ pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
     if s.restarting().is_none() && (s.is_outside_window() || s.staying().all(|m| due(s, m).is_none())) {
         return None;
     }
-    let fails = |m: &MemberFacts| m.refused.is_some() || m.pod.present().is_some_and(|p| p.trouble.is_some());
+    let fails = |m: &MemberFacts| m.is_refused() || m.trouble().is_some();
     if s.cluster.deleting || s.members.iter().any(fails) || halt_reason(s).is_some() {
         return None;
     }
@@ -64,7 +65,7 @@ fn is_urgent(s: &ClusterSituation, why: Option<Reason>) -> bool {
             && target.is_some_and(|tls| tls.client != m.member.blueprint.tls.client)
     };
     s.wanted() != Some(s.members.len())
-        || s.members.iter().any(|m| !healthy(m) || for_clients(m))
+        || s.members.iter().any(|m| !healthy(m) || for_clients(m) || unready_sidecar(m).is_some())
         || nospace::pressure(s).is_some()
         || s.cluster.recorded.tls_repair.is_some()
         || !rotation::expiring(s).is_empty()

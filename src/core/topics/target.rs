@@ -57,11 +57,7 @@ pub(crate) fn resolve(s: &ClusterSituation) -> Option<Resolution> {
     }
     let mut next = Blueprint { tls, ..s.cluster.blueprint.clone() };
     let version = upgrade::apply(s, &mut next);
-    let mut rolled_back = None;
-    if let Some((good, _)) = s.rollback() {
-        (next.pod, next.wal, next.max_request) = (good.pod.clone(), good.wal, good.max_request);
-        rolled_back = rollback::message(s, next.version);
-    }
+    let rolled_back = rollback::message(s, next.version);
     let storage = volume_replacement::apply(s, &mut next);
     let volume_replacement = volume_replacement::record(s, &next);
     let derived =
@@ -90,6 +86,7 @@ fn until_measured(s: &ClusterSituation, next: &Resolution) -> Option<Resolution>
 pub(crate) fn after_restore(s: &ClusterSituation) -> Option<Resolution> {
     let (staged, tls, spec) = (s.staged.as_deref()?, s.target()?.tls.clone(), s.cluster.blueprint.clone());
     let (derived, snapshot_count) = (budget::of_restored(s, staged), staged.member.blueprint.snapshot_count);
-    let blueprint = Blueprint { tls, snapshot_count, quota: derived.unwrap_or(spec.quota), ..spec };
+    let version = staged.member.blueprint.version;
+    let blueprint = Blueprint { version, tls, snapshot_count, quota: derived.unwrap_or(spec.quota), ..spec };
     Some(Resolution::new(s, blueprint, Derived { quota: derived, ..s.cluster.recorded.derived }))
 }

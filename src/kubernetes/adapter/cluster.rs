@@ -24,6 +24,7 @@ use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::{Kubernetes, build_failure, has_uid};
+use crate::resources::revision;
 use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
@@ -226,7 +227,7 @@ impl Kubernetes {
         action: &ClusterAction,
         name: &MemberName,
     ) -> ActionResult {
-        let Some(target) = cluster.status.as_ref().and_then(|s| s.observed.as_ref()) else {
+        let Some(target) = revision::of(cluster) else {
             return Ok(Outcome::Outdated);
         };
         // CRDs that are older than this operator prune the TLS fields. A member must never start without its certificates.
@@ -240,7 +241,7 @@ impl Kubernetes {
         }
         let seed = *action == ClusterAction::CreateMember { seed: true };
         let new = NewMember { name: name.as_str(), seed };
-        let mut member = resources::member(cluster, target, new).map_err(build_failure)?;
+        let mut member = resources::member(cluster, &target, new).map_err(build_failure)?;
         if *action == ClusterAction::PrepareMember {
             member.annotations_mut().insert(labels::WAITING.to_owned(), "true".to_owned());
         }
@@ -306,13 +307,20 @@ impl Kubernetes {
         permit: Option<Permit>,
     ) -> ActionResult {
         let Some(member) = self.stored_member(key) else { return Ok(Outcome::Outdated) };
-        let Some(target) = cluster.status.as_ref().and_then(|s| s.observed.as_ref()) else {
+        let Some(target) = revision::of(cluster) else {
             return Ok(Outcome::Outdated);
         };
-        let wanted = resources::with_part(&member, target, part);
+        let wanted = match (part, cluster.status.as_ref().and_then(|status| status.observed.as_ref())) {
+            (Part::Metadata, Some(recorded)) => resources::with_part(&member, recorded, part),
+            (Part::Pod, _) => {
+                resources::with_part(&resources::with_part(&member, &target, part), &target, Part::Metadata)
+            }
+            _ => resources::with_part(&member, &target, part),
+        };
+        let has_new_metadata = wanted.spec.additional_metadata != member.spec.additional_metadata;
         let spec = change(Some(&member.spec), &wanted.spec);
         let mut change = spec.map_or_else(|| json!({}), |spec| json!({ "spec": spec }));
-        if part == Part::Metadata {
+        if has_new_metadata {
             let entries = |m: &EtcdMember| json!({ "labels": m.metadata.labels, "annotations": m.metadata.annotations });
             // Removed entries become null, which deletes them.
             change["metadata"] =
@@ -321,7 +329,10 @@ impl Kubernetes {
         // This patch increments the generation if it changes the spec.
         let changes = change.get("spec").is_some();
         let generation = convert::generation(&*member) + u64::from(changes);
-        if part == Part::Pod && changes {
+        if has_new_metadata {
+            change["metadata"]["annotations"][labels::METADATA_GENERATION] = json!(generation.to_string());
+        }
+        if matches!(part, Part::Pod | Part::Irreversible) && changes {
             change["metadata"]["annotations"][labels::POD_GENERATION] = json!(generation.to_string());
         }
         let permit = permit.map(|permit| Permit {

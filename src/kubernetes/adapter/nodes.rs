@@ -13,6 +13,7 @@ use kube::ResourceExt as _;
 
 use super::Kubernetes;
 use crate::ports::ClusterKey;
+use crate::resources::revision;
 
 /// The scheduler's own annotation: the node for which a volume was provisioned.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -22,9 +23,8 @@ impl Kubernetes {
     pub(super) fn nodes_of(&self, key: &ClusterKey, observed: &ObservedCluster) -> Option<NodesView> {
         let cluster =
             self.stored_cluster(key).filter(|_| matches!(observed.cluster, Presence::Present(_)))?;
-        let recorded = cluster.status.as_ref().and_then(|status| status.observed.as_ref());
         let mut target =
-            recorded.map_or_else(|| Cow::Owned(ObservedClusterSpec::from(&cluster.spec)), Cow::Borrowed);
+            revision::of(&cluster).unwrap_or_else(|| Cow::Owned(ObservedClusterSpec::from(&cluster.spec)));
         let placed: Vec<_> =
             observed.members.iter().filter_map(|of| Some((of, self.node_of(key, of)?))).collect();
         // Admission may add tolerations. Without them, the nodes that it chooses would all look unschedulable.

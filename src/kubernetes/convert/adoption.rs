@@ -17,6 +17,7 @@ use k8s_openapi::{
 use kube::ResourceExt as _;
 use serde_json::json;
 
+use crate::resources::revision;
 use crate::{
     cache::CacheEntry,
     client::owner_refs::is_controlled_by,
@@ -140,7 +141,9 @@ pub(crate) fn owned(left: &Leftovers, member: &EtcdMember, cluster: &EtcdCluster
     // A restored object counts its generations from 1 again. No Pod could ever be new enough for these.
     let now = generation(member);
     annotations.retain(|key, value| match key.as_str() {
-        labels::POD_GENERATION => value.parse::<u64>().is_ok_and(|generation| generation <= now),
+        labels::POD_GENERATION | labels::METADATA_GENERATION => {
+            value.parse::<u64>().is_ok_and(|generation| generation <= now)
+        }
         labels::PERMIT => Permit::from_text(value).is_some_and(|permit| permit.generation <= now),
         _ => true,
     });
@@ -157,9 +160,9 @@ pub(crate) fn member(
     cluster: &EtcdCluster,
 ) -> Result<EtcdMember, BuildError> {
     let (pod, pvc) = left.open();
-    let mut target = ObservedClusterSpec::from(&cluster.spec);
-    let status = cluster.status.as_ref();
-    let observed = status.and_then(|status| status.observed.as_ref());
+    let mut target = revision::unless_paused(cluster, &ObservedClusterSpec::from(&cluster.spec)).into_owned();
+    let (status, observed) = (cluster.status.as_ref(), revision::of(cluster));
+    let observed = observed.as_deref();
     target.tls = observed.and_then(|observed| observed.tls.clone());
     if let Some(observed) = observed.filter(|_| status.is_some_and(|status| status.cluster_id.is_some())) {
         target.options.clone_from(&observed.options);

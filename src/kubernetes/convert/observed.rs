@@ -27,7 +27,9 @@ use crate::{
     client::decode::{LARGEST_SPEC, weight},
     convert::{
         adoption, generation, helper_pod,
-        pod_status::{injected_trouble, is_ready, is_running, own, termination_message, trouble},
+        pod_status::{
+            injected_trouble, is_ready, is_running, own, termination_message, trouble, unready_injected,
+        },
         recovery, restore_in_place, target,
         time::from_api,
     },
@@ -253,6 +255,7 @@ pub fn member(object: &EtcdMember) -> MemberView {
         blueprint: spec_diff::blueprint(&ObservedClusterSpec::from(&object.spec)),
         generation: generation(object),
         pod_generation: annotated_number(object, labels::POD_GENERATION),
+        metadata_generation: annotated_number(object, labels::METADATA_GENERATION),
         restart: labels::restart(object.annotations()),
         permit: object.annotations().get(labels::PERMIT).and_then(|text| Permit::from_text(text)),
         recorded: MemberRecord {
@@ -326,6 +329,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         started: container.and_then(|c| c.started).unwrap_or(false),
         ready: is_ready(object) && restore.is_none(),
         gated: pods::is_gated(object),
+        awaits_injected: unready_injected(object)
+            .find(|c| is_running(c) || injected.is_some())
+            .map(|c| c.name.clone()),
         jwt_key: object.annotations().get(labels::JWT_KEY).cloned(),
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),

@@ -6,7 +6,7 @@ use etcd_operator_core::{
     termination_message::{Cause, cause, system_error},
     view::PodFailure,
 };
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 
 use crate::resources::waiting::is_held;
 
@@ -28,7 +28,11 @@ pub(crate) fn is_running(container: &ContainerStatus) -> bool {
 pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<PodFailure> {
     let status = pod.status.as_ref()?;
     let unschedulable = status.conditions.as_deref().unwrap_or_default().iter().find(|c| {
-        c.type_ == "PodScheduled" && c.status == "False" && c.reason.as_deref() == Some("Unschedulable")
+        let has_no_node =
+            c.message.as_deref().is_some_and(|message| message.contains(PodFailure::NO_SUCH_NODE));
+        c.type_ == "PodScheduled"
+            && c.status == "False"
+            && (c.reason.as_deref() == Some("Unschedulable") || has_no_node)
     });
     if let Some(condition) = unschedulable {
         return Some(PodFailure::Unschedulable(first_sentence(condition.message.as_deref())));
@@ -65,7 +69,11 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
     if !ended_badly {
         return None;
     }
-    let terminated = terminated?;
+    // The kubelet says so of a container that never started, once its Pod is deleted.
+    let never_ran = |end: &&ContainerStateTerminated| {
+        pod.metadata.deletion_timestamp.is_some() && end.reason.as_deref() == Some("ContainerStatusUnknown")
+    };
+    let terminated = terminated.filter(|end| !never_ran(end))?;
     if terminated.reason.as_deref() == Some("OOMKilled") {
         return Some(PodFailure::OutOfMemory);
     }
@@ -80,18 +88,20 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
     Some(PodFailure::CrashLooping(termination_message(terminated.message.as_deref())))
 }
 
-/// The first injected container that keeps the Pod from starting or from being Ready. Always [`PodFailure::CannotStart`]: the
-/// other failures count against etcd, its data or its image.
-pub(crate) fn injected_trouble(pod: &Pod) -> Option<PodFailure> {
+/// The injected containers that keep the Pod from starting or from being Ready.
+pub(crate) fn unready_injected(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     // Sidecars exit with an error when their Pod is stopped.
     let stops = |phase: &str| matches!(phase, "Failed" | "Succeeded");
-    let status = pod.status.as_ref().filter(|status| !status.phase.as_deref().is_some_and(stops))?;
-    if is_ready(pod) || pod.metadata.deletion_timestamp.is_some() {
-        return None;
-    }
-    let all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
-    let mut injected = all.filter(|c| !c.ready && !names::OWN_CONTAINERS.contains(&c.name.as_str()));
-    let message = injected.find_map(|c| Some(format!("injected container {} {}", c.name, failure(c)?)));
+    let status = pod.status.as_ref().filter(|status| !status.phase.as_deref().is_some_and(stops));
+    let status = status.filter(|_| !is_ready(pod) && pod.metadata.deletion_timestamp.is_none());
+    let all = status.into_iter().flat_map(|s| s.init_container_statuses.iter().chain(&s.container_statuses));
+    all.flatten().filter(|c| !c.ready && !names::OWN_CONTAINERS.contains(&c.name.as_str()))
+}
+
+/// The first of them that fails. Always [`PodFailure::CannotStart`]: the other failures count against etcd, its data or its image.
+pub(crate) fn injected_trouble(pod: &Pod) -> Option<PodFailure> {
+    let message =
+        unready_injected(pod).find_map(|c| Some(format!("injected container {} {}", c.name, failure(c)?)));
     message.map(PodFailure::CannotStart)
 }
 

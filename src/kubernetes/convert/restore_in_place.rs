@@ -15,6 +15,7 @@ use kube::ResourceExt as _;
 use serde_json::json;
 use sha1::{Digest as _, Sha1};
 
+use crate::resources::revision;
 use crate::{
     convert::{
         snapshot,
@@ -112,10 +113,11 @@ pub(crate) fn staged(cluster: &EtcdCluster) -> Option<MemberName> {
 pub(crate) fn member(cluster: &EtcdCluster) -> Option<Result<EtcdMember, BuildError>> {
     let request = cluster.spec.restore_in_place.as_ref()?;
     let r = last(cluster).filter(|r| r.phase == Phase::Preparing && r.source_hash == source_hash(request))?;
-    // Use the current spec, even if the old members cannot be updated to it.
+    // Use the current spec, even if the old members cannot be updated to it, unless a member has failed with it.
     let observed = cluster.status.as_ref()?.observed.as_ref()?;
     let mut target =
         ObservedClusterSpec { tls: observed.tls.clone(), ..ObservedClusterSpec::from(&cluster.spec) };
+    target = revision::unless_paused(cluster, &target).into_owned();
     if let Some(count) = observed.options.as_ref().and_then(|options| options.snapshot_count) {
         target.options.get_or_insert_default().snapshot_count.get_or_insert(count);
     }

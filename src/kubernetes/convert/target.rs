@@ -37,6 +37,8 @@ pub(super) fn last_good(status: &EtcdClusterStatus) -> Option<Box<LastGood>> {
         }),
         rollback: good.rollback.as_ref().map(|rollback| Rollback {
             generation: rollback.generation.unsigned_abs(),
+            revision: rollback.revision.clone(),
+            keeps_metadata: rollback.keeps_metadata,
             restart: rollback.restarted_at.clone(),
             member: rollback.member.as_str().into(),
             why: rollback.message.clone(),
@@ -87,6 +89,8 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
             }),
             rollback: last.rollback.as_ref().map(|rollback| RollbackStatus {
                 generation: signed(rollback.generation),
+                revision: rollback.revision.clone(),
+                keeps_metadata: rollback.keeps_metadata,
                 restarted_at: rollback.restart.clone(),
                 member: rollback.member.to_string(),
                 message: rollback.why.clone(),
@@ -312,6 +316,8 @@ mod tests {
         }
 
         let rollback = Rollback {
+            keeps_metadata: true,
+            revision: Some("0123".into()),
             generation: 7,
             restart: Some("today".into()),
             member: "db-a".into(),

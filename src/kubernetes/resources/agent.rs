@@ -280,8 +280,9 @@ fn agent_pod(
     let (container, volumes) = inputs.container(names::SNAPSHOT_CONTAINER, image, &[AGENT, command]);
     let generation = cluster.metadata.generation.unwrap_or_default().to_string();
     let annotations = BTreeMap::from([(labels::CLUSTER_GENERATION.to_owned(), generation)]);
-    let mut metadata =
-        owner.meta(name, BTreeMap::new(), annotations, cluster.spec.additional_metadata.as_ref());
+    let asked = ObservedClusterSpec::from(&cluster.spec);
+    let members = super::revision::unless_paused(cluster, &asked);
+    let mut metadata = owner.meta(name, BTreeMap::new(), annotations, members.additional_metadata.as_ref());
     // The owner's deletion need not wait for this Pod, so the operator needs no RBAC permission on the owner's finalizers.
     for reference in metadata.owner_references.iter_mut().flatten() {
         reference.block_owner_deletion = None;
@@ -295,7 +296,7 @@ fn agent_pod(
         ..Default::default()
     };
     let mut pod = Pod { metadata, spec: Some(spec), status: None };
-    inherited::inherit(&mut pod, &cluster.name_any(), &ObservedClusterSpec::from(&cluster.spec));
+    inherited::inherit(&mut pod, &cluster.name_any(), &members);
     pod.labels_mut().extend(identity);
     sizing::resize(&mut pod, &sizing::default_resources(cluster));
     pod

@@ -22,7 +22,7 @@ pub struct NewMember<'a> {
 /// The EtcdMember with one part of its spec updated to the target. A volume's medium and class cannot change, and its size
 /// is a separate part.
 pub fn with_part(member: &EtcdMember, target: &ObservedClusterSpec, part: Part) -> EtcdMember {
-    let mut member = member.clone();
+    let (member_before, mut member) = (member, member.clone());
     let had = member.spec.clone();
     let spec = &mut member.spec;
     match part {
@@ -42,6 +42,11 @@ pub fn with_part(member: &EtcdMember, target: &ObservedClusterSpec, part: Part) 
             let has = member.metadata.annotations.get_or_insert_default();
             additional_metadata::remove_stale(has, &had.annotations, &theirs);
             has.extend(theirs);
+        }
+        Part::Irreversible => {
+            spec.tls = with_part(member_before, target, Part::Pod).spec.tls;
+            let quota = target.options.as_ref().and_then(|options| options.quota_backend_bytes);
+            spec.options.get_or_insert_default().quota_backend_bytes = quota;
         }
         Part::Pod => {
             *spec = EtcdMemberSpec::from_target(had.cluster_name, had.cluster_token, target);

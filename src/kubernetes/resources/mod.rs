@@ -21,6 +21,7 @@ mod pod_defaults;
 pub(crate) mod pre_stop;
 mod publish_ip;
 mod pvc;
+pub(crate) mod revision;
 mod scheduling;
 pub(crate) mod secret;
 pub mod service;

@@ -158,8 +158,6 @@ fn more_memory_reaches_a_killed_member_whose_first_restart_was_withdrawn() {
     (m.blueprint, m.generation, m.pod_generation) = (wants, m.generation + 1, m.generation + 1);
     s.cluster.recorded.last_good = None;
     stop(&mut s, 0, Some(PodFailure::OutOfMemory));
-    assert_eq!(next(&s), None);
-    pass(&mut s, 60);
     assert_eq!(next(&s), Some(0));
 }
 
@@ -241,16 +239,6 @@ fn a_member_that_runs_in_silence_gets_raft_entries() {
     for (seconds, expected) in [(0, Some(5)), (5, Some(0)), (600, Some(0))] {
         pass(&mut s, seconds);
         assert_eq!(due_in(&s), expected);
-    }
-}
-
-#[test]
-fn no_dry_run_keeps_a_pod_that_has_been_pending_for_too_long() {
-    let mut s = healthy(3);
-    (0..2).for_each(|n| stop(&mut s, n, Some(PodFailure::Unschedulable("no node".into()))));
-    for (seconds, is_kept) in [(899, true), (1, false)] {
-        pass(&mut s, seconds);
-        assert_eq!(etcd_operator_core::topics::resources::dry_run::is_needed(&s, &s.members[0]), is_kept);
     }
 }
 

@@ -46,9 +46,9 @@ fn every_kind_of_restart_follows_a_dry_run_if_the_quorum_may_depend_on_it() {
     let with_stale_certificates = healthy(2);
     for mut s in [permitted(healthy(1)), permitted(healthy(2)), full, killed, with_stale_certificates] {
         assert!(is_dry_run(&decided(&s)), "{:?}", decided(&s));
-        s.members[0].dry_run = Some(DryRun { at: s.now, refusal: Some("forbidden".into()) });
+        s.members[0].dry_run = Some(DryRun::new(s.now, Some("forbidden".into())));
         assert!(!restarts(&decided(&s)) && !is_dry_run(&decided(&s)), "{:?}", decided(&s));
-        s.members[0].dry_run = Some(DryRun { at: s.now, refusal: None });
+        s.members[0].dry_run = Some(DryRun::new(s.now, None));
         assert!(restarts(&decided(&s)), "{:?}", decided(&s));
         s.now = s.now + Duration::from_secs(10);
         assert!(is_dry_run(&decided(&s)), "{:?}", decided(&s));
@@ -68,7 +68,7 @@ fn failing_pods_make_room_for_each_other_but_not_for_a_member_that_serves() {
 #[test]
 fn the_status_has_the_refusal() {
     let mut s = permitted(healthy(1));
-    s.members[0].dry_run = Some(DryRun { at: s.now, refusal: Some("exceeded quota".into()) });
+    s.members[0].dry_run = Some(DryRun::new(s.now, Some("exceeded quota".into())));
     let degraded = report(&s).degraded;
     assert_eq!(degraded.reason, Reason::ObjectRefused);
     assert_has(&degraded.message, &["member m0 is not restarted", "exceeded quota"]);

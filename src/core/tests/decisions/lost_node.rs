@@ -164,6 +164,16 @@ fn the_node_decides_whatever_the_scheduler_says_of_other_nodes() {
 }
 
 #[test]
+fn a_scheduler_before_1_31_considers_only_the_node_of_a_local_volume() {
+    let unreachable =
+        "0/3 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/unreachable: }";
+    for message in [unreachable, r#"nodeinfo not found for node name "gone""#] {
+        let found = [DOWN, READY].map(|state| is_replaced(&recorded(unplaced(2, message)), &[state; 3]));
+        assert_eq!(found, [true, false], "{message}");
+    }
+}
+
+#[test]
 fn a_member_that_may_only_wait_for_room_keeps_its_volume() {
     for m in [unplaced(2, "0/2 nodes are available: 2 Insufficient cpu"), dead(2), voter(2)] {
         assert!(!is_replaced(&recorded(m), &[DOWN; 3]));

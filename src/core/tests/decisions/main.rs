@@ -40,6 +40,7 @@ mod load_balancer;
 mod log_padding;
 mod lost_node;
 mod member;
+mod metadata;
 mod metrics;
 mod mtls_removal;
 mod nodes;

@@ -107,14 +107,14 @@ fn an_evacuation_begins_with_a_pending_pod_that_needs_its_own_node_and_blocks_no
 }
 
 #[test]
-fn a_new_member_without_a_node_holds_back_a_rollout_for_five_minutes() {
+fn a_new_member_without_a_node_holds_back_a_rollout_until_it_stalls() {
     let mut s = cluster(3, vec![voter(0), voter(1), leaving(voter(2)), joined(3)]);
     edit(&mut s, |b| b.pod = "new".into());
     stop(&mut s, 3, Some(PodFailure::Unschedulable("no node".into())));
     let pod = pod_of(&mut s.members[3]);
     (pod.node, pod.created) = (None, NOW);
     assert_eq!(restart(&mut s), 3);
-    for (seconds, restarts) in [(299, None), (1, Some(1))] {
+    for (seconds, restarts) in [(59, None), (1, Some(1))] {
         pass(&mut s, seconds);
         assert_eq!(next(&s), restarts);
     }

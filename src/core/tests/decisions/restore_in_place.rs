@@ -6,7 +6,7 @@ use etcd_operator_core::{
     ids::ClusterId,
     member,
     reason::Reason,
-    record::{Phase, Recovery, RestoreStage},
+    record::{LastGood, Phase, Recovery, RestoreStage, Rollback},
     revision,
     situation::{ClusterSituation, MemberFacts, MemberSituation, ObservedList, RecoveryRole, RemovalCheck},
     spec::Blueprint,
@@ -108,6 +108,29 @@ fn members_that_a_restore_is_about_to_give_up_are_not_restarted_for_a_changed_sp
         asked().cluster.recorded.target,
         "a request changes no setting"
     );
+}
+
+#[test]
+fn while_a_rollout_is_paused_a_restore_uses_the_last_good_spec_and_the_pause_outlasts_it() {
+    let paused = |stage| {
+        let mut s = at(stage);
+        s.cluster.blueprint.pod = "fits no node".into();
+        assert_ne!(next(&s), Some(RestoreStage::Fencing), "the staged member lacks the spec");
+        let (generation, member) = (s.cluster.generation, "m1".into());
+        let rollback = Some(Rollback {
+            generation,
+            revision: None,
+            keeps_metadata: false,
+            restart: None,
+            member,
+            why: "no node".into(),
+        });
+        s.cluster.recorded.last_good = Some(Box::new(LastGood { rollback, ..LastGood::of(blueprint(), 3) }));
+        s
+    };
+    assert_eq!(next(&paused(RestoreStage::Saving)), Some(RestoreStage::Fencing));
+    let record = report(&paused(RestoreStage::Starting)).record;
+    assert_eq!((record.cluster_id, record.revision().unwrap().pod.as_str()), (Some(RESTORED), "p"));
 }
 
 #[test]

@@ -151,10 +151,7 @@ fn a_healthy_member_keeps_the_spec_also_while_it_is_evicted_and_the_rollout_ends
     let mut evicted = s.clone();
     stop(&mut evicted, 1, Some(PodFailure::Unschedulable("no node".into())));
     assert_eq!((settle(&mut evicted), s.members[1].member.blueprint.pod.as_str()), (0, "bad"));
-    let mut edited = s.clone();
-    edited.cluster.generation += 1;
     pass(&mut s, 60);
-    assert_eq!([next(&edited), next(&s)], [None; 2], "the recorded target is outdated");
     assert_eq!((settle(&mut s), s.cluster.recorded.last_good), (2, None));
 }
 
@@ -274,9 +271,11 @@ fn a_member_that_knows_the_leader_and_never_serves_goes_back_through_the_guard()
 }
 
 #[test]
-fn an_edit_or_a_requested_restart_tries_again() {
-    let again: [fn(&mut ClusterSituation); 2] =
-        [|s| s.cluster.generation += 1, |s| s.cluster.restart = Some("noon".into())];
+fn another_revision_or_a_requested_restart_tries_again() {
+    let again: [fn(&mut ClusterSituation); 2] = [
+        |s| edit(s, |b| b.version = Some(EtcdVersion::new(3, 6, 17))),
+        |s| s.cluster.restart = Some("noon".into()),
+    ];
     for change in again {
         let mut s = rolled_back();
         change(&mut s);
@@ -433,13 +432,13 @@ fn a_pending_member_goes_back_after_a_minute_if_another_fault_costs_the_quorum()
 }
 
 #[test]
-fn a_new_member_that_reaches_no_peer_with_the_spec_has_failed() {
-    let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
+fn a_new_member_that_reaches_no_peer_with_the_spec_pauses_it_if_no_voter_can_try() {
+    let mut s = cluster(3, vec![voter(0), voter(1), joined(3)]);
     edit(&mut s, bad);
     let wants = target(&s);
-    create_with(&mut s.members[3], &wants);
-    stop(&mut s, 3, Some(PodFailure::CrashLooping("cannot fetch cluster info from peer urls".into())));
-    s.members[3].member.recorded.member_id = None;
+    create_with(&mut s.members[2], &wants);
+    stop(&mut s, 2, Some(PodFailure::CrashLooping("cannot fetch cluster info from peer urls".into())));
+    s.members[2].member.recorded.member_id = None;
     assert_eq!(takes(s), Some(60));
 }
 
@@ -588,10 +587,11 @@ fn a_failed_pod_of_an_earlier_edit_goes_back_if_the_next_one_would_be_refused() 
     let mut s = failed(bad);
     edit(&mut s, |b| b.pod = "refused".into());
     let m = &mut s.members[1].member;
+    m.permit.as_mut().unwrap().generation = 9;
     (m.blueprint.pod, m.generation, m.pod_generation) = ("refused".into(), 9, 9);
     assert_eq!(takes(s.clone()), None);
-    s.members[1].dry_run = Some(DryRun { at: s.now, refusal: Some("forbidden".into()) });
-    assert_eq!(takes(s), Some(0));
+    s.members[1].dry_run = Some(DryRun::new(s.now, Some("forbidden".into())));
+    assert_eq!(takes(s), Some(20));
 }
 
 #[test]
@@ -774,4 +774,41 @@ fn a_spec_is_tried_again_at_once_if_members_crash_without_it_and_not_in_another_
     assert!(stands(&[0], killed()), "there is a quorum");
     assert!(stands(&[0, 2], None) && stands(&[0, 2], Some(PodFailure::Unschedulable("no node".into()))));
     assert!(stands(&[0, 2], Some(PodFailure::CrashLooping("walpb: crc mismatch".into()))));
+}
+
+#[test]
+fn a_member_that_is_ahead_gets_a_larger_quota_and_keeps_its_revision() {
+    let mut s = tried(bad, None);
+    serve(&mut s, 1);
+    assert_eq!(restart(&mut s), 2);
+    crash_loop(&mut s, 2);
+    assert_eq!(settle(&mut s), 1);
+    s.cluster.has_quota = true;
+    edit(&mut s, |b| b.quota = 3 * GIB);
+    assert_eq!((settle(&mut s), s.rollback().is_some()), (3, true));
+    let has =
+        Vec::from_iter(s.members.iter().map(|m| (m.member.blueprint.pod.as_str(), m.member.blueprint.quota)));
+    assert_eq!(has, [("p", 3 * GIB), ("bad", 3 * GIB), ("p", 3 * GIB)]);
+}
+
+#[test]
+fn the_target_stays_during_a_pause_and_the_digest_of_its_revision_never_changes() {
+    let s = rolled_back();
+    assert_eq!((s.target().unwrap().pod.as_str(), target(&s).pod.as_str()), ("bad", "p"));
+    assert_eq!(s.rollback().unwrap().1.revision.as_deref(), Some("19bba88dd0c02c79"));
+}
+
+#[test]
+fn a_pause_of_an_earlier_release_restarts_no_member_and_ends_with_any_edit() {
+    let mut s = tried(bad, None);
+    serve(&mut s, 1);
+    assert_eq!(restart(&mut s), 2);
+    crash_loop(&mut s, 2);
+    settle(&mut s);
+    // It recorded the last good settings as the target, and no digest.
+    s.cluster.recorded.target.as_mut().unwrap().blueprint = blueprint();
+    s.cluster.recorded.last_good.as_mut().unwrap().rollback.as_mut().unwrap().revision = None;
+    assert_eq!((next(&s), settle(&mut s), s.rollback().is_some()), (None, 0, true));
+    edit(&mut s, |_| {});
+    assert_eq!(settle(&mut s), 2);
 }

@@ -119,6 +119,7 @@ fn an_undone_edit_reaches_a_voter_that_runs_and_does_not_serve() {
     });
     waits("catching up", |s| {
         s.members[4].probe = Probe::Answered { at: NOW, status: status(4), linearizable: false };
+        s.members[4].no_progress_since = Some(NOW);
     });
     s.members[3].probe = answers(3);
     assert_eq!(updated(&s).unwrap().0, "m4", "the quorum does not count on it");
@@ -220,7 +221,7 @@ fn a_cluster_that_was_taken_over_grows_and_restarts_nobody() {
 fn with_on_delete_the_spec_waits_for_the_next_pod() {
     let mut s = edited(cluster(3, three()), resources);
     s.cluster.rolls = false;
-    assert_eq!(updated(&s), Some(("m1".into(), Part::Pod, None)));
+    assert_eq!(updated(&s), Some(("m0".into(), Part::Pod, None)));
 }
 
 #[test]

@@ -35,8 +35,9 @@ pub(crate) fn pass(s: &mut ClusterSituation, seconds: u64) {
     record(s);
 }
 
+/// What a new Pod gets.
 pub(crate) fn target(s: &ClusterSituation) -> Blueprint {
-    s.target().unwrap().clone()
+    s.revision().unwrap().into_owned()
 }
 
 pub(crate) fn pod_of(m: &mut MemberFacts) -> &mut PodView {
@@ -95,7 +96,7 @@ pub(crate) fn serve(s: &mut ClusterSituation, n: usize) {
     }
     (m.serving_since, m.no_progress_since, m.member.permit) = (well.serving_since, None, None);
     let pod = pod_of(m);
-    (pod.ready, pod.started, pod.trouble) = (true, true, None);
+    (pod.ready, pod.started, pod.trouble, pod.awaits_injected) = (true, true, None, None);
 }
 
 /// The member that gets the next update.
@@ -106,11 +107,18 @@ pub(crate) fn next(s: &ClusterSituation) -> Option<usize> {
 
 /// Carries out the next update, which must be a restart, up to the creation of the new Pod. Returns the member.
 pub(crate) fn restart(s: &mut ClusterSituation) -> usize {
-    let ClusterDecision::Act(ClusterAction::UpdateMember { part: Part::Pod, permit, .. }) = decide(s) else {
+    let ClusterDecision::Act(ClusterAction::UpdateMember {
+        part: part @ (Part::Pod | Part::Irreversible),
+        permit,
+        ..
+    }) = decide(s)
+    else {
         panic!("{:?}", decide(s))
     };
     let (n, wants) = (next(s).unwrap(), target(s));
     let member = &mut s.members[n].member;
+    let own = Blueprint { quota: wants.quota, tls: wants.tls.clone(), ..member.blueprint.clone() };
+    let wants = if part == Part::Pod { wants } else { own };
     member.blueprint =
         Blueprint { size: member.blueprint.size, class: member.blueprint.class.clone(), ..wants };
     let generation = member.generation + 1;

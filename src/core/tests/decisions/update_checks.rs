@@ -122,22 +122,21 @@ fn one_working_member_restarts_at_a_time() {
 }
 
 #[test]
-fn a_restart_waits_for_the_fourth_voter_unless_a_link_is_broken() {
+fn three_voters_that_are_to_be_five_restart_without_the_pdb() {
     let mut s = edited(healthy(3));
     permit(&mut s, 1);
     s.cluster.replicas = 5;
     s.cluster.recorded.target.as_mut().unwrap().replicas = 5;
-    assert_eq!(member_in(&s, 1).restart, RestartMethod::Later);
-    s.cluster.recorded.broken_links = vec![BrokenLink { from: "m1".into(), to: "m2".into() }];
     assert_eq!(member_in(&s, 1).restart, RestartMethod::Delete);
 }
 
 #[test]
-fn one_member_that_is_down_tries_a_spec_and_the_others_follow_when_it_is_healthy() {
+fn one_member_that_is_down_tries_a_spec_and_the_others_follow_when_it_is_up() {
     let mut s = edited(healthy(5));
     stop(&mut s, 3, None);
     stop(&mut s, 4, Some(PodFailure::Unschedulable("no node".into())));
     assert_eq!(restart(&mut s), 3);
+    pod_of(&mut s.members[3]).started = false;
     assert_held(&s, "the spec has not worked on member m3 yet");
     serve(&mut s, 3);
     assert_eq!(next(&s), Some(4));

@@ -284,7 +284,8 @@ fn a_successor_comes_before_restarts_unless_it_finds_no_node_or_the_version_chan
     assert_eq!(deleted(&moving(3, with(olds(3), pending(9, fast())), relaxed())).as_deref(), Some("m9"));
     let mut s = moving(3, with(olds(3), pending(9, relaxed())), relaxed());
     assert_eq!(decide(&s), ClusterDecision::Wait(Wait::MemberJoining));
-    s.now = Time(300_000);
+    s.members[3].no_progress_since = Some(s.now);
+    s.now = s.now + std::time::Duration::from_secs(60);
     assert_eq!(updated(&s), Some(("m1".into(), Part::Pod)));
 }
 

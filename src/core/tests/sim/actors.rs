@@ -363,9 +363,12 @@ impl Operator {
                     Part::Restart => has,
                     Part::Metadata => Blueprint { metadata: target.metadata, ..has },
                     Part::Size => Blueprint { size: target.size, ..has },
-                    Part::Pod => {
-                        Blueprint { size: has.size, class: has.class, metadata: has.metadata, ..target }
-                    }
+                    Part::Irreversible => Blueprint { quota: target.quota, tls: target.tls, ..has },
+                    Part::Pod => Blueprint {
+                        size: has.size,
+                        class: has.class,
+                        ..cluster.view.recorded.revision()?.into_owned()
+                    },
                 };
                 let restart = cluster.view.restart.clone().filter(|_| restarts);
                 Some(ApiCall::Update { m, rv: member.rv, blueprint, permit: permit.clone(), restart })
@@ -568,7 +571,7 @@ impl Operator {
             }
             MemberAction::DryRunPod { pod_uid, generation, .. } => {
                 let refusal = w.refusal(m, &o.view.blueprint).filter(|_| w.mutant != Some(Mutant::NoDryRun));
-                let result = DryRun { at: w.now, refusal: refusal.map(str::to_owned) };
+                let result = DryRun::new(w.now, refusal.map(str::to_owned));
                 self.memory.dry_run_ended(&o.view.uid, pod_uid, generation, result);
                 return None;
             }

@@ -5,6 +5,7 @@
 //!   its PDB allows.
 //!   No step costs a quorum for good because the namespace admits no new Pod.
 //! - **Cure.** After any outage, writes return without a person once the spec would work, also while one member stays away.
+//! - **No spread.** Settings with which etcd never starts are given to one voter at a time.
 //! - **No trace.** After edits that were refused or taken back, the target is what it was.
 
 use std::ops::Range;
@@ -20,8 +21,8 @@ use super::{
     defrags::Defrags,
     kube::{CRASHES, M, Server},
     load::{
-        Breakdown, Flaw, LARGEST_VOLUME, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE, NO_SANDBOX, NOT_ADMITTED,
-        NOTICED, REFUSES_PEERS, USUAL_MEMORY,
+        AGENT, Breakdown, CROWDS, Flaw, LARGEST_VOLUME, Load, MEMORY, MISTYPED, NO_IMAGE, NO_NODE,
+        NO_SANDBOX, NOT_ADMITTED, NOTICED, REFUSES_PEERS, USUAL_MEMORY,
     },
     schedule::round,
     world::World,
@@ -57,6 +58,8 @@ impl World {
             cloud: None,
             broken: None,
             closed: None,
+            retired: None,
+            demands_label: false,
             registry_is_down: false,
             probes_are_late: false,
             bursts,
@@ -111,6 +114,11 @@ impl World {
                 self.plan_maintenance(m, outages || self.is_at_rest());
             }
             21..26 if self.load().bursts && self.is_at_rest() => self.lower_quota_after_burst(),
+            26 if self.is_at_rest() && self.chance.percent(50) => self.scale(),
+            27 if outages && self.chance.percent(30) => {
+                let pod = self.server.pods.first().map(|p| p.made_from.pod.clone());
+                pod.into_iter().for_each(|pod| self.retire(pod));
+            }
             17..30 => {}
             _ => self.run_for(2),
         }
@@ -121,16 +129,27 @@ impl World {
         self.load().memory = USUAL_MEMORY + 1;
     }
 
+    /// From three members to five, or back.
+    fn scale(&mut self) {
+        let replicas = self.server.cluster.as_ref().unwrap().view.replicas;
+        if replicas > 2 {
+            self.log(|| format!("user: {} replicas", 8 - replicas));
+            self.server.edit_cluster(|c| c.view.replicas = 8 - replicas);
+        }
+    }
+
     fn edit_spec(&mut self) {
         let (mut spec, mut has_quota) = (self.spec(), self.server.cluster.as_ref().unwrap().view.has_quota);
         let mut pick = |of: &[u64]| self.chance.pick(of).unwrap();
         for _ in 0..pick(&[1, 1, 1, 2]) {
-            match pick(&[0, 0, 0, 1, 1, 2, 3, 3, 4, 5, 5, 6, 7, 8]) {
+            match pick(&[0, 0, 0, 1, 1, 2, 2, 3, 3, 4, 5, 5, 6, 7, 8, 9]) {
                 0 => {
                     let flaws = [CRASHES, NO_IMAGE, NO_NODE, NOT_ADMITTED, NO_SANDBOX, REFUSES_PEERS];
                     spec.pod = flaws[pick(&[0, 1, 2, 3, 4, 5, 5]) as usize].into();
                 }
                 1 => spec.pod = format!("{MEMORY}{}", pick(&[1, 1, 4])),
+                // A member in memory gets other settings only through a successor, for which there would be no node.
+                2 if pick(&[0, 1]) == 0 && !self.server.memory => spec.pod = CROWDS.into(),
                 2 => spec.pod = "u".into(),
                 3 => (spec.quota, has_quota) = (pick(&[16, 60, 120, 300]) * MIB, true),
                 4 => (spec.quota, has_quota) = (DEFAULT_QUOTA, false),
@@ -143,6 +162,8 @@ impl World {
                         pick(&[40, 40, MISTYPED.into()]) as u32,
                     ))
                 }
+                9 if spec.metadata.contains(AGENT) => spec.metadata.clear(),
+                9 => spec.metadata.push(AGENT),
                 _ if pick(&[0, 1]) == 0 => spec.metadata.push('m'),
                 _ => spec.class = Some("other".into()).filter(|_| !self.server.memory),
             }
@@ -318,7 +339,8 @@ impl World {
     pub(crate) fn end_edits(&mut self) {
         let Some(outages) = self.load.as_ref().map(|load| load.outages) else { return };
         self.fair = true;
-        if outages {
+        // A member on a cordoned node can move only if the others leave it a node.
+        if outages || self.is_crowded() {
             self.uncordon();
         }
         self.mend();
@@ -364,7 +386,8 @@ impl World {
             .unwrap();
         let frees = self.chance.percent(50);
         // The status advises larger volumes, from which the quota follows.
-        let derives = !frees && !self.server.memory && self.chance.percent(50);
+        let derives =
+            !frees && !self.server.memory && self.chance.percent(50) && target.quota < DEFAULT_QUOTA;
         let quota = if frees {
             self.quotas().max().unwrap()
         } else if derives {
@@ -379,6 +402,7 @@ impl World {
         let size =
             largest.filter(|largest| frees && !moves && *largest < LARGEST_VOLUME).or(Some(LARGEST_VOLUME));
         let pod = format!("{MEMORY}{}", USUAL_MEMORY + 2);
+        self.load().retired.take_if(|retired| *retired == pod);
         self.set_spec(
             Blueprint {
                 pod,
@@ -387,6 +411,7 @@ impl World {
                 max_request: 3 * MIB / 2,
                 version: newest.map(|newest| EtcdVersion::new(3, newest.minor, 40)),
                 class: target.class,
+                metadata: self.spec().metadata.replace(AGENT, ""),
                 ..self.spec()
             },
             !derives,

@@ -516,16 +516,14 @@ impl World {
             let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
             // The operator needs a minute to see that this member fails with the last good spec too.
             let is_cursed = |name| self.server.pvcs.iter().any(|v| v.cursed && name_of(v.m) == name);
-            // It needs three to blame a certificate. A person who tried again every few seconds would keep it from that.
-            let is_refused = |p: &PodObj| !p.view.ready && self.cannot_join(&p.view.uid);
             // With three voters the operator tries again by itself.
             c.view.replicas < 3
-                && !self.server.pods.iter().any(|p| is_refused(p))
                 && rollback.is_some_and(|r| r.generation == c.view.generation && !is_cursed(r.member.clone()))
         };
         if self.server.cluster.as_deref().is_some_and(rollback) {
             self.log(|| "person: tries the spec again that was rolled back".into());
-            self.server.edit_cluster(|c| c.view.generation += 1);
+            let request = self.server.new_version().to_string();
+            self.server.edit_cluster(|c| c.view.restart = Some(request));
             return true;
         }
         for object in &mut self.server.objects {
@@ -577,7 +575,7 @@ impl World {
         };
         // A member that is adopted from a bare volume gets the newest spec without a permit.
         let has_target =
-            |m: M| self.server.pod(m).is_some_and(|p| Some(&p.made_from) == self.server.target().as_ref());
+            |m: M| self.server.pod(m).is_some_and(|p| Some(&p.made_from) == self.server.revision().as_ref());
         let unexplained = self
             .server
             .members

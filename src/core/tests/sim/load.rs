@@ -14,7 +14,7 @@ use etcd_operator_core::{
 
 use super::{
     etcd::Process,
-    kube::{CRASHES, M, PodObj},
+    kube::{CRASHES, M, MemberObj, PodObj},
     links::Links,
     observer::Event,
     slow::Cloud,
@@ -35,6 +35,8 @@ pub(crate) enum Flaw {
     RefusesPeers,
     /// The limit suffices for a start, but not for the clients.
     TooLittleMemory,
+    /// An annotation injects an init container that does not start.
+    BrokenAgent,
 }
 
 /// A fault of one member, whatever its spec.
@@ -52,6 +54,10 @@ pub(crate) const NO_NODE: &str = "no node";
 pub(crate) const NOT_ADMITTED: &str = "not admitted";
 pub(crate) const NO_SANDBOX: &str = "no sandbox";
 pub(crate) const REFUSES_PEERS: &str = "refuses peers";
+/// While one of three or more voters has this setting, no further member gets a node, as with a required anti-affinity.
+pub(crate) const CROWDS: &str = "crowds";
+/// In the metadata, for [`Flaw::BrokenAgent`].
+pub(crate) const AGENT: char = 'a';
 /// A patch release that has no image.
 pub(crate) const MISTYPED: u32 = 400;
 /// Admission refuses to expand a PVC beyond this size.
@@ -80,6 +86,10 @@ pub(crate) struct Load {
     pub(crate) broken: Option<(M, Breakdown)>,
     /// Since when the namespace admits no new Pod, as under an exceeded ResourceQuota.
     pub(crate) closed: Option<Time>,
+    /// The Pod setting whose node pool is gone.
+    pub(crate) retired: Option<String>,
+    /// Whether admission refuses Pods without the label `m`.
+    pub(crate) demands_label: bool,
     /// Whether no new Pod gets its image, whatever its spec.
     pub(crate) registry_is_down: bool,
     /// Whether the member actors' probes have yet to return.
@@ -100,11 +110,15 @@ impl World {
     pub(crate) fn flaw(&self, blueprint: &Blueprint) -> Option<Flaw> {
         let limit = blueprint.pod.strip_prefix(MEMORY).map_or(USUAL_MEMORY, |limit| limit.parse().unwrap());
         match blueprint.pod.as_str() {
+            _ if self.load.as_ref().is_some_and(|load| load.retired.as_ref() == Some(&blueprint.pod)) => {
+                Some(Flaw::NoNode)
+            }
             NO_IMAGE => Some(Flaw::NoImage),
             NO_NODE => Some(Flaw::NoNode),
             NOT_ADMITTED => Some(Flaw::NotAdmitted),
             NO_SANDBOX => Some(Flaw::NoSandbox),
             _ if blueprint.version.is_some_and(|version| version.patch == MISTYPED) => Some(Flaw::NoImage),
+            _ if blueprint.metadata.contains(AGENT) => Some(Flaw::BrokenAgent),
             CRASHES => Some(Flaw::Crashes),
             REFUSES_PEERS => Some(Flaw::RefusesPeers),
             _ => (limit < self.load.as_ref()?.memory).then_some(Flaw::TooLittleMemory),
@@ -121,7 +135,14 @@ impl World {
             return Some(false);
         }
         let pulls = self.load.as_ref()?.registry_is_down && !pod.view.has_run() && pod.view.restarts == 0;
+        let is_new = self.server.member(pod.m).is_some_and(|o| !o.view.had_data()) && pod.view.ip.is_none();
         let trouble = match pulls.then_some(Flaw::NoImage).or(self.flaw(&pod.made_from)) {
+            _ if is_new && self.is_crowded() => {
+                PodFailure::Unschedulable("didn't match pod anti-affinity rules".into())
+            }
+            Some(Flaw::BrokenAgent) if pod.view.ip.is_some() => {
+                PodFailure::CannotStart("injected container agent".into())
+            }
             Some(Flaw::NoNode) => PodFailure::Unschedulable("Insufficient cpu".into()),
             Some(Flaw::NoSandbox) => return Some(false),
             Some(Flaw::NoImage) if pod.view.ip.is_some() => {
@@ -141,6 +162,46 @@ impl World {
         Some(news)
     }
 
+    /// Whether the voters' Pods keep a new member out.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let is_voter =
+            |p: &&std::sync::Arc<PodObj>| self.server.member(p.m).is_some_and(|o| o.view.recorded.is_voter);
+        let pods = || self.server.pods.iter().filter(is_voter);
+        pods().count() >= 3 && pods().any(|p| p.made_from.pod == CROWDS)
+    }
+
+    /// The node pool of this Pod setting is deleted, with its Pods.
+    pub(crate) fn retire(&mut self, pod: String) {
+        self.log(|| format!("fault: no node suits {pod:?} any more"));
+        self.coverage.hit("edit", "old settings stop working");
+        let ended = self.server.pods.iter().filter(|p| p.made_from.pod == pod).map(|p| p.m);
+        Vec::from_iter(ended).into_iter().for_each(|m| self.remove_pod(m));
+        self.load().retired = Some(pod);
+    }
+
+    /// Of the voters that the operator has restarted, at most one has Pod settings with which etcd can never start.
+    pub(crate) fn check_spread(&mut self, m: M, blueprint: &Blueprint) {
+        let never_starts = [NO_IMAGE, NO_NODE, NO_SANDBOX].contains(&blueprint.pod.as_str());
+        let has_it = |o: &&std::sync::Arc<MemberObj>| {
+            let is_trying = o.view.permit.is_some() && o.view.recorded.is_voter && o.view.stays();
+            let is_new = |p: &PodObj| p.made_from.pod == blueprint.pod && !p.view.deleting;
+            o.m != m
+                && is_trying
+                && o.view.blueprint.pod == blueprint.pod
+                && self.server.pod(o.m).is_some_and(|p| is_new(p))
+        };
+        let gets_it = self
+            .server
+            .member(m)
+            .is_some_and(|o| o.view.recorded.is_voter && o.view.blueprint.pod != blueprint.pod);
+        let other = self.server.members.iter().find(has_it).map(|o| o.m);
+        if let Some(other) =
+            other.filter(|_| never_starts && gets_it && self.load.is_some() && !self.has_alarm())
+        {
+            self.violated(|| format!("harm: m{m} gets settings with which m{other} does not start"));
+        }
+    }
+
     pub(crate) fn is_broken(&self, m: M, how: Breakdown) -> bool {
         self.load.as_ref().is_some_and(|load| load.broken == Some((m, how)))
     }
@@ -149,7 +210,8 @@ impl World {
     pub(crate) fn refusal(&self, m: M, blueprint: &Blueprint) -> Option<&'static str> {
         let refuses = self.flaw(blueprint) == Some(Flaw::NotAdmitted)
             || self.is_broken(m, Breakdown::NotAdmitted)
-            || self.load.as_ref()?.closed.is_some();
+            || self.load.as_ref()?.closed.is_some()
+            || (self.load.as_ref()?.demands_label && !blueprint.metadata.contains('m'));
         refuses.then_some("exceeded quota")
     }
 

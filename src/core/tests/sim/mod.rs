@@ -36,6 +36,7 @@ mod raft;
 mod recovering;
 mod regressions;
 pub(crate) mod restores;
+mod rollouts;
 pub(crate) mod rotations;
 pub(crate) mod run;
 pub(crate) mod scenarios;

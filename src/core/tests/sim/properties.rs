@@ -9,6 +9,7 @@ use etcd_operator_core::{
     ids::{MemberId, Uid},
     lost::MANY_RESTARTS,
     reason::Reason,
+    record::LastGood,
     situation::MemberFacts,
     spec::Blueprint,
     time::{Time, timeouts},
@@ -560,7 +561,20 @@ impl World {
             return self.unpaused();
         }
         let recorded = &cluster.view.recorded;
-        if recorded.last_good.is_some() || !recorded.broken_links.is_empty() {
+        // Labels and annotations are on trial until a Pod is created with them.
+        let is_open = |good: &LastGood| {
+            let has_it = |o: &std::sync::Arc<MemberObj>| {
+                self.server
+                    .pod(o.m)
+                    .is_some_and(|p| !p.restored && p.view.made_from >= o.view.metadata_generation)
+            };
+            let is_unseen = good.blueprint.metadata != cluster.view.blueprint.metadata
+                && !self.server.members.iter().any(has_it);
+            good.retry.is_some()
+                || good.blueprint.differs_reversibly(&self.server.target().unwrap())
+                || !is_unseen
+        };
+        if recorded.last_good.as_deref().is_some_and(is_open) || !recorded.broken_links.is_empty() {
             return Some(format!("the status has {:?} and {:?}", recorded.last_good, recorded.broken_links));
         }
         let Some(index) = self.main_instance() else { return Some("no cluster is recorded".into()) };

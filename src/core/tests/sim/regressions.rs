@@ -292,8 +292,13 @@ fn members_without_a_quorum_restart_together_on_request() {
 }
 
 #[test]
-fn members_without_a_quorum_restart_together_for_a_new_spec() {
-    script::run(5, |w| edit_without_quorum(w, |c| c.blueprint.pod = "u".into()), RESTARTS_WITHOUT_QUORUM);
+fn a_member_without_a_quorum_restarts_for_a_new_spec() {
+    // Until etcd runs with the spec, one member has it.
+    script::run(
+        5,
+        |w| edit_without_quorum(w, |c| c.blueprint.pod = "u".into()),
+        &RESTARTS_WITHOUT_QUORUM[..1],
+    );
 }
 
 #[test]
@@ -329,7 +334,7 @@ fn a_restore_fences_members_whose_restart_is_permitted() {
 fn the_operator_restarts_during_a_crash_loop() {
     converges(
         EDITS.start,
-        19,
+        39,
         &[|at| {
             let crashes = at.pod().and_then(|pod| pod.killed).map_or(0, |(_, times)| times);
             matches!(at.event, Event::OperatorStarted)
@@ -381,7 +386,7 @@ fn more_memory_ends_the_failures_of_a_defragmentation() {
 fn a_minor_is_reverted_after_etcd_has_migrated_the_data() {
     converges(
         EDITS.start,
-        3_535,
+        8,
         &[|at| {
             let is_migrated = at.w.load.as_ref().is_some_and(|load| load.cluster_version == 7);
             let is_reverted =
@@ -517,7 +522,7 @@ fn the_learner_that_a_spec_was_rolled_back_for_is_replaced() {
         w.begin_edits(true, false);
         w.load().registry_is_down = true;
         w.set_memory_limit(AMPLE_MEMORY);
-        w.server.edit_cluster(|c| c.view.replicas = 4);
+        w.server.edit_cluster(|c| c.view.replicas = 3);
         let m = w
             .wait_for(|w| member_of(view(w).recorded.last_good.as_ref()?.rollback.as_ref()?.member.as_str()));
         w.server.delete_member(m, w.now);
@@ -528,7 +533,7 @@ fn the_learner_that_a_spec_was_rolled_back_for_is_replaced() {
         w.wait_for_writes();
     };
     script::run(
-        3,
+        2,
         steps,
         &[|at| at.holds_back_cure() && at.is_learner(), |at| at.holds_back_cure() && at.member().is_none()],
     );

@@ -98,7 +98,7 @@ impl ClusterObj {
         let due = |r: &&InPlace| r.stage == RestoreStage::Preparing && r.source == request.source;
         let m = member_of(recorded.in_place.as_deref().filter(due)?.member.as_str())?;
         let tls = recorded.target.as_ref()?.blueprint.tls.clone();
-        let blueprint = Blueprint { tls, ..self.view.blueprint.clone() };
+        let blueprint = Blueprint { tls, ..recorded.unless_paused(&self.view.blueprint).into_owned() };
         Some(ApiCall::Stage { m, blueprint, source: request.source.clone() })
     }
 }

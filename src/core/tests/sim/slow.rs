@@ -5,7 +5,8 @@
 //! - **Convergence.** After the last fault, with no further edit, a spec that works reaches every member. With one that does not,
 //!   every voter serves again. One or two voters that take writes may keep the last good spec instead, because another attempt
 //!   would be an outage.
-//! - **A healthy member never goes back**, unless it restarts anyway for another quota.
+//! - **Outages end.** Meanwhile, none lasts longer than two pending timeouts and eight new Pods take.
+//! - **A healthy member never goes back**.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
@@ -24,7 +25,7 @@ use etcd_operator_core::{
 use super::{
     etcd::Process,
     kube::{PodObj, member_of},
-    load::{Flaw, MEMORY, USUAL_MEMORY},
+    load::{AGENT, CROWDS, Flaw, MEMORY, USUAL_MEMORY},
     schedule::round,
     world::World,
 };
@@ -34,6 +35,9 @@ pub(crate) const SLOW: Range<u64> = 300_000_000_000..300_100_000_000;
 
 /// Enough for five members that take 40 minutes each, and for the retries after two hours of faults.
 const CONVERGES_WITHIN: Duration = Duration::from_secs(12 * 3_600);
+
+/// The default, in seconds.
+const PENDING_TIMEOUT: u64 = 900;
 
 /// What a new Pod waits for, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,20 +67,21 @@ impl World {
         }
         self.log(|| format!("world: new Pods wait for {:?}", cloud.delays));
         self.load().cloud = Some(cloud);
-        self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(900));
+        self.server.edit_cluster(|c| c.view.pending_timeout = Duration::from_secs(PENDING_TIMEOUT));
     }
 
     pub(crate) fn check_rollback(&mut self, s: &ClusterSituation, action: &ClusterAction) {
         let ClusterAction::UpdateMember { name, part: Part::Pod, permit: Some(_), .. } = action else {
             return;
         };
+        if let Some(revision) = s.revision() {
+            self.check_spread(member_of(name.as_str()).unwrap(), &revision);
+        }
         let is_healthy = |m: &MemberFacts| {
             let pod = self.server.pod(member_of(name.as_str()).unwrap());
             m.probe.serves()
                 && pod.is_some_and(|pod| pod.has_settings(&m.member.blueprint))
-                && s.target().is_some_and(|target| {
-                    m.quota() == target.quota && target.differs_reversibly(&m.member.blueprint)
-                })
+                && s.revision().is_some_and(|target| target.differs_reversibly(&m.member.blueprint))
                 && health::broken_links(s).is_empty()
         };
         if self.load.is_some() && s.rollback().is_some() && s.member(name).is_some_and(is_healthy) {
@@ -176,7 +181,8 @@ impl World {
             let version = self.spec().version.map(|version| EtcdVersion::new(3, version.minor, 41));
             let (pod, max_request) = (format!("{MEMORY}{}", USUAL_MEMORY + 3), 3 * MIB / 2);
             let has_quota = self.server.cluster.as_ref().unwrap().view.has_quota;
-            self.set_spec(Blueprint { pod, max_request, version, ..self.spec() }, has_quota);
+            let metadata = self.spec().metadata.replace(AGENT, "");
+            self.set_spec(Blueprint { pod, max_request, version, metadata, ..self.spec() }, has_quota);
         }
         for _ in 0..self.chance.below(4) * u64::from(self.load().outages) {
             self.run_a_while();
@@ -185,12 +191,18 @@ impl World {
         self.open_window();
         self.uncordon();
         if self.flaw(&self.spec()).is_some() {
-            self.load().memory = USUAL_MEMORY;
+            (self.load().memory, self.load().retired) = (USUAL_MEMORY, None);
         }
-        let mut since = self.now;
+        let (mut since, mut written) = (self.now, self.now);
+        let pod_takes: u64 = self.load().cloud.iter().flat_map(|cloud| cloud.delays.values()).sum();
+        let longest_outage = Duration::from_secs(2 * PENDING_TIMEOUT + 8 * pod_takes);
         let converged = self.run_until(CONVERGES_WITHIN, |w| {
             if w.has_alarm() && w.etcd.instances[w.main_instance().unwrap()].in_use > MIB {
                 w.set_data(MIB);
+            }
+            written = if w.try_write() { w.now } else { written };
+            if w.now.since(written) > longest_outage {
+                w.violated(|| format!("outage: no write for {longest_outage:?}"));
             }
             since = if w.has_converged() { since } else { w.now };
             // A member with too little memory serves for a moment.
@@ -225,6 +237,7 @@ impl World {
             self.etcd.serves(p) && (!must_arrive || (has.pod == spec.pod && has_version))
         };
         let done = self.etcd.processes.iter().filter(is_done).count();
-        takes_writes && done >= cluster.replicas && done == etcd.voters().count()
+        let has_no_room = self.is_crowded() && (flaw.is_some() || spec.pod == CROWDS);
+        takes_writes && (done >= cluster.replicas || has_no_room) && done == etcd.voters().count()
     }
 }

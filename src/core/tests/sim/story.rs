@@ -122,6 +122,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
                 Part::Metadata => "the labels and annotations",
                 Part::Size => "the volume size",
                 Part::Pod => "the spec",
+                Part::Irreversible => "the quota and the certificates",
                 Part::Restart => "the requested restart",
             };
             let restart = if permit.is_some() { ", and permits its restart" } else { "" };
@@ -245,9 +246,10 @@ pub(crate) fn call(call: &Call, name: impl Fn(MemberId) -> String) -> String {
 pub(crate) fn spec(spec: &Blueprint) -> String {
     let (version, mib) = (spec.version.unwrap(), spec.size.unwrap() >> 20);
     format!(
-        "spec {:?}, etcd {version}, {mib}Mi of class {:?}, quota {} MiB",
+        "spec {:?}, etcd {version}, {mib}Mi of class {:?}, quota {} MiB, metadata {:?}",
         spec.pod,
         spec.class,
-        spec.quota >> 20
+        spec.quota >> 20,
+        spec.metadata
     )
 }

@@ -139,7 +139,11 @@ impl Server {
                     o.view.restart = restart.clone().or(o.view.restart.take());
                     let had = &o.view.blueprint;
                     o.view.generation += u64::from(had != blueprint);
+                    if had.metadata != blueprint.metadata {
+                        o.view.metadata_generation = o.view.generation;
+                    }
                     if had.settings_differ(blueprint)
+                        || (had != blueprint && permit.is_some())
                         || (had.version, &had.tls) != (blueprint.version, &blueprint.tls)
                     {
                         o.view.pod_generation = o.view.generation;
@@ -262,6 +266,7 @@ impl Server {
                     matches_spec: false,
                     probe_reads_database: false,
                     gated: false,
+                    awaits_injected: None,
                     jwt_key: None,
                     data_dir: Some(".".to_owned()),
                     quota: Some(blueprint.quota),
@@ -350,6 +355,11 @@ impl Server {
         });
     }
 
+    /// The settings that a new Pod gets.
+    pub(crate) fn revision(&self) -> Option<Blueprint> {
+        Some(self.cluster.as_ref()?.view.recorded.revision()?.into_owned())
+    }
+
     /// A member as the operator makes it now.
     fn new_member(&mut self, m: M, seed: bool, now: Time) -> MemberObj {
         let (rv, uid) = (self.new_version(), self.new_uid("member"));
@@ -365,9 +375,10 @@ impl Server {
             waiting: false,
             dormant: false,
             memory: self.memory,
-            blueprint: self.target().unwrap_or_else(|| blueprint_of("t")),
+            blueprint: self.revision().unwrap_or_else(|| blueprint_of("t")),
             generation: 1,
             pod_generation: 0,
+            metadata_generation: 0,
             restart: self.cluster.as_ref().and_then(|c| c.view.restart.clone()),
             restores,
             permit: None,

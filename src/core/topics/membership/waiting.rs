@@ -45,7 +45,12 @@ fn evacuates(s: &ClusterSituation) -> bool {
 pub(crate) fn discard(s: &ClusterSituation) -> Option<ClusterDecision> {
     queue(s).into_iter().enumerate().find_map(|(place, m)| {
         let differs = |target| drift::differs(s, target, m) || needs_another_volume(s, m, target);
-        let why = s.target().is_some_and(differs).then_some(Reason::SpecChanged).or_else(|| lost_volume(m));
+        let why = s
+            .revision()
+            .as_deref()
+            .is_some_and(differs)
+            .then_some(Reason::SpecChanged)
+            .or_else(|| lost_volume(m));
         // After a drain, its volume may be bound to a node that takes no Pod.
         let is_evicted = m.pod.present().is_some_and(|pod| pod.deleting && !pod.ended)
             || (m.failed_pods.pods > 1 && matches!(m.trouble(), Some(PodFailure::Unschedulable(_))));

@@ -187,10 +187,10 @@ fn valid_request<'a>(s: &'a ClusterSituation, r: &InPlace) -> Option<&'a InPlace
 }
 
 /// Whether the staged member matches the spec. It has none of the old data, so the spec counts even if the old members
-/// cannot follow it, as with an older version.
+/// cannot follow it, as with an older version. While a rollout is paused, the last good revision counts.
 fn matches_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.target().is_some_and(|target| {
-        let spec = s.cluster.blueprint.clone();
+        let spec = s.cluster.recorded.unless_paused(&s.cluster.blueprint).into_owned();
         let snapshot_count = spec.snapshot_count.or(m.member.blueprint.snapshot_count);
         let quota = budget::of_restored(s, m).unwrap_or(spec.quota);
         !drift::differs(s, &Blueprint { tls: target.tls.clone(), snapshot_count, quota, ..spec }, m)
@@ -201,7 +201,8 @@ fn matches_spec(s: &ClusterSituation, m: &MemberFacts) -> bool {
 /// the spec the target, whatever has held it back. Otherwise the restored member would be rolled to the version of the old
 /// members.
 pub(crate) fn applies_spec(s: &ClusterSituation, record: &ClusterRecord) -> bool {
-    let has_version = |m: &MemberFacts| m.member.blueprint.version == s.cluster.blueprint.version;
+    let version = s.cluster.recorded.unless_paused(&s.cluster.blueprint).version;
+    let has_version = |m: &MemberFacts| m.member.blueprint.version == version;
     record.cluster_id != s.cluster.recorded.cluster_id && s.staged.as_deref().is_some_and(has_version)
 }
 

@@ -8,7 +8,7 @@ use crate::{
     action::{MemberAction, MemberDecision},
     ids::MemberName,
     reason::Reason,
-    running::{is_up_to_date, stalled_for},
+    running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts, MemberSituation},
 };
 
@@ -20,10 +20,7 @@ pub fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_spare = s.takes_writes()
         && s.cluster.recorded.broken_links.is_empty()
         && s.is_quorum(|other| other.member.name != m.member.name && other.probe.serves());
-    // Keeping such a Pod would hide the refusal from the rollback.
-    let never_starts =
-        m.pod.present().is_some_and(|pod| !pod.has_run()) && stalled_for(s, m) >= s.cluster.pending_timeout;
-    s.is_voter(m) && !is_spare && !never_starts
+    s.is_voter(m) && !is_spare
 }
 
 /// The other members whose failing Pods are about to be deleted too. They make room for this member only if it fails as well,

@@ -36,6 +36,17 @@ pub fn blocks_every_eviction(voters: usize) -> bool {
     voters <= NONE_TO_SPARE
 }
 
+/// Whether the PDB allows no eviction even if all of these voters serve, as in a cluster that has yet to grow.
+pub(crate) fn allows_no_restart(s: &ClusterSituation, voters: usize) -> bool {
+    // `minAvailable` does not fall while a member joins, however long that takes.
+    let stays_high = matches!(s.pdb, PdbState::Present { min_available, .. } if min_available >= voters)
+        && s.staying().any(|m| !s.is_voter(m) && m.is_stalled());
+    blocks_every_eviction(voters)
+        || stays_high
+        || s.wanted().is_some_and(|wanted| voters <= quorum(wanted))
+        || !s.cluster.recorded.broken_links.is_empty()
+}
+
 /// The next change to the PDB. None if the PDB is right, or must be left alone.
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     // Without a recorded cluster ID no Pod has the label.
@@ -141,7 +152,7 @@ pub(crate) fn awaited_by(s: &ClusterSituation) -> Option<&MemberFacts> {
     let m = s.restarting().filter(|m| refuses_eviction(s, m))?;
     let is_back = m.pod.present()?.fulfils(m.member.permit.as_ref()?);
     let all_serve = s.voters().all(|m| m.probe.serves() && !m.defragmenting);
-    (!is_back && all_serve && !s.grows_first() && s.cluster.recorded.broken_links.is_empty()).then_some(m)
+    (!is_back && all_serve && !allows_no_restart(s, s.voters().count())).then_some(m)
 }
 
 /// How long a restart waits for the PDB's status before that is reported. As long as for any write that is refused.

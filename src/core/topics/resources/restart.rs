@@ -4,14 +4,12 @@ use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait},
     evidence::lost_copy,
     guard::Change,
+    health::unready_sidecar,
     reason::Reason,
-    running::{is_out, predates_spec, runs_elsewhere},
+    running::{awaits_restarted, is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
     state::MemberState::BackOff,
-    topics::{
-        resources::{dry_run, pdb},
-        rollout::checks::awaits_restarted,
-    },
+    topics::resources::{dry_run, pdb},
 };
 
 /// How this member's Pod is replaced.
@@ -56,7 +54,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     let another_goes = s.voters().any(is_released) || awaits_restarted(s);
     if m.probe.serves() && (could_not_start || another_goes || (s.grows_first() && !cures)) {
         RestartMethod::Later
-    } else if pdb::blocks_every_eviction(voters) || !s.cluster.recorded.broken_links.is_empty() {
+    } else if pdb::allows_no_restart(s, voters) || unready_sidecar(m).is_some() {
         RestartMethod::Delete
     } else if !pdb::refuses_eviction(s, m) {
         RestartMethod::Evict

@@ -108,8 +108,10 @@ fn asked_quota(s: &ClusterSituation, derived: Option<u64>) -> u64 {
 pub(crate) fn apply(s: &ClusterSituation, derived: Derived, next: &mut Blueprint) -> Option<ReasonMessage> {
     let (quota, held) = quota(s, asked_quota(s, derived.quota));
     next.quota = quota;
-    let fitted =
-        || derived.snapshot_count.map(|most| snapshot_count_for(next).map_or(most, |fits| fits.min(most)));
+    // The count must suit the Pods that are created now.
+    let pods = s.rollback().map(|_| s.cluster.recorded.unless_paused(next));
+    let fits = snapshot_count_for(pods.as_deref().unwrap_or(next));
+    let fitted = || derived.snapshot_count.map(|most| fits.map_or(most, |fits| fits.min(most)));
     next.snapshot_count = s.cluster.blueprint.snapshot_count.or_else(fitted);
     held.or(hold_snapshot_count(s, next))
 }

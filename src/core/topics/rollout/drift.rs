@@ -7,12 +7,11 @@
 use crate::{
     certificates::{MemberTls, Port, PortView},
     evidence::volume_drift::is_to_be_replaced,
-    health::is_on_trial,
     reason::Reason,
-    running::{has_outdated_pod, is_up_to_date, predates_spec},
+    running::{has_outdated_pod, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
-    topics::rollout::volume_expansion::is_smaller,
+    topics::rollout::{metadata, volume_expansion::is_smaller},
 };
 
 /// Whether a member that mounts `has` must be restarted to mount `wants`. Members of an earlier operator mount the spec's
@@ -58,29 +57,23 @@ fn only_lacks_shrunk_budget(s: &ClusterSituation, wants: &Blueprint, m: &MemberF
     has.size > wants.size && is_to_be_replaced(s, m) && !has.settings_differ(&kept())
 }
 
-/// Whether the recorded target is the last good spec because of a rollback, also if that has just ended.
-pub(super) fn is_paused(s: &ClusterSituation) -> bool {
-    let good = s.cluster.recorded.last_good.as_deref();
-    good.is_some_and(|good| good.rollback.is_some() || (good.retry.is_some() && !is_on_trial(s)))
+/// How the member's spec differs from what new Pods get. During a pause, another revision does not count: the policy decides which members go back.
+pub(super) fn to_update(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
+    let (has, wanted) = (&m.member.blueprint, s.followed().and(s.revision())?);
+    let keeps = s.cluster.recorded.pause().is_some()
+        && has.quota == wanted.quota
+        && wanted.differs_reversibly(has)
+        && !certificates_differ(s, &has.tls, &wanted.tls);
+    pod_drift(s, &wanted, m).filter(|_| !keeps)
 }
 
-/// Like [`pod_drift`], but only a member that has failed is restarted to go back to the last good settings.
-pub(super) fn to_update(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> Option<Reason> {
-    let has = &m.member.blueprint;
-    let stays_ahead = || {
-        is_paused(s)
-            && has.differs_reversibly(target)
-            && has.quota == target.quota
-            && !certificates_differ(s, &has.tls, &target.tls)
-            && !m.pod.present().is_some_and(|pod| predates_spec(m, pod))
-            && !m.has_failed()
-    };
-    pod_drift(s, target, m).filter(|_| !stays_ahead())
-}
-
-/// Why the Pod must be replaced: the member's spec is outdated, or the Pod is older than that spec.
-fn renewal(s: &ClusterSituation, target: &Blueprint, m: &MemberFacts) -> Option<Reason> {
-    to_update(s, target, m).or_else(|| has_outdated_pod(m).then_some(Reason::SpecChanged))
+/// Why the Pod must be replaced: the member's spec is outdated, or the Pod is older than that spec. Labels and annotations count
+/// only in a retry.
+fn renewal(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
+    s.followed()?;
+    let is_retried =
+        s.cluster.recorded.last_good.as_deref().is_some_and(|good| metadata::is_retried(s, good, m));
+    to_update(s, m).or((has_outdated_pod(m) || is_retried).then_some(Reason::SpecChanged))
 }
 
 /// With OnDelete, a sentence for the status about the members that do not serve and wait for a new Pod.
@@ -102,9 +95,8 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
-    let target = s.followed().filter(|_| s.cluster.rolls);
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
-    target.and_then(|target| renewal(s, target, m)).or_else(asked)
+    renewal(s, m).filter(|_| s.cluster.rolls).or_else(asked)
 }
 
 /// Whether a member is being restarted or, if its data is in memory, replaced to reach the target.
@@ -126,8 +118,7 @@ pub(super) fn changes_spec(reason: Reason) -> bool {
 pub(crate) fn is_over(s: &ClusterSituation) -> bool {
     // A voter must be back. Any other member must at least have its new Pod.
     let restarts = |m: &MemberFacts| s.is_restarting(m) && (s.is_voter(m) || !is_up_to_date(m));
-    let due = |target| s.members.iter().any(|m| restarts(m) || renewal(s, target, m).is_some());
-    !s.followed().is_some_and(due)
+    s.followed().is_none() || !s.members.iter().any(|m| restarts(m) || renewal(s, m).is_some())
 }
 
 /// The members for which [`differs`] holds.

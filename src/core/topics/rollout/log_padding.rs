@@ -16,6 +16,7 @@ use crate::{
     disk::{SNAPSHOT_COUNT, SNAPSHOT_COUNT_3_5},
     ids::Uid,
     lost::lost,
+    reason::Reason,
     running::all_serve,
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
@@ -78,9 +79,11 @@ pub(super) fn is_needed(m: &MemberFacts, wants: &Blueprint) -> bool {
     is_older_minor(has.version.max(m.member.recorded.version), wants.version) || count_falls(has, wants)
 }
 
-/// Whether the log can be padded: every member is a voter that serves. None while that is unknown.
+/// Whether the log can be padded: every member is a voter that serves. None while that is unknown. An evacuation waits for the
+/// padding, because the successor gets the new version.
 pub(super) fn is_possible(s: &ClusterSituation) -> Option<bool> {
-    let lacks = s.staying().any(|m| !s.is_voter(m) || lost(s, m).is_some());
+    let lacks =
+        s.staying().any(|m| !s.is_voter(m) || lost(s, m).is_some_and(|why| why != Reason::NodeUnschedulable));
     if lacks { Some(false) } else { all_serve(s) }
 }
 

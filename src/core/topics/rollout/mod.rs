@@ -1,19 +1,21 @@
 //! How a changed spec reaches running members.
 //!
-//! [`super::target`] decides what members are to have, with the help of [`upgrade`], [`budget`], [`volume_replacement`] and
-//! [`rollback`]. [`drift`] says how a member differs from that target. [`plan`] gives each member its next step, and
-//! [`checks`] may hold that step back.
+//! [`super::target`] decides what members are to have, with the help of [`upgrade`], [`budget`] and [`volume_replacement`].
+//! [`input`] reduces the cluster to what the [`policy`] sees, and [`holds`] may say "not yet". [`plan`] carries out the policy's
+//! updates, and [`pause`] records its pauses.
 
 pub(crate) mod budget;
-pub(crate) mod checks;
 pub mod downgrade;
 pub(crate) mod drift;
+mod holds;
+mod input;
 pub(crate) mod liveness;
 pub mod log_padding;
+mod metadata;
+pub(crate) mod pause;
 pub(crate) mod plan;
 pub mod policy;
 pub(crate) mod rollback;
-mod step;
 pub mod upgrade;
 pub(crate) mod volume_expansion;
 pub(crate) mod volume_replacement;

@@ -1,51 +1,31 @@
-//! The one place that updates members: labels at once, volumes one at a time, and everything else by the first step that no
-//! check holds back.
-
-use std::time::Duration;
+//! The one place that updates members: labels at once, volumes one at a time, and everything else as the policy says.
 
 use super::{
-    checks,
-    drift::pod_drift,
+    drift,
+    holds::{self, Update, Urgency},
+    input::{self, Entry, Input},
+    metadata,
+    policy::{Revision, State, Step},
     rollback,
-    step::{Step, Urgency},
     volume_expansion::{is_growing, is_smaller},
 };
 use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, act, delete},
     evidence::volume_drift::is_to_be_replaced,
-    health::{has_left_good, is_on_trial},
+    reason::Reason,
+    running::must_run,
     situation::{ClusterSituation, MemberFacts},
-    spec::Permit,
-    state::MemberState::Ready,
-    view::{PodView, Presence},
+    spec::{Blueprint, Permit},
+    view::Presence,
 };
-
-/// How long a new member without a node holds back a rollout. An autoscaler needs minutes to add a node, and the Pod may
-/// lack one because of the very spec that is rolled out.
-const UNSCHEDULED: Duration = Duration::from_secs(300);
 
 fn update(m: &MemberFacts, part: Part, permit: Option<Permit>) -> ClusterDecision {
     act(ClusterAction::UpdateMember { name: m.member.name.clone(), uid: m.member.uid.clone(), part, permit })
 }
 
-/// All steps in their order. A crashing member has a node, so it can show at once whether the target works. The leader goes
-/// last, because each restart of a leader costs an election.
-fn steps(s: &ClusterSituation) -> Vec<Step<'_>> {
-    let mut steps: Vec<Step<'_>> = s.members.iter().filter_map(|m| Step::of(s, m)).collect();
-    steps.sort_by_key(|step| {
-        let m = step.member;
-        // After a rollback another member tries first, because the fault may have been that of a node.
-        let went_back =
-            m.pod.present().filter(|_| m.member.permit.is_some() && is_on_trial(s) && !has_left_good(s, m));
-        let went_back = went_back.map(|pod| pod.created);
-        (step.urgency, m.state == Ready, !m.crashes(), went_back, s.is_leader(m), m.member.created)
-    });
-    steps
-}
-
-fn take(step: &Step<'_>) -> ClusterDecision {
+fn take(step: &Update<'_>, part: Part) -> ClusterDecision {
     let m = step.member;
-    let part = if step.only_restarts() { Part::Restart } else { Part::Pod };
+    let part = if step.only_restarts() { Part::Restart } else { part };
     let pod = m.pod.present();
     if matches!(step.urgency, Urgency::NoRestart | Urgency::Permitted) || (m.member.memory && pod.is_none()) {
         return update(m, part, None);
@@ -66,7 +46,9 @@ fn take(step: &Step<'_>) -> ClusterDecision {
 /// Updates labels and sizes, whatever the members' health.
 fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     let target = s.followed()?;
-    if let Some(m) = s.staying().find(|m| m.member.blueprint.metadata != target.metadata) {
+    let is_due =
+        |m: &&MemberFacts| m.member.blueprint.metadata != target.metadata && !metadata::is_withheld(s, m);
+    if let Some(m) = s.staying().find(is_due) {
         return Some(update(m, Part::Metadata, None));
     }
     // A StorageClass that cannot expand is a common reason to leave it. But a full volume must grow, because a replacement
@@ -79,24 +61,67 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     (!waits).then(|| update(next, Part::Size, None))
 }
 
+/// The update of a member whose next Pod comes without the operator's doing.
+fn without_restart<'a>(s: &'a ClusterSituation) -> Option<ClusterDecision> {
+    let due = |m: &'a MemberFacts| {
+        let is_absent = m.pod == Presence::Absent;
+        // The next Pod counts as the requested restart.
+        let asked = is_absent && input::can_restart(m) && drift::is_restart_requested(s, m);
+        let differs = (!s.cluster.rolls || (m.member.dormant && is_absent)).then(|| drift::to_update(s, m));
+        let reason = differs.flatten().or(asked.then_some(Reason::RestartRequested))?;
+        Some(Update { member: m, reason, urgency: Urgency::NoRestart })
+    };
+    // A dormant member that is to leave resumes for that, beside members that were created from the target.
+    let mut updates = s.members.iter().filter(|m| must_run(s, m) || m.member.dormant).filter_map(due);
+    updates.find(|update| holds::first(s, update).is_none()).map(|update| take(&update, Part::Pod))
+}
+
+/// The policy's next update, of those up to this urgency.
+fn next(s: &ClusterSituation, input: &Input<'_>, up_to: Urgency) -> Option<ClusterDecision> {
+    match input.decide(|e| e.hold.is_some() || e.update.urgency > up_to)? {
+        Step::Update(next) => Some(take(&input.entries.get(next)?.update, Part::Pod)),
+        Step::Restart(next) => Some(restart(s, input.entries.get(next)?.update)),
+        Step::Pause(_) | Step::Resume => None,
+    }
+}
+
+/// A member that is ahead in a pause gets only its quota and its certificates.
+fn restart(s: &ClusterSituation, update: Update<'_>) -> ClusterDecision {
+    let has = &update.member.member.blueprint;
+    let is_ahead = |(good, _): &(&Blueprint, _)| (&good.pod, good.version) != (&has.pod, has.version);
+    let Some(target) = s.cluster.recorded.pause().filter(is_ahead).and(s.target()) else {
+        return take(&update, Part::Pod);
+    };
+    let reason = match update.reason {
+        Reason::SpecChanged | Reason::VersionDiffers if has.quota != target.quota => Reason::QuotaChanged,
+        Reason::SpecChanged | Reason::VersionDiffers => Reason::CertificatesChanged,
+        other => other,
+    };
+    take(&Update { reason, ..update }, Part::Irreversible)
+}
+
 /// The next update that stops no working member, or that can bring writes back.
 pub(crate) fn urgent(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let is_due = |step: &&Step<'_>| step.urgency < Urgency::Routine && checks::holds(s, step).is_none();
-    in_place(s).or_else(|| steps(s).iter().find(is_due).map(take))
+    in_place(s).or_else(|| without_restart(s)).or_else(|| next(s, &Input::of(s)?, Urgency::NoSpace))
+}
+
+/// The next restart of a working member.
+fn next_restart(s: &ClusterSituation) -> Option<ClusterDecision> {
+    next(s, &Input::of(s)?, Urgency::Routine)
+}
+
+fn is_waiting(entry: &Entry<'_>) -> bool {
+    entry.is_outdated && !entry.hold.as_ref().is_some_and(holds::Hold::defers)
 }
 
 /// The next restart of a working member, or the wait for it.
 pub(crate) fn routine(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let steps = steps(s);
-    let mut routine = steps.iter().filter(|step| step.urgency == Urgency::Routine).peekable();
-    let waits = s.restarting().is_some() || routine.peek().is_some();
-    let next = routine.find(|step| checks::holds(s, step).is_none()).map(take);
-    next.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
-}
-
-/// Like [`routine`], without the wait.
-fn next_restart(s: &ClusterSituation) -> Option<ClusterDecision> {
-    routine(s).filter(|next| matches!(next, ClusterDecision::Act(_)))
+    let input = Input::of(s);
+    let mut working =
+        input.iter().flat_map(|input| &input.entries).filter(|e| e.update.urgency == Urgency::Routine);
+    let waits = s.restarting().is_some() || working.any(is_waiting);
+    let restart = input.as_ref().and_then(|input| next(s, input, Urgency::Routine));
+    restart.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
 /// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
@@ -107,26 +132,42 @@ pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision>
     restart.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }
 
-/// The wait for a member that joins. A restart of a working member goes ahead if the new one gets no node: that restart may
-/// remove the anti-affinity which keeps it out.
+/// The wait for a member that joins. Restarts go ahead once it has stalled, because the others' old settings may keep it out.
 pub(crate) fn beside(s: &ClusterSituation, joiner: &MemberFacts) -> ClusterDecision {
-    let lacks_node = |pod: &PodView| pod.node.is_none() && s.now.since(pod.created) >= UNSCHEDULED;
-    let rolls = joiner.pod.present().is_some_and(lacks_node) && !s.grows_first();
-    let restart = rolls.then(|| next_restart(s)).flatten();
+    let restart = joiner.is_stalled().then(|| next_restart(s)).flatten();
     restart.unwrap_or(ClusterDecision::Wait(Wait::MemberJoining))
 }
 
 /// Gives the survivor of a recovery the target, if its Pods fail with the spec that it has.
 pub(crate) fn for_survivor(s: &ClusterSituation, m: &MemberFacts) -> Option<ClusterDecision> {
-    let reason =
-        pod_drift(s, s.followed()?, m).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
-    let step = Step { member: m, reason, urgency: Urgency::NoRestart };
-    checks::holds(s, &step).is_none().then(|| take(&step))
+    let wanted =
+        s.followed().and(s.revision()).filter(|_| m.pod == Presence::Absent && m.failed_pods.pods > 0)?;
+    let update = Update { member: m, reason: drift::pod_drift(s, &wanted, m)?, urgency: Urgency::NoRestart };
+    holds::first(s, &update).is_none().then(|| take(&update, Part::Pod))
 }
 
-/// Which check holds the next step back. None if there is no step, or one can be taken.
+/// What the next update waits for. None if there is none, or one can be made.
 pub(crate) fn held(s: &ClusterSituation) -> Option<String> {
-    let steps = steps(s);
-    let causes: Vec<String> = steps.iter().map(|step| checks::holds(s, step)).collect::<Option<_>>()?;
-    Some(format!("the update of member {} waits: {}", steps.first()?.member.member.name, causes.first()?))
+    let input = Input::of(s).filter(|input| input.decide(|e| e.hold.is_some()).is_none())?;
+    let first = input.entries.iter().filter(|e| is_waiting(e)).min_by_key(|e| e.update.urgency)?;
+    let name = &first.update.member.member.name;
+    let others = input.entries.iter().filter(|e| e.update.member.member.name != *name && !e.seen.joining);
+    let cause = |other: &Entry<'_>| {
+        let m = other.update.member;
+        let tries = other.seen.revision == Revision::Target && other.seen.state != State::Ready;
+        match first.update.urgency {
+            Urgency::Down => {
+                tries.then(|| format!("the spec has not worked on member {} yet", m.member.name))
+            }
+            _ if m.keeps_its_pod() => Some(format!("member {} goes first", m.member.name)),
+            Urgency::NoSpace if !other.seen.restarted => None,
+            _ if s.is_restarting(m) => Some(format!("member {} is being restarted", m.member.name)),
+            _ => input::unhealthy(s, m),
+        }
+    };
+    let mut others: Vec<&Entry<'_>> = others.collect();
+    others.sort_by_key(|e| !s.is_restarting(e.update.member));
+    let cause =
+        first.hold.as_ref().map(ToString::to_string).or_else(|| others.into_iter().find_map(cause))?;
+    Some(format!("the update of member {name} waits: {cause}"))
 }

@@ -151,7 +151,10 @@ pub(crate) fn discard_successor(s: &ClusterSituation) -> Option<ClusterDecision>
     let surplus = s.staying().count() > target.replicas;
     // A cluster that lacks a voter keeps a running learner, whatever its volume.
     let outdated = |m: &MemberFacts| match (surplus, m.is_down()) {
-        (true, true) => is_to_be_replaced(s, m) || drift::differs(s, &target.blueprint, m),
+        (true, true) => {
+            is_to_be_replaced(s, m)
+                || drift::differs(s, &s.cluster.recorded.unless_paused(&target.blueprint), m)
+        }
         (false, false) => false,
         _ => is_to_be_replaced(s, m),
     };

@@ -12,6 +12,7 @@ use kube::ResourceExt;
 use super::{
     ContainerInputs, Precedence, TOOLS, agent_pod, install_container, sizing, tools, with_helper_spec,
 };
+use crate::resources::revision;
 use crate::resources::{BuildError, Owner, PodSettings, flags::DATA_DIR, scheduling::anti_affinity};
 
 const COMMAND: &str = "verify-snapshot";
@@ -38,7 +39,8 @@ pub fn verification_pod(
     let version =
         artifact.and_then(|artifact| artifact.etcd_version.as_ref()).filter(|version| !version.is_empty());
     // Only a target that the operator has accepted may choose the image.
-    let target = cluster.status.as_ref().and_then(|status| status.observed.as_ref());
+    let target = revision::of(cluster);
+    let target = target.as_deref();
     let image = settings.etcd_image(
         target.and_then(|target| target.image_repository.as_deref()),
         version.unwrap_or(&cluster.spec.version),

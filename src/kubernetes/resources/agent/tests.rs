@@ -94,6 +94,24 @@ fn helper_pods_get_metadata_placement_priority_pull_secrets_and_security_context
 }
 
 #[test]
+fn during_a_pause_a_snapshot_is_taken_with_the_last_good_revision() {
+    let of = |revision: &str| json!({"nodeSelector": {"pool": revision}, "additionalMetadata": {"annotations": {"agent": revision}}});
+    let snapshot =
+        object(json!({"clusterRef": {"name": "db"}, "destination": {"pvc": {"claimName": "snapshots"}}}));
+    for (keeps, agent) in [(false, "good"), (true, "bad")] {
+        let (mut paused, good) = (cluster(of("bad")), ObservedClusterSpec::from(&cluster(of("good")).spec));
+        let rollback = json!({"generation": 2, "member": "db-a", "message": "", "keepsMetadata": keeps});
+        paused.status =
+            serde_json::from_value(json!({"lastGood": {"spec": good, "rollback": rollback}})).unwrap();
+        let pod = json!(snapshot_pod(&snapshot, &paused, &[], "operator").unwrap());
+        assert_eq!(
+            [&pod["spec"]["nodeSelector"]["pool"], &pod["metadata"]["annotations"]["agent"]],
+            ["good", agent]
+        );
+    }
+}
+
+#[test]
 fn no_helper_pod_has_a_label_of_a_member_or_becomes_ready_whatever_the_metadata_says() {
     let mut forged = labels::for_member("db", "db-x7k2p");
     forged.extend(labels::voter_selector("db"));

@@ -114,6 +114,28 @@ fn a_container_that_starts_or_stops_as_usual_is_no_trouble() {
 }
 
 #[test]
+fn etcd_has_not_crashed_if_its_pod_is_deleted_before_it_starts() {
+    let mut deleted = with(&[], &[status("etcd", false, exit(137, "ContainerStatusUnknown", ""), json!({}))]);
+    deleted.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+    assert_eq!(view(deleted).trouble, None);
+}
+
+#[test]
+fn a_pod_waits_for_an_injected_container_that_runs_or_fails() {
+    for (agent, is_awaited) in [
+        (held("agent"), false),
+        (up("agent"), false),
+        (status("agent", false, running(), json!({})), true),
+        (crashes("agent"), true),
+    ] {
+        assert_eq!(
+            view(with(&[], &[agent, up("etcd")])).awaits_injected.as_deref(),
+            is_awaited.then_some("agent")
+        );
+    }
+}
+
+#[test]
 fn a_healthy_pod_keeps_no_injected_container_in_the_cache() {
     let done = status("init", true, exit(0, "Completed", ""), json!({}));
     let mut healthy = with(&[done, up("proxy")], &[up("agent"), up("etcd")]);

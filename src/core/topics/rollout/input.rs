@@ -1,0 +1,236 @@
+//! Reduces the cluster to what the [policy](super::policy) sees.
+
+use super::{
+    drift,
+    holds::{self, Hold, Update, Urgency},
+    liveness, metadata,
+    policy::{self, Member, Phase, Revision, Rollout, State},
+    volume_expansion,
+};
+use crate::{
+    disk,
+    etcd::quorum,
+    evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
+    health::{self, Direction},
+    reason::Reason,
+    running::{STUCK, has_outdated_pod, is_out, is_up, must_run, predates_metadata},
+    situation::{ClusterSituation, MemberFacts},
+    spec::{Blueprint, Permit},
+    state::MemberState,
+};
+
+/// One member as the policy sees it, and what its update would be.
+pub(super) struct Entry<'a> {
+    pub seen: Member,
+    pub update: Update<'a>,
+    /// Whether the member differs from what it is to have.
+    pub is_outdated: bool,
+    pub hold: Option<Hold>,
+}
+
+/// The input of the policy.
+pub(super) struct Input<'a> {
+    s: &'a ClusterSituation,
+    phase: Phase,
+    pub entries: Vec<Entry<'a>>,
+}
+
+impl<'a> Input<'a> {
+    /// None if no member differs from what it is to have, and none can go back.
+    pub(super) fn of(s: &'a ClusterSituation) -> Option<Self> {
+        let wanted = s.revision()?;
+        if s.cluster.recorded.last_good.is_none() && s.members.iter().all(|m| reason(s, m).is_none()) {
+            return None;
+        }
+        let mut members: Vec<&MemberFacts> = s.members.iter().filter(|m| must_run(s, m)).collect();
+        // The member that has been down for longest goes first, so that attempts take turns. The leader goes last, because
+        // each restart of a leader costs an election.
+        let down_since =
+            |m: &MemberFacts| m.no_progress_since.filter(|_| !m.awaits_restart()).unwrap_or(s.now);
+        members.sort_by_key(|m| (down_since(m), s.is_leader(m), m.member.created));
+        let entries: Vec<Entry<'a>> = members.into_iter().map(|m| entry(s, &wanted, m)).collect();
+        Some(Self { s, phase: phase(s, &entries), entries })
+    }
+
+    /// The policy's step, if it passes over the members for which `held` holds.
+    pub(super) fn decide(&self, held: impl Fn(&Entry<'a>) -> bool) -> Option<policy::Step> {
+        let members: Vec<Member> = self.entries.iter().map(|e| Member { held: held(e), ..e.seen }).collect();
+        let (voters, has_quorum) = (self.s.voters().count(), self.s.has_quorum());
+        let has_spare = voters > quorum(voters);
+        // No voter restarts for labels and annotations before they have failed.
+        let is_for_voters = self.phase != Phase::FirstAttempt || !metadata::is_all_that_differs(self.s);
+        let can_spare = has_spare && is_for_voters && !self.s.is_outside_window();
+        policy::decide(Rollout { members: &members, phase: self.phase, has_quorum, has_spare, can_spare })
+    }
+}
+
+fn phase(s: &ClusterSituation, entries: &[Entry<'_>]) -> Phase {
+    let Some(good) = s.cluster.recorded.last_good.as_deref() else { return Phase::FirstAttempt };
+    // New labels and annotations restart nothing, so their trial begins when a Pod that was created with them fails.
+    let fails_with_metadata = |e: &Entry<'_>| e.seen.failed && health::has_new_metadata(s, e.update.member);
+    match (&good.rollback, good.retry) {
+        (Some(_), Some(retry)) if retry.after <= s.now => Phase::RetryDue,
+        (Some(_), _) => Phase::Paused,
+        _ if !health::is_on_trial(s) && !entries.iter().any(fails_with_metadata) => Phase::Proved,
+        (None, Some(_)) => Phase::Retry,
+        (None, None) => Phase::FirstAttempt,
+    }
+}
+
+fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) -> Entry<'a> {
+    let (state, failed, due) = (state(s, m), has_failed(s, m), reason(s, m));
+    let (revision, is_paused) = (revision(s, wanted, m), s.cluster.recorded.pause().is_some());
+    let has_wanted = revision == if is_paused { Revision::LastGood } else { Revision::Target };
+    let full = !is_down(s, m) && may_end_nospace(s, m);
+    let urgency = match state {
+        State::Permitted => Urgency::Permitted,
+        State::Failing | State::Down | State::Lost => Urgency::Down,
+        State::Starting | State::Ready if full => Urgency::NoSpace,
+        State::Starting | State::Ready => Urgency::Routine,
+    };
+    let drift = drift::pod_drift(s, wanted, m);
+    let reason = if failed && !has_wanted { drift } else { due.or(drift) }.unwrap_or(Reason::SpecChanged);
+    let update = Update { member: m, reason, urgency };
+    let needs_certificates = || drift::certificates_differ(s, &m.member.blueprint.tls, &wanted.tls);
+    // Its clients cannot reach it, so it goes back even if it cannot be spared.
+    let is_unreachable = failed && !has_wanted && health::unready_sidecar(m).is_some();
+    let mut seen = Member {
+        revision,
+        state,
+        failed,
+        started: is_up(m) && !awaits_revision(m),
+        stale: is_unreachable || (due.is_some() && (has_wanted || is_paused || needs_certificates())),
+        // A voter in memory is replaced instead of restarted, so its successor is the one to try the target.
+        joining: !s.is_voter(m) && !m.member.memory,
+        full,
+        restarted: s.is_voter(m) && is_restarted(s, m),
+        held: false,
+    };
+    // Without a last good spec, the target is all that could help.
+    if failed && has_wanted && s.cluster.recorded.last_good.is_none() {
+        seen = Member { state: State::Lost, failed: false, restarted: false, ..seen };
+    }
+    Entry { seen, update, is_outdated: due.is_some(), hold: holds::first(s, &update) }
+}
+
+/// Whether the member's Pod may have another revision than its spec.
+fn awaits_revision(m: &MemberFacts) -> bool {
+    let brings_one = |permit: &Permit| matches!(permit.reason, Reason::SpecChanged | Reason::VersionDiffers);
+    has_outdated_pod(m) || (m.awaits_restart() && m.member.permit.as_ref().is_some_and(brings_one))
+}
+
+/// Whether the member's permit was withdrawn, and its spec still has a revision that is paused.
+fn is_withdrawn(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    has_outdated_pod(m)
+        && s.cluster.recorded.pause().is_some_and(|(good, _)| good.differs_reversibly(&m.member.blueprint))
+}
+
+/// Whether no quorum counts on the member, or a restart or a rejected certificate has left it unable to serve. In the second
+/// case it may know the leader, so the guard judges its next restart.
+fn is_down(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let is_rejected = s.cluster.recorded.rejected.iter().any(|rejected| rejected.member == m.member.name);
+    let is_suspect = (m.member.permit.is_some() || is_rejected) && !m.awaits_restart();
+    is_out(m) || (is_suspect && !m.member.memory && m.is_stalled())
+}
+
+fn state(s: &ClusterSituation, m: &MemberFacts) -> State {
+    match is_down(s, m) {
+        true if m.state == MemberState::Lost => State::Lost,
+        true if m.crashes() || m.probe.status().is_some() => State::Failing,
+        true => State::Down,
+        false if m.pod.present().is_some_and(|pod| pod.deleting) => State::Starting,
+        false if m.awaits_restart() || is_withdrawn(s, m) => State::Permitted,
+        false if has_failed(s, m) && !m.probe.serves() => State::Failing,
+        false if m.member.permit.is_none() && (has_failed(s, m) || unhealthy(s, m).is_none()) => State::Ready,
+        false => State::Starting,
+    }
+}
+
+/// Why the member is not Ready. A broken link counts against the end that has failed or has an abandoned revision, if only one does.
+pub(super) fn unhealthy(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
+    let is_suspect = |end: &MemberFacts| {
+        end.has_failed() || (health::has_left_good(s, end) && !health::has_target(s, end))
+    };
+    let is_of_other = |link: &Direction<'_>| is_suspect(link.from) || is_suspect(link.to);
+    health::unhealthy_without(s, m, |link| !is_suspect(m) && is_of_other(link))
+}
+
+/// Whether the member has failed with its present spec. Without a quorum, one that is leaving is needed, and a new one cannot
+/// start with any spec.
+fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let counts = if s.has_quorum() { m.member.stays() } else { m.member.had_data() };
+    m.has_failed() && counts
+}
+
+/// A member that was down before its restart counts until it stalls. New settings must last, for a minute at most.
+fn is_restarted(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let is_expected = m.state < MemberState::Stalled || m.member.worked_before_restart();
+    (m.member.permit.is_some() && is_expected && m.state != MemberState::Lost)
+        || (health::is_on_trial(s) && health::is_young(s, m, s.cluster.min_ready.min(STUCK)))
+}
+
+/// Whether the operator restarts members for the target.
+fn rolls(s: &ClusterSituation) -> bool {
+    s.cluster.rolls && s.followed().is_some()
+}
+
+fn revision(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> Revision {
+    let (has, recorded) = (&m.member.blueprint, &s.cluster.recorded);
+    let follows = rolls(s);
+    // A Pod that runs gets labels and annotations in place. They count once a rollout has failed, for a Pod that depends on them.
+    let has_failed_before = recorded.last_good.as_ref().is_some_and(|good| good.retry.is_some());
+    let depends = has_failed_before && m.has_failed() && (!predates_metadata(m) || m.keeps_its_pod());
+    let differs = (wanted.differs_reversibly(has) && drift::pod_drift(s, wanted, m).is_some())
+        || (depends && has.metadata != wanted.metadata);
+    let is_good = recorded.last_good.as_ref().is_some_and(|good| !good.blueprint.differs_reversibly(has));
+    match recorded.pause() {
+        _ if follows && has_outdated_pod(m) => Revision::Abandoned,
+        Some(_) if !differs => Revision::LastGood,
+        Some(_) if s.target().is_some_and(|target| target.pod == has.pod) => Revision::Target,
+        None if !follows || !differs => Revision::Target,
+        None if is_good => Revision::LastGood,
+        _ => Revision::Abandoned,
+    }
+}
+
+/// Why the member needs a new Pod.
+fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
+    if m.pod.present().is_none() || (m.awaits_restart() && !is_down(s, m)) {
+        return drift::to_update(s, m).filter(|_| s.cluster.rolls);
+    }
+    let may_renew = rolls(s) && !m.awaits_restart();
+    let grows = may_renew && volume_expansion::wants_restart(s, m);
+    let for_metadata = may_renew && metadata::may_hold_up(s, m);
+    let due = drift::due(s, m).or(grows.then_some(Reason::VolumeGrows));
+    let due = due.filter(|why| *why != Reason::RestartRequested || can_restart(m) || !is_down(s, m));
+    let due = due.or(for_metadata.then_some(Reason::SpecChanged));
+    if is_down(s, m) {
+        return due.or_else(|| has_outgrown_tmpfs(s, m));
+    }
+    // A defragmentation does not wait for the window, as a changed spec does.
+    let defragments = liveness::wants_restart(s, m).then_some(Reason::Defragmenting);
+    if s.is_outside_window() && due.is_some_and(drift::changes_spec) {
+        defragments.or(due)
+    } else {
+        due.or(defragments)
+    }
+}
+
+/// A requested restart would lose data in memory, so it waits until the member can be replaced.
+pub(super) fn can_restart(m: &MemberFacts) -> bool {
+    m.member.stays() && !m.member.memory
+}
+
+/// Whether the alarm may last unless this member restarts. It need not while a defragmentation of the others can end it.
+fn may_end_nospace(s: &ClusterSituation, m: &MemberFacts) -> bool {
+    let needs_it = m.probe.status().is_some_and(|status| status.db_size_in_use > disk::room(m.quota()))
+        || s.to_defragment.first() == Some(&m.member.name)
+        || s.target().is_some_and(|target| m.quota() < target.quota);
+    s.has_alarm("NOSPACE") && !m.member.memory && needs_it
+}
+
+/// A full tmpfs may be why the member is down, and a replacement with a successor would need all members to serve.
+fn has_outgrown_tmpfs(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
+    let grows = s.cluster.rolls && is_to_be_replaced(s, m) && needs_larger_tmpfs(m, s.target()?);
+    grows.then_some(Reason::StorageChanged)
+}
