@@ -2,11 +2,13 @@
 //!
 //! `actors/tests/rules` limits how long the operator may take for each cure, on a virtual clock.
 
+mod edits;
 mod slow;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use etcd_operator_api::{EtcdCluster, conditions, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels, names};
 use etcd_operator_testbed::{Partition, eventually};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
@@ -90,6 +92,19 @@ async fn a_higher_limit_reaches_a_member_when_all_are_out_of_memory() {
     .unwrap();
     scene.edit("db", json!({"spec": {"updateStrategy": {"type": "RollingUpdate"}}})).await;
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "PodOutOfMemory", ""]).await;
+
+    // An edit that fits no node takes one member's node at a time, also after that member has stalled.
+    let edited = History::start(scene.api::<EtcdMember>()).await;
+    let huge = json!({"requests": {"memory": "999Gi"}, "limits": {"memory": "999Gi"}});
+    scene.edit("db", json!({"spec": {"resources": huge}})).await;
+    tokio::time::sleep(Duration::from_secs(80)).await;
+    let mut holders = BTreeSet::new();
+    for seen in edited.all() {
+        holders.remove(&seen.object.name_any());
+        holders.extend((json!(seen.object.spec.resources) == huge).then(|| seen.object.name_any()));
+        assert!(holders.len() <= 1, "{holders:?}");
+    }
+    assert!(edited.first(|member| json!(member.spec.resources) == huge).is_some());
 
     let start = Instant::now();
     scene.edit("db", json!({"spec": {"resources": limit("1Gi")}})).await;

@@ -112,11 +112,22 @@ async fn labels_and_annotations_reach_every_object_in_place_and_go_when_the_spec
     scene.finish().await;
 }
 
-/// A policy that gives every Pod of a namespace a CPU limit, until it is dropped.
-struct Limits(String);
+/// Gives every container a CPU limit.
+const LIMITS: &str = "Object{spec: Object.spec{containers: object.spec.containers.map(c, \
+    Object.spec.containers{name: c.name, resources: Object.spec.containers.resources{\
+    limits: {\"cpu\": \"2\"}}})}}";
 
-impl Limits {
-    async fn set(testbed: &Testbed, namespace: &str) -> Self {
+/// A policy that applies a CEL expression to every new Pod of a namespace, until it is dropped.
+pub(crate) struct Mutation(String);
+
+impl Mutation {
+    pub(crate) async fn set(testbed: &Testbed, namespace: &str, expression: &str) -> Self {
+        let mutation = match expression.contains("JSONPatch") {
+            true => json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}),
+            false => {
+                json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}})
+            }
+        };
         let kind = |kind: &str, spec: Value| {
             json!({"apiVersion": "admissionregistration.k8s.io/v1beta1", "kind": kind,
                 "metadata": {"name": namespace}, "spec": spec})
@@ -131,10 +142,7 @@ impl Limits {
                 },
                 "failurePolicy": "Fail",
                 "reinvocationPolicy": "Never",
-                "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression":
-                    "Object{spec: Object.spec{containers: object.spec.containers.map(c, \
-                     Object.spec.containers{name: c.name, resources: Object.spec.containers.resources{\
-                     limits: {\"cpu\": \"2\"}}})}}"}}],
+                "mutations": [mutation],
             }),
         );
         testbed.apply(&policy.to_string()).await.unwrap();
@@ -144,7 +152,7 @@ impl Limits {
     }
 }
 
-impl Drop for Limits {
+impl Drop for Mutation {
     fn drop(&mut self) {
         for kind in ["mutatingadmissionpolicybinding", "mutatingadmissionpolicy"] {
             // The test has failed already if there was anything to do.
@@ -168,7 +176,7 @@ async fn is_limited(scene: &Scene) -> Result<(), String> {
 #[tokio::test]
 async fn what_an_admission_policy_does_to_pods_is_no_reason_to_restart_them() {
     let mut scene = Scene::without_operator("mutate").await;
-    let limits = Limits::set(&scene.testbed, scene.namespace.name()).await;
+    let limits = Mutation::set(&scene.testbed, scene.namespace.name(), LIMITS).await;
     eventually("the policy is in force", LIMIT, async || is_limited(&scene).await).await.unwrap();
     scene.start(&[SAME]).await;
     scene.cluster("db", 1).await;

@@ -1,6 +1,6 @@
 //! The outages that take minutes, or whose kind has a faster test.
 
-use etcd_operator_api::{EtcdMember, EtcdOptions, StorageMedium};
+use etcd_operator_api::{EtcdOptions, StorageMedium};
 use k8s_openapi::api::core::v1::{ResourceQuota, Service};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::PostParams;

@@ -158,6 +158,26 @@ async fn a_rollback_by_e0040595_stays_until_a_restart_is_requested() {
 }
 
 #[tokio::test]
+async fn a_rollback_is_retried_and_restarts_each_member_only_for_that() {
+    let has_retries =
+        |release: &Release| !["54000c1", "809b855", "6b6a3867", "e0040595"].contains(&&*release.name);
+    for release in Release::all().into_iter().filter(has_retries) {
+        let mut scene = release.scenes(&["retried"]).await.remove(0);
+        release.start(&mut scene, "").await;
+        scene.cluster("db", 3).await;
+        rests(&scene, "db", 3).await;
+        name_missing_priority_class(&mut scene).await;
+        create_priority_class(&scene).await;
+        let restarts = Restarts::watch(&scene).await;
+
+        upgrade(&mut scene).await;
+        all_get_priority_class(&scene).await;
+        restarts.check(&scene, "db", 1, 0).await;
+        scene.finish().await;
+    }
+}
+
+#[tokio::test]
 async fn certificates_that_a_release_signed_stay_in_use() {
     for release in Release::all().into_iter().filter(|release| !release.is_first()) {
         let mut scene = release.scenes(&["signed"]).await.remove(0);
