@@ -524,6 +524,17 @@ fn a_voter_that_answers_without_a_quorum_waits_for_one() {
 }
 
 #[test]
+fn one_of_two_voters_keeps_its_label_until_etcd_has_removed_it() {
+    for voters in [2, 3] {
+        let all = list((0..voters).map(listed).collect());
+        let s = with(leaving(voter(1)), |s| s.list = ObservedList::Known { at: NOW, list: all });
+        let loses_it =
+            matches!(decide(&s), MemberDecision::Act(MemberAction::PatchPod { voter_label: false, .. }));
+        assert_eq!(loses_it, voters == 3, "{:?}", decide(&s));
+    }
+}
+
+#[test]
 fn on_the_way_out_etcd_comes_first_then_the_pod_then_the_volume_then_the_finalizer() {
     let out = |removed: bool, pod: Presence<PodView>, pvc: Presence<PvcView>| {
         let mut m = MemberFacts { pod, pvc, ..leaving(podless(2)) };

@@ -49,7 +49,7 @@ const IN_GENERAL: Planted = Planted {
         (Mutant::SeedAgain, 67, ANY),
         (Mutant::LastVoterRemoved, 21, ANY),
         (Mutant::LabelTooEarly, 1, ANY),
-        (Mutant::FrozenJoinList, 1_196, ANY),
+        (Mutant::FrozenJoinList, 24_363, ANY),
         (Mutant::NeverPromoted, 2, ANY),
         (Mutant::FloorOfTheTarget, 41, ANY),
         (Mutant::ClockOfTheCall, 11_971, ANY),

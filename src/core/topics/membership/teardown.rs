@@ -68,7 +68,13 @@ pub(crate) fn leave(s: &MemberSituation) -> Option<MemberDecision> {
 
 /// Removes the voter label before the member is removed from etcd. Otherwise the PDB would count a Pod that no longer votes,
 /// and allow the eviction of another voter.
+///
+/// One of two voters keeps the label. The PDB allows no eviction anyway, and without it a drain could evict the member while the
+/// quorum needs it.
 fn unlabel(s: &MemberSituation) -> Option<MemberDecision> {
+    if s.list.list().is_some_and(|list| list.voters().count() == 2) {
+        return None;
+    }
     let pod = s.facts.pod.present().filter(|pod| pod.ours && !pod.deleting && pod.voter_label)?;
     let instruction = instruction(&s.facts.member, true).or_else(|| pod.instruction.clone())?;
     Some(MemberDecision::Act(MemberAction::PatchPod {
