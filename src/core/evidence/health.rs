@@ -207,7 +207,7 @@ pub(crate) fn has_new_metadata(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Names the injected container that keeps the member's Pod from being Ready, and so out of the Services.
 pub(crate) fn unready_injected(m: &MemberFacts) -> Option<String> {
-    let name = m.pod.present()?.awaits_injected.as_ref()?;
+    let (name, _) = m.pod.present()?.awaits_injected.as_ref()?;
     Some(
         m.trouble().map_or_else(
             || format!("injected container {name} is not Ready"),
@@ -216,7 +216,14 @@ pub(crate) fn unready_injected(m: &MemberFacts) -> Option<String> {
     )
 }
 
-/// The same, if etcd serves beside that container.
+/// How long that has been so, while etcd has served or come no closer to it.
+pub(crate) fn injected_unready_for(s: &ClusterSituation, m: &MemberFacts) -> Duration {
+    let unready = m.pod.present().and_then(|pod| Some(pod.awaits_injected.as_ref()?.1));
+    let seen = unready.zip(m.serving_since.or(m.no_progress_since));
+    seen.map_or(Duration::ZERO, |(unready, seen)| s.now.since(unready.max(seen)))
+}
+
+/// Like [`unready_injected`], if etcd serves beside that container.
 pub(crate) fn unready_sidecar(m: &MemberFacts) -> Option<String> {
     unready_injected(m).filter(|_| m.probe.serves())
 }

@@ -5,10 +5,13 @@ use std::time::Duration;
 use crate::{
     disk::COPY_RATE,
     health::{
-        Direction, directions, has_left_good, has_new_metadata, has_target, unready_injected, unready_sidecar,
+        Direction, directions, has_left_good, has_new_metadata, has_target, injected_unready_for,
+        unready_injected, unready_sidecar,
     },
     lost::lost_volume,
-    running::{Running, STUCK, is_up, largest_database, runs_elsewhere, stalled_for, time_to_load},
+    running::{
+        Running, STUCK, is_up, largest_database, predates_metadata, runs_elsewhere, stalled_for, time_to_load,
+    },
     situation::{ClusterSituation, MemberFacts, ObservedList},
     state::MemberState::{self, BackOff, Failed, Lost, Progressing, Ready, Stalled},
     termination_message::{Cause, cause},
@@ -154,7 +157,8 @@ fn broken_link(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
     directions(s).find(counts).map(|link| link.message())
 }
 
+/// If labels or annotations have been edited since, the member's next Pod is tried first.
 fn broken_sidecar(s: &ClusterSituation, m: &MemberFacts) -> Option<String> {
-    let has_lasted = s.now.since(m.serving_since?) >= patience(s);
-    unready_sidecar(m).filter(|_| has_lasted && has_left_good(s, m))
+    let counts = || injected_unready_for(s, m) >= patience(s) && has_left_good(s, m) && !predates_metadata(m);
+    unready_sidecar(m).filter(|_| counts())
 }

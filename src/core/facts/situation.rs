@@ -359,6 +359,11 @@ impl ClusterSituation {
         self.members.iter().any(|m| !m.member.stays() && self.is_listed(m))
     }
 
+    /// Whether a new member comes no closer to its vote.
+    pub(crate) fn has_stalled_joiner(&self) -> bool {
+        self.staying().any(|m| !self.is_voter(m) && m.is_stalled())
+    }
+
     /// The member that is being restarted by permit.
     pub fn restarting(&self) -> Option<&MemberFacts> {
         self.members.iter().find(|m| self.is_restarting(m))

@@ -358,8 +358,8 @@ pub struct PodView {
     pub ready: bool,
     /// Whether only a readiness gate keeps it from being Ready, as until a load balancer has registered it.
     pub gated: bool,
-    /// The injected container that the Pod waits for to become Ready. It may just be starting.
-    pub awaits_injected: Option<String>,
+    /// The injected container that the Pod waits for, and since when the Pod has not been Ready. It may just be starting.
+    pub awaits_injected: Option<(String, Time)>,
     /// [`crate::jwt::JwtKey::tag`] of the key that it was created with. None if it records none.
     pub jwt_key: Option<String>,
     /// Whether it carries the label `role=voter`.

@@ -252,7 +252,7 @@ impl ClusterMemory {
             awaited: situation.is_some_and(|situation| idle::is_awaited(situation, &facts)),
             from_snapshot: situation.is_some_and(|situation| situation.cluster.from_snapshot),
             restore_quota: situation.and_then(|situation| budget::for_restore(situation, &facts)),
-            spec_unproved: situation.is_some_and(rollback::is_proving),
+            spec_unproved: situation.is_some_and(|s| rollback::proving(s).next().is_some()),
             removed: false,
             granted: false,
             needs_dry_run: situation.is_some_and(|situation| dry_run::is_needed(situation, &facts)),

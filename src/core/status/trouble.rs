@@ -7,7 +7,7 @@ use super::{
     stuck::{unbound, volume_full},
 };
 use crate::{
-    health::unready_injected,
+    health::{injected_unready_for, unready_injected},
     lost::{fatal_exit, lost_volume},
     lost_node::is_lost,
     reason::Reason,
@@ -57,8 +57,7 @@ pub(crate) fn trouble_of(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason
     }
     // A Pod that reports its own problem is more informative.
     let silent = m.pod.present().is_none_or(|pod| pod.trouble.is_none());
-    let has_lasted = m.serving_since.or(m.no_progress_since).is_some_and(|since| s.now.since(since) >= STUCK);
-    if let Some(why) = unready_injected(m).filter(|_| silent && has_lasted) {
+    if let Some(why) = unready_injected(m).filter(|_| silent && injected_unready_for(s, m) >= STUCK) {
         return Some((Reason::PodCannotStart, format!("member {name}: {why}")));
     }
     if silent && m.failed_pods.pods > MANY_PODS {

@@ -315,6 +315,9 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
     let injected = injected_trouble(object).filter(|_| {
         needs_sidecars && of_ours.as_ref().is_none_or(|ours| may_follow_from_injected(ours, owner))
     });
+    let readiness = status.conditions.iter().flatten().find(|c| c.type_ == "Ready");
+    let unready_since =
+        readiness.and_then(|c| c.last_transition_time.as_ref()).map(from_api).unwrap_or_default();
     PodView {
         uid: uid(object),
         ours: owners::is_of_member(&object.metadata, owner),
@@ -331,7 +334,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         gated: pods::is_gated(object),
         awaits_injected: unready_injected(object)
             .find(|c| is_running(c) || injected.is_some())
-            .map(|c| c.name.clone()),
+            .map(|c| (c.name.clone(), unready_since)),
         jwt_key: object.annotations().get(labels::JWT_KEY).cloned(),
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),

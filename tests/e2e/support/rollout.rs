@@ -63,9 +63,15 @@ impl Rollout {
         order
     }
 
-    /// How many Pods were made since.
+    /// How many Pods were made since. A kubelet may reject one because it has not seen its Node's new label yet, which does not count.
     pub fn made(&self) -> usize {
-        let uids: BTreeSet<_> = self.pods().map(|seen| seen.object.uid()).collect();
+        let mut uids: BTreeSet<_> = self.pods().map(|seen| seen.object.uid()).collect();
+        for seen in self.pods() {
+            if seen.object.status.as_ref().and_then(|status| status.reason.as_deref()) == Some("NodeAffinity")
+            {
+                uids.remove(&seen.object.uid());
+            }
+        }
         uids.len() - self.before.len()
     }
 

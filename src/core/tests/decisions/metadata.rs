@@ -47,6 +47,11 @@ fn evict(s: &mut ClusterSituation, n: usize, trouble: Option<PodFailure>) {
     (pod.uid, pod.made_from) = (format!("evicted{n}").into(), generation);
 }
 
+fn await_sidecar(s: &mut ClusterSituation, n: usize) {
+    let pod = pod_of(&mut s.members[n]);
+    (pod.ready, pod.awaits_injected) = (false, Some(("agent".into(), s.now)));
+}
+
 fn seconds_until_rollback(mut s: ClusterSituation) -> Option<u64> {
     (0..2_000).find(|second| {
         pass(&mut s, u64::from(*second > 0));
@@ -108,8 +113,7 @@ fn members_whose_sidecars_stay_unready_beside_etcd_go_back_one_at_a_time() {
         for n in 0..s.members.len() {
             evict(&mut s, n, None);
             serve(&mut s, n);
-            let pod = pod_of(&mut s.members[n]);
-            (pod.ready, pod.awaits_injected) = (false, Some("agent".into()));
+            await_sidecar(&mut s, n);
         }
         pass(&mut s, 60);
         for _ in 0..voters {
@@ -156,8 +160,7 @@ fn a_sidecar_that_is_unready_beside_etcd_stops_the_rollout() {
     patch(&mut s);
     let n = restart(&mut s);
     serve(&mut s, n);
-    let pod = pod_of(&mut s.members[n]);
-    (pod.ready, pod.awaits_injected) = (false, Some("agent".into()));
+    await_sidecar(&mut s, n);
     pass(&mut s, 3_600);
     assert!(s.rollback().is_some(), "{:?}", decide(&s));
 }
@@ -184,8 +187,7 @@ fn a_member_whose_sidecar_is_unready_restarts_when_the_annotation_is_taken_back(
     evict(&mut s, 1, None);
     serve(&mut s, 1);
     s.members[1].serving_since = Some(s.now);
-    let pod = pod_of(&mut s.members[1]);
-    (pod.ready, pod.awaits_injected) = (false, Some("agent".into()));
+    await_sidecar(&mut s, 1);
     edit(&mut s, |b| b.metadata = String::new());
     patch(&mut s);
     pass(&mut s, 120);
@@ -235,7 +237,8 @@ fn taking_back_the_annotation_of_a_failed_container_ends_the_pause_of_the_whole_
     restart(&mut s);
     stop(&mut s, 0, None);
     let pod = pod_of(&mut s.members[0]);
-    (pod.started, pod.running, pod.awaits_injected) = (false, false, Some("agent".into()));
+    (pod.started, pod.running) = (false, false);
+    await_sidecar(&mut s, 0);
     pass(&mut s, 60);
     assert_has(&report(&s).degraded.message, &["injected container agent is not Ready"]);
     pass(&mut s, 840);
@@ -244,4 +247,33 @@ fn taking_back_the_annotation_of_a_failed_container_ends_the_pause_of_the_whole_
     serve(&mut s, 0);
     edit(&mut s, |b| b.metadata = String::new());
     assert_eq!((settle(&mut s), s.members[0].member.blueprint.pod.as_str()), (1, "fine"));
+}
+
+#[test]
+fn a_sidecar_that_is_unready_for_a_moment_restarts_and_pauses_nothing() {
+    let mut rolling = healthy(3);
+    edit(&mut rolling, |b| b.pod = "fine".into());
+    step(&mut rolling);
+    let updated = rolling.members.iter().position(|m| m.member.blueprint.pod == "fine").unwrap();
+    for (mut s, n) in [(labelled(1), 0), (rolling, updated)] {
+        await_sidecar(&mut s, n);
+        pass(&mut s, 59);
+        assert!(next(&s).is_none() && s.rollback().is_none());
+    }
+}
+
+#[test]
+fn a_member_that_has_gone_back_is_not_restarted_for_its_slow_sidecar() {
+    let mut s = healthy(1);
+    edit(&mut s, |b| (b.pod, b.metadata) = ("bad".into(), "new".into()));
+    patch(&mut s);
+    restart(&mut s);
+    crash_loop(&mut s, 0);
+    record(&mut s);
+    restart(&mut s);
+    serve(&mut s, 0);
+    await_sidecar(&mut s, 0);
+    patch(&mut s);
+    pass(&mut s, 3_600);
+    assert_eq!(next(&s), None);
 }

@@ -12,5 +12,5 @@ fn the_rules_hold_after_any_three_events() {
 #[test]
 #[ignore = "takes minutes, and several gigabytes"]
 fn the_rules_hold_after_any_four_events() {
-    search::check(4, &[(3, [99, 99])]);
+    search::check(4, &[(3, [21, 45])]);
 }

@@ -15,11 +15,11 @@ type Script = Vec<(usize, Event)>;
 const PODS: [u8; 2] = [1, 4];
 
 /// For each number of voters, the minutes after the last of three events by which writes are back, with each of [`PODS`].
-pub(crate) const LONGEST: [(usize, [usize; 2]); 5] =
+pub(crate) const LONGEST: [(usize, [u16; 2]); 5] =
     [(1, [10, 15]), (2, [12, 20]), (3, [17, 38]), (4, [26, 116]), (5, [29, 38])];
 
 #[expect(clippy::print_stdout, reason = "the figures are part of the test's output")]
-pub(crate) fn check(events: usize, longest: &[(usize, [usize; 2])]) {
+pub(crate) fn check(events: u8, longest: &[(usize, [u16; 2])]) {
     for (voters, longest) in longest {
         for (pod_takes, longest) in PODS.into_iter().zip(longest) {
             let search = Search::run(World::new(*voters, pod_takes), events);
@@ -41,9 +41,9 @@ struct Search {
     start: World,
     /// For each situation, how many further events were tried, and the minutes until writes are back for good. None if they
     /// need not come back.
-    seen: HashMap<u64, (usize, Option<usize>)>,
+    seen: HashMap<u64, (u8, Option<u16>)>,
     /// The longest wait for writes after the last event.
-    slowest: (usize, Script),
+    slowest: (u16, Script),
 }
 
 fn key(world: &World) -> u64 {
@@ -68,11 +68,13 @@ fn judge_end(forever: &[World]) -> Result<bool, &'static str> {
     if is_good && w.window_open && may_restart && !forever.iter().all(has_arrived) {
         return Err("a good edit or a requested restart does not arrive");
     }
-    if (is_good || voters_serve(&back)) && !forever.iter().any(voters_serve) {
+    // Nor can the last good revision.
+    let can_go_back = voters_serve(&back) && !is_apart;
+    if (is_good || can_go_back) && !forever.iter().any(voters_serve) {
         return Err("a voter never serves again");
     }
     let is_stale = |w: &World| w.count_voters(|m| m.stale) > 0;
-    if voters_serve(&back) && w.window_open && w.voters > 2 && !is_apart && forever.iter().all(is_stale) {
+    if can_go_back && w.window_open && w.voters > 2 && forever.iter().all(is_stale) {
         return Err("a bad edit keeps a requested restart from arriving");
     }
     let all_serve = |w: &World| w.members().iter().all(serves);
@@ -80,12 +82,14 @@ fn judge_end(forever: &[World]) -> Result<bool, &'static str> {
         return Err("a new member never serves");
     }
     let is_linked = |w: &World| (0..w.voters).all(|i| w.is_healthy(i));
-    if voters_serve(&back) && !is_apart && w.voters > 2 && !forever.iter().any(is_linked) {
+    if can_go_back && w.voters > 2 && !forever.iter().any(is_linked) {
         return Err("a link stays broken");
     }
     // Members fail with such a target, although they would serve if all had it.
     let is_rejected = matches!(w.flaws[usize::from(w.target)], Flaw::Apart | Flaw::BreaksLink) && w.alarm;
-    let has_way = (forward.takes_writes() && !is_rejected) || back.takes_writes();
+    // No quota goes back, so the last good revision ends the alarm only through a restart that the user asks for.
+    let helps_back = back.takes_writes() && (!w.alarm || w.requested);
+    let has_way = (forward.takes_writes() && !is_rejected) || helps_back;
     if has_way && !forever.iter().all(World::takes_writes) {
         return Err("writes do not return");
     }
@@ -94,13 +98,13 @@ fn judge_end(forever: &[World]) -> Result<bool, &'static str> {
 
 impl Search {
     /// Fails with the story of one of the shortest runs that break a property.
-    fn run(start: World, events: usize) -> Result<Self, String> {
+    fn run(start: World, events: u8) -> Result<Self, String> {
         let mut search = Self { start, seen: HashMap::new(), slowest: (0, Vec::new()) };
         (0..=events).try_for_each(|events| search.visit(start, &mut Vec::new(), events))?;
         Ok(search)
     }
 
-    fn visit(&mut self, mut world: World, script: &mut Script, events: usize) -> Result<(), String> {
+    fn visit(&mut self, mut world: World, script: &mut Script, events: u8) -> Result<(), String> {
         let (mut run, mut keys): (Vec<World>, Vec<u64>) = (Vec::new(), Vec::new());
         let mut wait = loop {
             let key = key(&world);
@@ -115,7 +119,7 @@ impl Search {
             world.minute().map_err(|why| self.story(why, script))?;
         };
         for (world, key) in run.iter().zip(keys).rev() {
-            wait = wait.map(|wait| wait + usize::from(wait > 0 || !world.takes_writes()));
+            wait = wait.map(|wait| wait + u16::from(wait > 0 || !world.takes_writes()));
             self.seen.insert(key, (events, wait));
         }
         if wait > Some(self.slowest.0) {

@@ -407,7 +407,7 @@ impl World {
         };
         first_broken([
             (
-                m.pod == Pod::Crashing && others().any(is_dead_end),
+                m.pod == Pod::Crashing && m.spec != wanted && others().any(is_dead_end),
                 "a Pod with a node goes before an abandoned one without",
             ),
             (!m.stale && m.spec == wanted, "a member restarts for nothing"),
@@ -449,8 +449,10 @@ impl World {
                 && m.pod == Pod::Serving
                 && (0..self.voters).all(|other| other == i || self.is_healthy(other))
         };
+        let keeps_target =
+            self.count_voters(|m| [m.spec, m.runs] == [self.target; 2] && m.pod == Pod::Serving) > 0;
         let is_in_vain = |i: usize| {
-            self.has_failed(i) && self.all[i].spec == self.last_good && (i < self.voters || runs(self.target))
+            self.has_failed(i) && self.all[i].spec == self.last_good && (i < self.voters || keeps_target)
         };
         let is_unwanted = |m: &Etcd| ![self.wanted(), self.last_good, m.runs].contains(&m.spec);
         first_broken([
@@ -536,8 +538,17 @@ impl World {
         }
     }
 
+    /// The voters that have a target with which etcd has never started.
+    fn untried(&self) -> usize {
+        // Under NOSPACE, nothing withdraws a permit.
+        let has_it = |m: &Etcd| self.target == if self.alarm { m.spec } else { m.runs };
+        let is_new = |m: &Etcd| has_it(m) && !self.started[usize::from(self.target)] && !m.damaged;
+        self.count_voters(|m| is_new(m) && (m.restarted || !self.had_alarm))
+    }
+
     /// The operator acts until it has nothing to do, and a minute passes.
     pub(crate) fn minute(&mut self) -> Verdict {
+        let untried = self.untried();
         // A Pod that is down is replaced without the guard.
         self.carry_out_permits(self.all.map(|m| m.pod != Pod::Serving));
         let permitted = self.all.map(|m| m.permit);
@@ -553,9 +564,8 @@ impl World {
         }
         // A new permit waits a minute, so that an event can come before its restart.
         self.carry_out_permits(permitted);
-        let is_new = |m: &Etcd| m.runs == self.target && !self.started[usize::from(m.runs)] && !m.damaged;
-        if self.count_voters(|m| is_new(m) && (m.restarted || !self.had_alarm)) > 1 {
-            return Err("two voters have a target with which etcd has never started");
+        if self.untried() > untried.max(1) {
+            return Err("a second voter gets a target with which etcd has never started");
         }
         for i in 0..self.size {
             let (waits, m) = (self.cannot_start(i), &mut self.all[i]);

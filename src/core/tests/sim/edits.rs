@@ -357,7 +357,11 @@ impl World {
                         self.run_for(1);
                     }
                 }
-                let target = self.server.target().unwrap();
+                let mut target = self.server.target().unwrap();
+                // After a wrong guess, the count suits the Pods that are created until the retry.
+                if self.server.cluster.as_ref().unwrap().view.recorded.pause().is_some() {
+                    target.snapshot_count = was.snapshot_count;
+                }
                 if self.load().original.is_some() && target != was {
                     self.violated(|| format!("trace: the target was {was:?}, and is {target:?}"));
                 }
@@ -389,7 +393,7 @@ impl World {
         let derives =
             !frees && !self.server.memory && self.chance.percent(50) && target.quota < DEFAULT_QUOTA;
         let quota = if frees {
-            self.quotas().max().unwrap()
+            self.quotas().fold(target.quota, u64::max)
         } else if derives {
             DEFAULT_QUOTA
         } else {
@@ -449,10 +453,18 @@ impl World {
         } else {
             "no quorum"
         };
+        // If the last good revision starts nowhere either, a broken member may spend a second attempt on its own fault.
+        let attempts = 1 + u64::from(self.load().retired.is_some() && self.load().broken.is_some());
         let mut taken = 0;
-        for _ in 0..CURE_ROUNDS {
+        for _ in 0..attempts * CURE_ROUNDS {
             if frees && self.has_alarm() && self.etcd.instances[index].in_use > MIB {
                 self.set_data(MIB);
+            }
+            // Its Pod may have been on its way when admission began to refuse it.
+            if let Some((m, Breakdown::NotAdmitted)) = self.load().broken
+                && self.server.pod(m).is_some_and(|p| !p.view.deleting)
+            {
+                self.server.edit_pod(m, |p| p.view.deleting = true);
             }
             self.run_for(1);
             // A member with too little memory serves for a moment.

@@ -162,12 +162,14 @@ impl World {
         Some(news)
     }
 
-    /// Whether the voters' Pods keep a new member out.
+    /// Whether the voters' Pods keep a new member out. One that is leaving blocks only its own node.
     pub(crate) fn is_crowded(&self) -> bool {
         let is_voter =
             |p: &&std::sync::Arc<PodObj>| self.server.member(p.m).is_some_and(|o| o.view.recorded.is_voter);
         let pods = || self.server.pods.iter().filter(is_voter);
-        pods().count() >= 3 && pods().any(|p| p.made_from.pod == CROWDS)
+        pods().count() >= 3
+            && pods()
+                .any(|p| p.made_from.pod == CROWDS && self.server.member(p.m).is_some_and(|o| o.view.stays()))
     }
 
     /// The node pool of this Pod setting is deleted, with its Pods.

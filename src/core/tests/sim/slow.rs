@@ -234,7 +234,8 @@ impl World {
             // The operator may refuse another minor.
             let minor = |version: Option<EtcdVersion>| version.map(|version| version.minor);
             let has_version = has.version == spec.version || minor(has.version) != minor(spec.version);
-            self.etcd.serves(p) && (!must_arrive || (has.pod == spec.pod && has_version))
+            let awaits_room = self.is_crowded() && self.server.member(p.m).is_some_and(|o| !o.view.stays());
+            self.etcd.serves(p) && (!must_arrive || awaits_room || (has.pod == spec.pod && has_version))
         };
         let done = self.etcd.processes.iter().filter(is_done).count();
         let has_no_room = self.is_crowded() && (flaw.is_some() || spec.pod == CROWDS);

@@ -5,7 +5,7 @@
 //! unlabelled voters, evictions leave `minAvailable + u` voters, and that must always be a quorum. This gives the order:
 //!
 //! - `minAvailable` rises before one more Pod is labelled.
-//! - A Pod loses its label before its member is removed from etcd.
+//! - A Pod loses its label before its member is removed from etcd, unless it is one of two voters.
 //! - `minAvailable` falls after that, and only while no member is joining or leaving.
 //!
 //! No member is created while the cached PDB differs from the wanted one. So a new member never meets a `minAvailable` that
@@ -40,7 +40,7 @@ pub fn blocks_every_eviction(voters: usize) -> bool {
 pub(crate) fn allows_no_restart(s: &ClusterSituation, voters: usize) -> bool {
     // `minAvailable` does not fall while a member joins, however long that takes.
     let stays_high = matches!(s.pdb, PdbState::Present { min_available, .. } if min_available >= voters)
-        && s.staying().any(|m| !s.is_voter(m) && m.is_stalled());
+        && s.has_stalled_joiner();
     blocks_every_eviction(voters)
         || stays_high
         || s.wanted().is_some_and(|wanted| voters <= quorum(wanted))

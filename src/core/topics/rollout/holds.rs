@@ -153,6 +153,7 @@ fn others<'a>(s: &'a ClusterSituation, update: &'a Update<'_>) -> impl Iterator<
     s.members.iter().filter(|other| other.member.name != update.member.member.name && must_run(s, other))
 }
 
+/// Without its Pod it would be removed at once, before its successor votes.
 fn leaving(_: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
     (!update.member.member.stays()).then_some(Hold::Leaving)
 }

@@ -92,8 +92,8 @@ fn entry<'a>(s: &'a ClusterSituation, wanted: &Blueprint, m: &'a MemberFacts) ->
     let reason = if failed && !has_wanted { drift } else { due.or(drift) }.unwrap_or(Reason::SpecChanged);
     let update = Update { member: m, reason, urgency };
     let needs_certificates = || drift::certificates_differ(s, &m.member.blueprint.tls, &wanted.tls);
-    // Its clients cannot reach it, so it goes back even if it cannot be spared.
-    let is_unreachable = failed && !has_wanted && health::unready_sidecar(m).is_some();
+    // If clients reach no member, it goes back even if it cannot be spared.
+    let is_unreachable = failed && !has_wanted && s.voters().all(|m| health::unready_sidecar(m).is_some());
     let mut seen = Member {
         revision,
         state,
@@ -130,7 +130,10 @@ fn is_withdrawn(s: &ClusterSituation, m: &MemberFacts) -> bool {
 fn is_down(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_rejected = s.cluster.recorded.rejected.iter().any(|rejected| rejected.member == m.member.name);
     let is_suspect = (m.member.permit.is_some() || is_rejected) && !m.awaits_restart();
-    is_out(m) || (is_suspect && !m.member.memory && m.is_stalled())
+    let has_not_run = m.probe.status().is_none() && m.pod.present().is_some_and(|pod| !pod.has_run());
+    is_out(m)
+        || (m.member.permit.is_some() && has_not_run)
+        || (is_suspect && !m.member.memory && m.is_stalled())
 }
 
 fn state(s: &ClusterSituation, m: &MemberFacts) -> State {

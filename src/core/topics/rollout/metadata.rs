@@ -5,7 +5,7 @@ use super::rollback;
 use crate::{
     health,
     record::LastGood,
-    running::{is_up, predates_metadata},
+    running::{STUCK, is_up, predates_metadata},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     state::MemberState::BackOff,
@@ -63,10 +63,10 @@ pub(super) fn is_withheld(s: &ClusterSituation, m: &MemberFacts) -> bool {
 pub(super) fn may_hold_up(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_held_up =
         m.pod.present().is_some_and(|pod| pod.ip.is_some() && !pod.has_run()) && m.state >= BackOff;
-    let has_no_other_cause = !m.crashes() && !health::is_on_trial(s) && s.cluster.recorded.pause().is_none();
+    let has_no_other_cause = m.has_failed() && !m.crashes() && !health::is_on_trial(s);
     let mut restarting =
         s.members.iter().filter(|other| s.is_restarting(other) && other.member.name != m.member.name);
     let is_next = restarting.all(|other| is_up(other) && !other.awaits_restart());
-    let is_suspect = health::unready_sidecar(m).is_some() || (m.has_failed() && has_no_other_cause);
-    predates_metadata(m) && (is_held_up || (is_next && is_suspect))
+    let is_suspect = has_no_other_cause || health::injected_unready_for(s, m) >= STUCK;
+    predates_metadata(m) && (is_held_up || (is_next && is_suspect && s.cluster.recorded.pause().is_none()))
 }

@@ -127,7 +127,8 @@ pub(crate) fn routine(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Comes before members are added or removed for the spec. Each new member gets the target, so the health of the last one counts
 /// as after a restart. And a restart may be what mends a broken link.
 pub(crate) fn before_membership(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let (waits, mends) = (rollback::is_proving(s), !s.cluster.recorded.broken_links.is_empty());
+    let waits = rollback::proving(s).any(|m| m.probe.serves());
+    let mends = !s.cluster.recorded.broken_links.is_empty();
     let restart = (waits || mends).then(|| next_restart(s)).flatten();
     restart.or(waits.then_some(ClusterDecision::Wait(Wait::RollingUpdate)))
 }

@@ -95,20 +95,21 @@ pub(crate) fn unproved(s: &ClusterSituation) -> Option<String> {
     s.voters().filter(|_| is_on_trial(s)).find_map(|m| health::unhealthy(s, m))
 }
 
-/// Whether a voter serves with new settings, and has yet to be healthy with them. No further member becomes a voter meanwhile, unless
-/// it replaces a lost one.
-pub(crate) fn is_proving(s: &ClusterSituation) -> bool {
-    let Some(good) = fallback(s) else { return false };
-    let repairs = s.voters().count() < good.replicas.min(s.cluster.replicas)
-        || s.members.iter().any(|m| lost_volume(m).is_some());
-    let is_unproved = |m: &MemberFacts| {
+/// The voters that have new settings, and have yet to be healthy with them. No further member becomes a voter meanwhile, unless it
+/// replaces a lost one.
+pub(crate) fn proving(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
+    let repairs = |good: &LastGood| {
+        s.voters().count() < good.replicas.min(s.cluster.replicas)
+            || s.members.iter().any(|m| lost_volume(m).is_some())
+    };
+    let is_unproved = |m: &&MemberFacts| {
         let leaves = |link: &Direction<'_>| {
             [link.from, link.to].iter().any(|end| !end.member.stays() || end.has_failed())
         };
         let tries = health::has_target(s, m) || health::is_young(s, m, s.cluster.min_ready);
-        m.member.stays() && tries && m.probe.serves() && health::unhealthy_without(s, m, leaves).is_some()
+        m.member.stays() && tries && health::unhealthy_without(s, m, leaves).is_some()
     };
-    !repairs && s.voters().any(is_unproved)
+    fallback(s).filter(|good| !repairs(good)).into_iter().flat_map(|_| s.voters()).filter(is_unproved)
 }
 
 /// The rollout lasts until its last member is healthy too.

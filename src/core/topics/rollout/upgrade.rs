@@ -102,7 +102,7 @@ fn stores_newer(s: &ClusterSituation, minor: EtcdVersion) -> bool {
 /// Whether all voters serve and no learner is stuck. A learner that is just joining does not count, or each would call for
 /// another snapshot.
 fn can_begin(s: &ClusterSituation) -> Option<bool> {
-    if s.staying().any(|m| !s.is_voter(m) && m.is_stalled()) { Some(false) } else { all_serve(s) }
+    if s.has_stalled_joiner() { Some(false) } else { all_serve(s) }
 }
 
 /// The version that members keep, if the step to another minor has not begun and a voter does not serve. Its log could be

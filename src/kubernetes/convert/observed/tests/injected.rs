@@ -129,7 +129,7 @@ fn a_pod_waits_for_an_injected_container_that_runs_or_fails() {
         (crashes("agent"), true),
     ] {
         assert_eq!(
-            view(with(&[], &[agent, up("etcd")])).awaits_injected.as_deref(),
+            view(with(&[], &[agent, up("etcd")])).awaits_injected.map(|(name, _)| name).as_deref(),
             is_awaited.then_some("agent")
         );
     }
