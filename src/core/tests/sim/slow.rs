@@ -200,7 +200,8 @@ impl World {
             if w.has_alarm() && w.etcd.instances[w.main_instance().unwrap()].in_use > MIB {
                 w.set_data(MIB);
             }
-            written = if w.try_write() { w.now } else { written };
+            // The end of the operator's process is a fault too: the next one times a Pending Pod anew.
+            written = if w.try_write() || w.operator.is_none() { w.now } else { written };
             if w.now.since(written) > longest_outage {
                 w.violated(|| format!("outage: no write for {longest_outage:?}"));
             }
