@@ -56,7 +56,6 @@ impl VisitMut for Conditions {
 
 #[test]
 #[ignore = "takes minutes"]
-#[expect(clippy::print_stdout, reason = "the count is part of the test's output")]
 fn the_check_fails_without_any_one_condition() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut policy =

@@ -1,7 +1,6 @@
 //! Labels and annotations reach a running Pod in place, where admission does not see them. So only a Pod that was created with
 //! them shows whether they work.
 
-use super::rollback;
 use crate::{
     health,
     record::LastGood,
@@ -10,6 +9,11 @@ use crate::{
     spec::Blueprint,
     state::MemberState::BackOff,
 };
+
+/// Whether these are different revisions, which labels and annotations are part of.
+pub(super) fn differ(one: &Blueprint, other: &Blueprint) -> bool {
+    one.differs_reversibly(other) || one.metadata != other.metadata
+}
 
 /// Whether the target has other labels or annotations than the last good revision, and the same settings.
 pub(super) fn is_all_that_differs(s: &ClusterSituation) -> bool {
@@ -43,7 +47,7 @@ pub(super) fn is_retried(s: &ClusterSituation, good: &LastGood, m: &MemberFacts)
 /// Whether a member that has gone back is refused its Pod. Admission may demand the new labels by now.
 pub(super) fn is_demanded(s: &ClusterSituation) -> bool {
     let Some((good, _)) = s.rollback().filter(|(_, pause)| !pause.keeps_metadata) else { return false };
-    let has_gone_back = |m: &&MemberFacts| !rollback::differ(good, &m.member.blueprint);
+    let has_gone_back = |m: &&MemberFacts| !differ(good, &m.member.blueprint);
     s.target().is_some_and(|target| target.metadata != good.metadata)
         && s.members.iter().filter(has_gone_back).any(|m| m.has_failed() && m.is_refused())
 }

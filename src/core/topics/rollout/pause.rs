@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{input::Input, metadata, policy::Step, rollback};
+use super::{input::Input, metadata, policy::Step};
 use crate::{
     health,
     record::{LastGood, Retry, Rollback},
@@ -42,7 +42,7 @@ pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -
 fn begin(s: &ClusterSituation, m: &MemberFacts, next: &Blueprint) -> Option<Rollback> {
     let MemberState::Failed(why) = &m.state else { return None };
     let is_of_admission = m.is_refused() || health::unready_injected(m).is_some();
-    (!s.sizes_outdated && !rollback::differ(s.target()?, next)).then(|| Rollback {
+    (!s.sizes_outdated && !metadata::differ(s.target()?, next)).then(|| Rollback {
         generation: s.cluster.generation,
         revision: Some(s.cluster.revision(is_of_admission || !health::is_on_trial(s))),
         keeps_metadata: false,

@@ -5,7 +5,11 @@
 //!
 //! Sizes and the quota are not taken back: no member fails because of them, and the data may need them by now.
 
-use super::{drift, metadata, upgrade};
+use super::{
+    drift,
+    metadata::{self, differ},
+    upgrade,
+};
 use crate::{
     action::{ClusterDecision, Wait},
     condition::ReasonMessage,
@@ -18,11 +22,6 @@ use crate::{
     spec::{Blueprint, Drift},
     version::EtcdVersion,
 };
-
-/// Whether these are different revisions.
-pub(super) fn differ(one: &Blueprint, other: &Blueprint) -> bool {
-    one.differs_reversibly(other) || one.metadata != other.metadata
-}
 
 /// What the next status records beside the target `next` and the mode `drift`.
 pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<Box<LastGood>> {
