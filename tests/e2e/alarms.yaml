@@ -43,6 +43,7 @@ tests:
   degraded::slow::a_foreign_service_of_our_name_is_named_and_left_alone_until_it_is_gone: [ForeignObject]
   "deletion::": [outage, ObjectRefused]
   "disasters::": [lost-objects]
+  disasters::a_namespace_that_velero_restores_is_adopted_with_tls_and_auth: [PodUnschedulable]
   disasters::slow::bare_volumes_are_enough_and_too_few_of_them_name_the_steps: [recovery]
   "evictions::": [member-down]
   evictions::a_second_pdb_is_named_as_the_reason_why_a_restart_waits: [ObjectRefused]

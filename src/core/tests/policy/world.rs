@@ -401,6 +401,15 @@ impl World {
         let works = self.count_voters(|other| other.runs == wanted && other.pod == Pod::Serving) > 0;
         let is_restarting =
             |other: usize| self.all[other].restarted && !self.has_failed(other) && !self.all[other].damaged;
+        let leaves_good = m.spec == self.last_good && wanted != m.spec && !self.alarm;
+        let candidates = || {
+            let may_try = |other: &usize| {
+                self.input(*other).revision == Revision::LastGood
+                    && self.has_failed(*other)
+                    && !self.input(*other).held
+            };
+            others().filter(may_try).map(|other| &self.all[other])
+        };
         let is_dead_end = |other: usize| {
             let seen = self.input(other);
             seen.revision == Revision::Abandoned && seen.state == State::Down && !seen.held
@@ -409,6 +418,19 @@ impl World {
             (
                 m.pod == Pod::Crashing && m.spec != wanted && others().any(is_dead_end),
                 "a Pod with a node goes before an abandoned one without",
+            ),
+            (
+                leaves_good
+                    && self.phase() == Phase::FirstAttempt
+                    && m.pod == Pod::Pending
+                    && candidates().any(|other| other.pod == Pod::Crashing),
+                "a Pod without a node tries the target first",
+            ),
+            (
+                leaves_good
+                    && self.phase() == Phase::Retry
+                    && candidates().any(|other| other.waited > m.waited),
+                "retries do not take turns",
             ),
             (!m.stale && m.spec == wanted, "a member restarts for nothing"),
             (
