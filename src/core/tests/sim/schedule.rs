@@ -439,8 +439,10 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         idle = if moved { 0 } else { idle + 1 };
         // Not at each round, or no turn of the guard would end in its time.
         let sent = on_their_way(w);
-        // The backoff after a failed defragmentation starts at ten minutes.
-        let long = if w.has_alarm() { 3_600_000 } else { 60_000 };
+        // The backoff after a failed defragmentation starts at ten minutes. To a request, an hour without a reconcile would
+        // mean that no operator runs.
+        let is_requested = has_pending_request(w);
+        let long = if w.has_alarm() && !is_requested { 3_600_000 } else { 60_000 };
         w.pass(if idle > 7 && idle % 3 == 0 { long } else { 1_500 });
         if on_their_way(w) < sent {
             // What was sent long ago has landed just now, and nobody has seen it yet.
@@ -462,8 +464,7 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
             continue;
         }
         // A request that cannot act has yet to expire.
-        let request = w.server.cluster.as_ref().and_then(|c| c.view.recorded.restore_request.as_ref());
-        if idle > 3 && request.is_some_and(|request| request.expired.is_none()) && rests() {
+        if idle > 3 && is_requested && rests() {
             w.pass(120_000);
             continue;
         }
@@ -485,6 +486,12 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         w.violated(|| format!("no rest after {rounds} fair rounds: {unfinished:?}"));
     }
     None
+}
+
+/// Whether a restore in place or a recovery is requested, and may still expire.
+fn has_pending_request(w: &World) -> bool {
+    let recorded = w.server.cluster.iter().map(|c| &c.view.recorded);
+    recorded.flat_map(|r| r.restore_request.iter().chain(&r.recovery_request)).any(|r| r.expired.is_none())
 }
 
 /// How many writes and calls have been sent and have not ended yet.
