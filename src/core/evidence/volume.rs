@@ -1,11 +1,27 @@
 //! Whether a member's data still exists: on the recorded PVC and no other, or in the memory of the one Pod that has it.
 
+use std::time::Duration;
+
 use crate::{
     etcd::ListedMember,
     record::MemberRecord,
-    situation::ObservedList,
-    view::{MemberView, PodView, Presence, PvcView},
+    situation::{MemberFacts, ObservedList},
+    time::Time,
+    view::{MemberView, PodFailure, PodView, Presence, PvcView},
 };
+
+/// With `volumeBindingMode: Immediate`, every new Pod is unschedulable until its volume is provisioned.
+const PROVISIONING: Duration = Duration::from_secs(30);
+
+/// How much longer it is normal that the member's Pod waits for its new volume. None if it does not, or has waited too long.
+pub(crate) fn provisioning_left(m: &MemberFacts, now: Time) -> Option<Duration> {
+    let is_unbound =
+        |why: &str| why.contains("unbound immediate") || why.contains("persistentvolumeclaim \"");
+    let waits =
+        |pod: &&PodView| matches!(&pod.trouble, Some(PodFailure::Unschedulable(why)) if is_unbound(why));
+    let pod = m.pod.present().filter(waits)?;
+    PROVISIONING.checked_sub(now.since(pod.created)).filter(|left| !left.is_zero())
+}
 
 /// Whether the PVC with a member's data is gone, being deleted, or replaced by another PVC.
 pub fn is_volume_doomed(pvc: &Presence<PvcView>, recorded: &MemberRecord) -> bool {

@@ -10,6 +10,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     topics::{recovery::expiry, resources::pdb, window},
     view::PodView,
+    volume::provisioning_left,
 };
 
 /// A member joins within seconds. DNS and the kubelet's backoff can add some tens.
@@ -33,6 +34,7 @@ pub fn stuck_in(s: &ClusterSituation) -> Option<Duration> {
     let others = [pdb::reported_in(s), placement::due_in(s), window::opens_in(s), expiry::due_in(s)];
     waiting(s)
         .filter_map(|(_, _, waited)| STUCK_AFTER.checked_sub(waited))
+        .chain(s.members.iter().chain(s.staged.as_deref()).filter_map(|m| provisioning_left(m, s.now)))
         .chain(others.into_iter().flatten())
         .min()
 }

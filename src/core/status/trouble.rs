@@ -20,7 +20,7 @@ use crate::{
         resources::dry_run,
     },
     view::{PodFailure, Presence},
-    volume::{is_foreign, is_memory_lost},
+    volume::{is_foreign, is_memory_lost, provisioning_left},
 };
 
 /// More consecutive Pods than this without an answer are no accident. The first two come within a second.
@@ -74,6 +74,7 @@ pub(crate) fn trouble_of(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason
                 "Pod {name} exists and does not belong to this member. The operator leaves it alone. Find out what runs in it. Deleting the Pod frees the name, and destroys data that is not on a PVC"
             ),
         )),
+        Presence::Present(_) if provisioning_left(m, s.now).is_some() => None,
         Presence::Present(pod) => {
             pod.trouble.as_ref().map(|trouble| (trouble.reason(), pod_message(m, trouble)))
         }

@@ -4,7 +4,7 @@ use etcd_operator_core::{
     condition::ConditionStatus,
     reason::Reason,
     situation::ClusterSituation,
-    view::{ObjectState, Owned, PodFailure, ServiceKind},
+    view::{ObjectState, Owned, PodFailure, PodView, Presence, ServiceKind},
 };
 
 use crate::{fixtures::*, steps::*};
@@ -31,6 +31,22 @@ fn an_alarm_comes_first_in_degraded_and_hides_no_member_that_is_down() {
         let said = report(&s).degraded;
         assert_eq!((said.status, said.reason), (ConditionStatus::True, reason));
         assert_has(said.message.split_once("Also: ").unwrap().1, &["m2", "no node"]);
+    }
+}
+
+#[test]
+fn a_pod_that_waits_for_its_new_volume_is_a_problem_only_after_half_a_minute() {
+    let unbound = "0/3 nodes are available: pod has unbound immediate PersistentVolumeClaims";
+    let not_cached = "0/3 nodes are available: persistentvolumeclaim \"data-m3\" not found";
+    for why in [unbound, not_cached] {
+        let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
+        let trouble = Some(PodFailure::Unschedulable(why.into()));
+        s.members[3].pod = Presence::Present(PodView { trouble, created: s.now, ..idle_pod(3) });
+        assert_ne!(report(&s).degraded.reason, Reason::PodUnschedulable);
+        let left = etcd_operator_core::status::stuck_in(&s).unwrap();
+        assert_eq!(left.as_secs(), 30);
+        s.now = s.now + left;
+        assert_eq!(report(&s).degraded.reason, Reason::PodUnschedulable);
     }
 }
 

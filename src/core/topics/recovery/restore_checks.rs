@@ -9,6 +9,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     time::timeouts::HELPER_SLOW,
     view::{PodFailure, PodView, Presence, Restore, SnapshotState},
+    volume::provisioning_left,
 };
 
 /// The members that may have a Pod.
@@ -90,6 +91,7 @@ fn of_member(s: &ClusterSituation, r: &InPlace, m: &MemberFacts) -> Option<Strin
         false => "",
     };
     match (m.trouble(), &m.refused) {
+        _ if provisioning_left(m, s.now).is_some() => None,
         (Some(PodFailure::Unschedulable(why)), _) if names_a_volume(why) => Some(format!(
             "Pod {name}: {why}. The Pod needs a node that suits a member and has the volumes of both the snapshot and the member"
         )),
