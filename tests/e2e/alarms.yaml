@@ -42,6 +42,8 @@ tests:
   degraded::an_image_that_cannot_be_pulled_is_reported_and_the_member_starts_once_it_can: [ImagePullFailed]
   degraded::slow::a_foreign_service_of_our_name_is_named_and_left_alone_until_it_is_gone: [ForeignObject]
   "deletion::": [outage, ObjectRefused]
+  # Kubernetes deletes the objects of a namespace in any order.
+  deletion::a_namespace_deleted: [lost-objects]
   "disasters::": [lost-objects]
   disasters::a_namespace_that_velero_restores_is_adopted_with_tls_and_auth: [PodUnschedulable]
   disasters::slow::bare_volumes_are_enough_and_too_few_of_them_name_the_steps: [recovery]

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted, conditions, labels};
 use etcd_operator_testbed::{Namespace, eventually};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
-use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
+use kube::{Api, Resource as _, ResourceExt as _};
 use serde_json::json;
 
 use crate::auth::{wish, with_root};
@@ -15,7 +15,7 @@ use crate::support::converged::{behind, check, converged, wait_condition};
 use crate::support::history::History;
 use crate::support::velero::{self, Backup};
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, etcd, spec, tls};
+use crate::support::{LIMIT, Scene, VERSION, etcd, spec, tls};
 
 const PASSWORD: &str = "r00t-passw0rd";
 
@@ -29,11 +29,26 @@ pub(crate) struct Site {
     bring_up: Duration,
 }
 
+/// Kubernetes' garbage collector finds a new CRD within 30 s. Until then it orphans no object of that kind, and deletes them later.
+async fn garbage_collector_watches_members(scene: &Scene, unwatched: &Namespace) {
+    let owner = json!({"apiVersion": EtcdCluster::api_version(&()), "kind": "EtcdCluster", "name": "gone", "uid": "gone"});
+    let member = json!({
+        "metadata": {"name": "garbage", "ownerReferences": [owner]},
+        "spec": {"clusterName": "gone", "clusterToken": "gone", "initialCluster": "", "version": VERSION, "storage": {"size": "1Gi"}},
+    });
+    let api = Api::<EtcdMember>::namespaced(scene.testbed.client(), unwatched.name());
+    api.create(&Default::default(), &serde_json::from_value(member).unwrap()).await.unwrap();
+    let gone =
+        async || api.get_opt("garbage").await.unwrap().map_or(Ok(()), |_| Err("it is there".to_owned()));
+    eventually("an EtcdMember without its owner is collected", LIMIT, gone).await.unwrap();
+}
+
 impl Site {
     /// `secured` is with mutual TLS by certificates that the operator signs, and with authentication.
     pub(crate) async fn new(prefix: &str, secured: bool, when_deleted: Option<WhenDeleted>) -> Self {
         let mut scene = Scene::without_operator(prefix).await;
         let lease = Namespace::fresh(&scene.testbed, "lease").await.unwrap();
+        garbage_collector_watches_members(&scene, &lease).await;
         scene.lease_in(&lease);
         scene.expect_refusals();
         scene.start(&[]).await;

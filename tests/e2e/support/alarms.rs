@@ -135,8 +135,10 @@ impl Alarms {
             let line = json!({"test": test, "alarms": Vec::from_iter(&seen)});
             return file.write_all(format!("{line}\n").as_bytes()).unwrap();
         }
-        let undeclared = Vec::from_iter(seen.iter().filter(|((reason, _), _)| !declared.contains(&**reason)));
-        assert!(undeclared.is_empty(), "alarms that tests/e2e/alarms.yaml does not declare: {undeclared:#?}");
+        let undeclared = seen.iter().filter(|((reason, _), _)| !declared.contains(&**reason));
+        let lines = undeclared.map(|((reason, source), message)| format!("{reason} ({source}): {message}"));
+        let lines = Vec::from_iter(lines).join("\n");
+        assert!(lines.is_empty(), "not declared in tests/e2e/alarms.yaml: {lines}");
     }
 }
 

@@ -479,7 +479,9 @@ async fn with_a_hard_spread_by_host_name_a_successor_takes_the_vacated_node() {
 #[tokio::test]
 async fn with_peer_tls_no_restarted_member_is_cut_off_by_the_dns_cache() {
     let scene = Scene::new("dns-cache").await;
-    let watch = Watch::form(&scene, 3, json!({"tls": {"peer": {"selfSigned": {}}}})).await;
+    // Two members that restart within the cache's 30 s may both dial an old address, which truly breaks their link.
+    let fields = json!({"tls": {"peer": {"selfSigned": {}}}, "updateStrategy": {"minReadySeconds": 30}});
+    let watch = Watch::form(&scene, 3, fields).await;
     let rejected = || scene.logs.all().iter().filter(|line| line.contains("rejected connection")).count();
     let (before, start) = (rejected(), Instant::now());
     scene.edit("db", good_edit()).await;
