@@ -22,16 +22,6 @@ pub const REVISION_CONTAINER: &str = "raise-revision";
 pub const PUBLISH_CONTAINER: &str = "publish-ip";
 /// The init container in which the Pod of a waiting member waits.
 pub const WAIT_CONTAINER: &str = "wait-to-join";
-/// The containers that the operator creates. Any other is injected.
-pub const OWN_CONTAINERS: [&str; 7] = [
-    CONTAINER,
-    INSTALL_CONTAINER,
-    PUBLISH_CONTAINER,
-    RESTORE_CONTAINER,
-    REVISION_CONTAINER,
-    SNAPSHOT_CONTAINER,
-    WAIT_CONTAINER,
-];
 /// The container that takes a snapshot.
 pub const SNAPSHOT_CONTAINER: &str = "snapshot-agent";
 /// The volume with the data, in the Pod.
@@ -48,6 +38,13 @@ pub const MAX_CLUSTER_NAME: usize = 56;
 pub const SUFFIX_ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 /// Characters in a member's suffix. 27^5 is 14 million, and a name is never used twice.
 pub const SUFFIX_LEN: usize = 5;
+
+/// Whether the operator creates this container. Any other is injected.
+#[must_use]
+pub fn is_own_container(name: &str) -> bool {
+    let init = [INSTALL_CONTAINER, PUBLISH_CONTAINER, RESTORE_CONTAINER, REVISION_CONTAINER, WAIT_CONTAINER];
+    [CONTAINER, SNAPSHOT_CONTAINER].contains(&name) || init.contains(&name)
+}
 
 /// Why a name cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -147,7 +147,7 @@ fn is_debug(line: &str) -> bool {
 }
 
 fn is_ours(container: &str) -> bool {
-    etcd_operator_api::names::OWN_CONTAINERS.contains(&container) || OPERATOR_CONTAINERS.contains(&container)
+    etcd_operator_api::names::is_own_container(container) || OPERATOR_CONTAINERS.contains(&container)
 }
 
 /// The names of the operator's container, here and in the Go operator's chart.

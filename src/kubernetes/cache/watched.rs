@@ -142,16 +142,11 @@ impl Watched for PersistentVolumeClaim {
     }
 }
 
-/// Whether the operator created this container.
-fn is_own(container: &str) -> bool {
-    names::OWN_CONTAINERS.contains(&container)
-}
-
 impl Watched for Pod {
     fn prune(&mut self) {
         // Keeps only what messages name, the location of etcd's data, its quota, and an outdated liveness probe.
         let named = |containers: Vec<Container>| {
-            let kept = containers.into_iter().filter(|c| is_own(&c.name));
+            let kept = containers.into_iter().filter(|c| names::is_own_container(&c.name));
             kept.map(|c| {
                 let is_outdated = probe_reads_database(&c);
                 let args = c
@@ -174,7 +169,7 @@ impl Watched for Pod {
         // An injected container matters only while it keeps the Pod from being Ready.
         let ready = is_ready(self);
         let states = |all: Vec<ContainerStatus>| {
-            let kept = all.into_iter().filter(|c| is_own(&c.name) || !(ready || c.ready));
+            let kept = all.into_iter().filter(|c| names::is_own_container(&c.name) || !(ready || c.ready));
             kept.map(|c| ContainerStatus {
                 allocated_resources: None,
                 resources: None,

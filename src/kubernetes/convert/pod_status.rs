@@ -16,7 +16,7 @@ const PULL_FAILURES: [&str; 4] =
 
 /// Those of these containers that the operator has created.
 pub(crate) fn own(all: Option<&[ContainerStatus]>) -> impl Iterator<Item = &ContainerStatus> {
-    all.into_iter().flatten().filter(|c| names::OWN_CONTAINERS.contains(&c.name.as_str()))
+    all.into_iter().flatten().filter(|c| names::is_own_container(&c.name))
 }
 
 /// Whether this container runs at this moment.
@@ -95,7 +95,7 @@ pub(crate) fn unready_injected(pod: &Pod) -> impl Iterator<Item = &ContainerStat
     let status = pod.status.as_ref().filter(|status| !status.phase.as_deref().is_some_and(stops));
     let status = status.filter(|_| !is_ready(pod) && pod.metadata.deletion_timestamp.is_none());
     let all = status.into_iter().flat_map(|s| s.init_container_statuses.iter().chain(&s.container_statuses));
-    all.flatten().filter(|c| !c.ready && !names::OWN_CONTAINERS.contains(&c.name.as_str()))
+    all.flatten().filter(|c| !c.ready && !names::is_own_container(&c.name))
 }
 
 /// The first of them that fails. Always [`PodFailure::CannotStart`]: the other failures count against etcd, its data or its image.
