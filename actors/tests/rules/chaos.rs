@@ -1,5 +1,5 @@
 //! A tenth of all API calls, membership changes and wakes fail at random. Each seed runs its own world, with its own
-//! paused clock.
+//! paused clock. `JOURNALS=directory` saves the writes of each world, to compare two builds with `diff -r`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -56,7 +56,11 @@ fn a_tenth_of_everything_fails_and_two_hundred_worlds_converge() {
                         return;
                     }
                     // A world that fails says its seed: repeat it with SEED=n.
-                    run(seed);
+                    let journal = run(seed);
+                    if let Ok(directory) = std::env::var("JOURNALS") {
+                        let lines = Vec::from_iter(journal.iter().map(|done| format!("{done:?}\n")));
+                        std::fs::write(format!("{directory}/{seed}"), lines.concat()).unwrap();
+                    }
                 }
             });
         }
