@@ -405,8 +405,9 @@ impl World {
         let runs = self.etcd.processes.iter().any(|p| p.pod == *uid && votes(p));
         let has_quorum = self.main_instance().is_some_and(|n| self.etcd.has_quorum(n));
         let is_fenced = self.ledger.condemned.contains(uid);
-        let matters = self.load.is_none()
-            || (has_quorum && !self.has_alarm() && self.server.pod(m).is_some_and(|p| p.view.ready));
+        // A member that is down restarts at once, and may come back between that decision and its write.
+        let is_ready = self.server.pod(m).is_some_and(|p| p.view.ready);
+        let matters = is_ready && (self.load.is_none() || (has_quorum && !self.has_alarm()));
         if !there || !runs || !matters || is_fenced || !self.cluster_stays() || self.is_unguarded() {
             return;
         }
