@@ -1,8 +1,5 @@
 //! A supervisor's children: one guard, and one actor for each EtcdMember. A child that crashes is logged, counted and
 //! restarted with [`Backoff`], without a limit on restarts. The other children keep running.
-//!
-//! The children of an idle cluster stop, because an actor takes 10 kB. The next reconcile starts them again, with what they
-//! must remember.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,13 +12,13 @@ use etcd_operator_core::{
     view::Presence,
 };
 use etcd_operator_kubernetes::ports::{ClusterKey, MemberKey};
-use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent, actor::messages::BoxedState};
+use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::{
     context::Context,
-    member::{LastProbe, MemberActor, MemberArgs, MemberState},
-    messages::{GuardMsg, IDLE, MemberMsg, SupervisorMsg},
-    quorum_guard::{GuardArgs, GuardState, QuorumGuard},
+    member::{MemberActor, MemberArgs},
+    messages::{GuardMsg, MemberMsg, SupervisorMsg},
+    quorum_guard::{GuardArgs, QuorumGuard},
     shared_memory::SharedMemory,
     wake::{Waker, WakerSlot},
 };
@@ -31,20 +28,15 @@ pub(crate) struct Exit {
     pub id: ActorId,
     /// The error or panic message. None for a clean exit.
     pub fault: Option<String>,
-    /// The state of a child that stopped because it was idle.
-    idle: Option<BoxedState>,
 }
 
 impl Exit {
     /// None if the event is not an exit.
     pub(crate) fn of(event: SupervisionEvent) -> Option<Self> {
         match event {
-            SupervisionEvent::ActorTerminated(cell, state, reason) => {
-                let idle = state.filter(|_| reason.as_deref() == Some(IDLE));
-                Some(Self { id: cell.get_id(), fault: None, idle })
-            }
+            SupervisionEvent::ActorTerminated(cell, ..) => Some(Self { id: cell.get_id(), fault: None }),
             SupervisionEvent::ActorFailed(cell, fault) => {
-                Some(Self { id: cell.get_id(), fault: Some(fault.to_string()), idle: None })
+                Some(Self { id: cell.get_id(), fault: Some(fault.to_string()) })
             }
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => None,
         }
@@ -57,32 +49,24 @@ pub(crate) struct Children {
     context: Arc<Context>,
     shared: Arc<SharedMemory>,
     supervisor: Waker<SupervisorMsg>,
-    guard: Slot<ActorRef<GuardMsg>, GuardMemory>,
-    /// Boxed, because a node of the tree has room for eleven.
-    members: BTreeMap<Uid, Box<Slot<Waker<MemberMsg>, LastProbe>>>,
+    guard: Slot<ActorRef<GuardMsg>>,
+    /// Boxed, because a B-tree allocates eleven values at once.
+    members: BTreeMap<Uid, Box<Slot<Waker<MemberMsg>>>>,
     guards_started: u64,
     fault: Option<(String, Time)>,
 }
 
 /// One child, or the backoff before its next start.
-struct Slot<T, M> {
+struct Slot<T> {
     child: Option<(ActorId, T)>,
-    /// What an idle child has left for the next one.
-    memory: Option<M>,
     has_crashed: bool,
     backoff: Backoff,
     not_before: Time,
 }
 
-impl<T, M> Slot<T, M> {
+impl<T> Slot<T> {
     fn new() -> Self {
-        Self {
-            child: None,
-            memory: None,
-            has_crashed: false,
-            backoff: Backoff::for_actors(),
-            not_before: Time(0),
-        }
+        Self { child: None, has_crashed: false, backoff: Backoff::for_actors(), not_before: Time(0) }
     }
 
     fn is_due(&self, now: Time) -> bool {
@@ -94,15 +78,9 @@ impl<T, M> Slot<T, M> {
     }
 
     /// Records the exit and returns the restart delay. None if another child has exited.
-    fn on_exit<S: ractor::State>(
-        &mut self,
-        exit: &mut Exit,
-        now: Time,
-        memory: fn(S) -> Option<M>,
-    ) -> Option<Duration> {
+    fn on_exit(&mut self, exit: &Exit, now: Time) -> Option<Duration> {
         self.child.as_ref().filter(|(id, _)| *id == exit.id)?;
         (self.child, self.has_crashed) = (None, exit.fault.is_some());
-        self.memory = exit.idle.take().and_then(|mut state| memory(*state.take::<Box<S>>().ok()?));
         let delay = if self.has_crashed { self.backoff.failed(now) } else { Duration::ZERO };
         self.not_before = now + delay;
         Some(delay)
@@ -153,9 +131,8 @@ impl Children {
         for member in &observed.members {
             let uid = &member.member.uid;
             if self.members.get(uid).is_none_or(|slot| slot.is_due(now)) {
-                let last_probe = self.members.get_mut(uid).and_then(|slot| slot.memory.take());
                 // Boxed, like the guard's start, so that an idle supervisor needs no memory for the future.
-                let waker = Box::pin(start_member(myself, self.args(member, &guard), last_probe)).await?;
+                let waker = Box::pin(start_member(myself, self.args(member, &guard))).await?;
                 let slot = self.members.entry(uid.clone()).or_insert_with(|| Box::new(Slot::new()));
                 slot.child = Some((waker.actor().get_id(), waker));
             }
@@ -191,8 +168,7 @@ impl Children {
         };
         // No membership call is made for a cluster without a recorded ID, unless it adopts the members of another cluster.
         let fresh = !formed && !observed.adopts() && self.guards_started == 0;
-        let memory =
-            self.guard.memory.take().unwrap_or_else(|| GuardMemory::new(self.context.clock.now(), fresh));
+        let memory = GuardMemory::new(self.context.clock.now(), fresh);
         self.guards_started += 1;
         let (guard, _) =
             QuorumGuard::spawn_linked(None, QuorumGuard, (args, memory), myself.get_cell()).await?;
@@ -222,13 +198,9 @@ impl Children {
     }
 
     /// Records a child's exit and returns the restart delay. None if the child had already been replaced.
-    pub(crate) fn on_exit(&mut self, mut exit: Exit, now: Time) -> Option<Duration> {
-        let guard = self.guard.on_exit(&mut exit, now, |guard: GuardState| Some(guard.memory));
-        let delay = guard.or_else(|| {
-            self.members
-                .values_mut()
-                .find_map(|slot| slot.on_exit(&mut exit, now, |member: MemberState| member.last_probe))
-        });
+    pub(crate) fn on_exit(&mut self, exit: &Exit, now: Time) -> Option<Duration> {
+        let guard = self.guard.on_exit(exit, now);
+        let delay = guard.or_else(|| self.members.values_mut().find_map(|slot| slot.on_exit(exit, now)));
         if let (Some(_), Some(fault)) = (delay, &exit.fault) {
             let (actor, name) =
                 if guard.is_some() { ("guard", "the guard") } else { ("member", "a member actor") };
@@ -246,15 +218,6 @@ impl Children {
         let is_recent = self.context.clock.now().since(*at) <= Duration::from_secs(60);
         (is_recent || self.guard.is_down() || self.members.values().any(|slot| slot.is_down()))
             .then(|| message.clone())
-    }
-
-    /// Asks the member actors to stop once they are idle, or the guard if they have.
-    pub(crate) fn release(&self) {
-        let mut members = self.members.values().filter_map(|slot| slot.child.as_ref()).peekable();
-        if members.peek().is_none() {
-            self.send_to_guard(GuardMsg::Release);
-        }
-        members.for_each(|(_, waker)| drop(waker.actor().cast(MemberMsg::Release)));
     }
 
     pub(crate) fn has_guard(&self) -> bool {
@@ -280,9 +243,8 @@ impl Children {
 async fn start_member(
     myself: &ActorRef<SupervisorMsg>,
     args: MemberArgs,
-    last_probe: Option<LastProbe>,
 ) -> Result<Waker<MemberMsg>, ActorProcessingErr> {
     let slot = WakerSlot::default();
-    MemberActor::spawn_linked(None, MemberActor, (args, last_probe, slot.clone()), myself.get_cell()).await?;
+    MemberActor::spawn_linked(None, MemberActor, (args, slot.clone()), myself.get_cell()).await?;
     slot.get().ok_or_else(|| "a member actor started without its waker".into())
 }

@@ -97,8 +97,6 @@ pub(crate) struct SupervisorState {
     monitor: Monitor,
     /// Whether the next tick frees the idle cluster's memory, and reconciles nothing.
     releases: bool,
-    /// Whether that has happened since the last reconcile.
-    released: bool,
     start: Start,
     turns: Turns,
     shared: Arc<SharedMemory>,
@@ -158,7 +156,6 @@ impl Actor for ClusterSupervisor {
             reader: context.etcd.reader(&key),
             monitor: Monitor::default(),
             releases: false,
-            released: false,
             start: Start::default(),
             turns: Turns::default(),
             key,
@@ -249,14 +246,7 @@ impl Actor for ClusterSupervisor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Some(exit) = Exit::of(event) else { return Ok(()) };
-        let is_released = state.released && exit.fault.is_none() && !state.me.is_pending();
-        let delay = state.children.on_exit(exit, state.context.clock.now());
-        if is_released {
-            // A last probe may have built the view again.
-            state.release();
-            return Ok(());
-        }
-        if let Some(delay) = delay {
+        if let Some(delay) = state.children.on_exit(&exit, state.context.clock.now()) {
             state.record_errors();
             myself.send_after(delay, || SupervisorMsg::Respawn);
         }
@@ -391,7 +381,6 @@ impl SupervisorState {
 
     async fn reconcile(&mut self, myself: &ActorRef<SupervisorMsg>) -> Result<(), ActorProcessingErr> {
         let now = self.context.clock.now();
-        self.released = false;
         if !self.reconcile_start(myself, now) {
             return Ok(());
         }

@@ -32,13 +32,13 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::{
     context::Context,
-    messages::{Answer, GuardMsg, GuardRequest, IDLE, MemberMsg, SupervisorMsg},
+    messages::{Answer, GuardMsg, GuardRequest, MemberMsg, SupervisorMsg},
     requeue::{LastSuccess, REQUEUE_WHILE_FAILING, RequeueTimer},
     shared_memory::SharedMemory,
     tasks::{Tasks, bounded},
     wake::{Waker, WakerSlot},
 };
-pub(crate) use probe::LastProbe;
+use probe::LastProbe;
 
 /// Probe interval while a decision waits for the result. Otherwise a serving member is probed at each
 /// resync, because the watch already delivers the result of the Pod's readiness probe.
@@ -81,9 +81,7 @@ pub(crate) struct MemberState {
     last_action: LastSuccess<MemberAction>,
     /// The number of signals when the running probe began.
     probing: Option<u64>,
-    pub last_probe: Option<LastProbe>,
-    /// See [`MemberMsg::Release`].
-    released: bool,
+    last_probe: Option<LastProbe>,
     /// Whether the last decision found nothing to do.
     settled: bool,
     /// See [`MemberSituation::awaited`].
@@ -109,12 +107,12 @@ impl Actor for MemberActor {
     type Msg = MemberMsg;
     // Boxed, because ractor's task has room for it twice.
     type State = Box<MemberState>;
-    type Arguments = (MemberArgs, Option<LastProbe>, WakerSlot<MemberMsg>);
+    type Arguments = (MemberArgs, WakerSlot<MemberMsg>);
 
     async fn pre_start(
         &self,
         myself: ActorRef<MemberMsg>,
-        (args, last_probe, slot): Self::Arguments,
+        (args, slot): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let me = Waker::new(myself, || MemberMsg::Wake);
         slot.set(me.clone());
@@ -126,8 +124,7 @@ impl Actor for MemberActor {
             in_flight: None,
             last_action: LastSuccess::default(),
             probing: None,
-            last_probe,
-            released: false,
+            last_probe: None,
             settled: false,
             awaited: false,
             requeue: RequeueTimer::default(),
@@ -155,13 +152,7 @@ impl Actor for MemberActor {
         match message {
             // The reconcile finds out whether anything has changed.
             MemberMsg::Wake => {
-                state.released = false;
                 state.args.context.metrics.observe_queue_time("member", state.me.acknowledge())
-            }
-            MemberMsg::Release => {
-                state.released = true;
-                state.stop_if_released(&myself);
-                return Ok(());
             }
             MemberMsg::Tick(generation) if !state.requeue.is_current(generation) => return Ok(()),
             MemberMsg::Tick(_) => {}
@@ -172,7 +163,6 @@ impl Actor for MemberActor {
             MemberMsg::Panicked(message) => return Err(message.into()),
         }
         state.reconcile(&myself);
-        state.stop_if_released(&myself);
         Ok(())
     }
 }
@@ -184,13 +174,6 @@ impl MemberState {
 
     fn uid(&self) -> &Uid {
         &self.args.key.uid
-    }
-
-    fn stop_if_released(&self, myself: &ActorRef<MemberMsg>) {
-        // Only an idle member has no timer.
-        if self.released && self.probing.is_none() && !self.requeue.is_set() {
-            myself.stop(Some(IDLE.into()));
-        }
     }
 
     fn on_written(&mut self, result: Result<Outcome, ApiFailure>) {
@@ -321,6 +304,10 @@ impl MemberState {
 
     fn reconcile(&mut self, myself: &ActorRef<MemberMsg>) {
         let now = self.now();
+        // A probe has outlasted the supervisor's wait, and only the supervisor frees the view and the connection again.
+        if self.args.shared.with(|memory| memory.is_view_dropped()) {
+            self.args.supervisor.wake();
+        }
         let observed = self.args.context.reads.cluster(&self.args.key.cluster);
         if let Some(own) = observed.members.iter().find(|m| m.member.uid == *self.uid()) {
             if own.metadata_drift.is_empty() {
@@ -360,6 +347,7 @@ impl MemberState {
         let again = self.probe_if_due(myself, &observed, every, now);
         if is_idle && again == every {
             // The supervisor wakes this actor at each of its resyncs.
+            self.tasks.reap();
             return self.requeue.cancel();
         }
         self.requeue.after(

@@ -18,9 +18,6 @@ use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
 
 use crate::limits::Admission;
 
-/// The exit reason of a child that has followed a `Release`.
-pub(crate) const IDLE: &str = "its cluster is idle";
-
 /// Messages to the root actor.
 #[derive(Debug)]
 pub enum OperatorMsg {
@@ -86,8 +83,6 @@ pub(crate) enum MemberMsg {
     Probed(Uid, Probe, Option<Box<PeerMetrics>>),
     /// The guard's answer.
     Answered(Change, Answer),
-    /// The cluster is idle. The actor stops once it has nothing to wait for, unless it is woken first.
-    Release,
     /// One of the actor's tasks panicked with this message.
     Panicked(String),
 }
@@ -100,8 +95,6 @@ pub(crate) enum GuardMsg {
     RefreshList,
     /// Handle the pending requests.
     Reconcile,
-    /// The cluster is idle. The guard stops, unless it has work.
-    Release,
     /// A defragmentation finished: the request, the member, the answer, and a probe taken afterwards.
     Defragmented(Box<(GuardRequest, Endpoint, Answer, Probe)>),
     /// One of the actor's tasks panicked with this message.

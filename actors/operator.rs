@@ -122,7 +122,7 @@ impl Actor for Operator {
         event: SupervisionEvent,
         state: &mut OperatorState,
     ) -> Result<(), ActorProcessingErr> {
-        if let Some(Exit { id, fault, .. }) = Exit::of(event) {
+        if let Some(Exit { id, fault }) = Exit::of(event) {
             state.on_exit(&myself, id, fault);
         }
         Ok(())

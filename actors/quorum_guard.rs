@@ -36,7 +36,7 @@ use tracing::Instrument;
 
 use crate::{
     context::Context,
-    messages::{Answer, GuardMsg, GuardRequest, IDLE, SupervisorMsg},
+    messages::{Answer, GuardMsg, GuardRequest, SupervisorMsg},
     shared_memory::SharedMemory,
     tasks::Tasks,
     wake::Waker,
@@ -68,11 +68,9 @@ pub(crate) struct GuardArgs {
 
 pub(crate) struct GuardState {
     args: GuardArgs,
-    pub memory: GuardMemory,
+    memory: GuardMemory,
     requests: BTreeMap<Uid, GuardRequest>,
     tasks: Tasks,
-    /// Those whose result is not handled yet.
-    defragmentations: u32,
     refresh_list: bool,
     reconcile_pending: bool,
     /// When the most recently promoted voter was first seen running. etcd counts [`CONNECTED`] from then.
@@ -99,7 +97,6 @@ impl Actor for QuorumGuard {
             args,
             requests: BTreeMap::new(),
             tasks: Tasks::default(),
-            defragmentations: 0,
             refresh_list: false,
             reconcile_pending: false,
             last_promoted_up_at: None,
@@ -122,11 +119,8 @@ impl Actor for QuorumGuard {
                 // Boxed, so that an idle guard needs no memory for the future.
                 Box::pin(state.reconcile(&myself).instrument(span)).await;
             }
-            GuardMsg::Release if state.reconcile_pending || state.defragmentations > 0 => {}
-            GuardMsg::Release => myself.stop(Some(IDLE.into())),
             GuardMsg::Defragmented(result) => {
                 let (request, target, answer, probe) = *result;
-                state.defragmentations -= 1;
                 state.span().in_scope(|| state.on_defragmented(request, &target, answer, probe));
             }
             GuardMsg::Panicked(message) => return Err(message.into()),
@@ -279,7 +273,6 @@ impl GuardState {
         };
         let done =
             |(target, answer, probe)| GuardMsg::Defragmented(Box::new((request, target, answer, probe)));
-        self.defragmentations += 1;
         self.tasks.run(myself, task, done, GuardMsg::Panicked);
     }
 

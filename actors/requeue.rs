@@ -208,10 +208,6 @@ impl RequeueTimer {
         self.generation += 1;
     }
 
-    pub(crate) fn is_set(&self) -> bool {
-        self.timer.is_some()
-    }
-
     /// Whether a tick comes from the current timer.
     pub(crate) fn is_current(&self, generation: u64) -> bool {
         self.generation == generation

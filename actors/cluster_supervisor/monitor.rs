@@ -152,9 +152,7 @@ impl SupervisorState {
 
     /// Frees what the next reconcile can get again. Returns the requeue delay.
     pub(super) fn release(&mut self) -> Duration {
-        self.released = true;
-        self.children.release();
-        let observed = self.shared.with(ClusterMemory::release);
+        let observed = self.shared.with(ClusterMemory::drop_view);
         observed.iter().flat_map(|observed| endpoints(observed)).for_each(|m| self.reader.disconnect(&m));
         self.context.reads.release(&self.key);
         self.tasks.reap();

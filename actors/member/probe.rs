@@ -19,7 +19,7 @@ const START_WAIT: Duration = Duration::from_secs(2);
 const START_POLL: Duration = Duration::from_millis(40);
 
 /// The last probe that was started.
-pub(crate) struct LastProbe {
+pub(super) struct LastProbe {
     pod: Uid,
     /// A hash of what calls for a new probe when it changes: see [`probe_triggers`].
     triggers: u64,

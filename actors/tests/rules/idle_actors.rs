@@ -1,34 +1,28 @@
-//! The children of an idle cluster stop, and their successors know what they knew.
+//! The actors of an idle cluster live, and only the supervisor has a timer.
 
 use crate::world::{World, millis, secs};
 
 #[tokio::test(start_paused = true)]
-async fn the_children_stop_and_an_event_starts_them_without_a_probe() {
+async fn each_member_of_an_idle_cluster_has_an_actor_and_no_timer() {
+    // Each actor and each timer is one task.
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let world = World::with_formed(3).await;
     world.run_for(secs(300)).await;
-    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let probes = || world.at(|s| s.journal.looks.len());
     let idle = (tasks(), probes());
     world.touch("c");
     world.run_for(secs(1)).await;
-    assert_eq!(tasks(), idle.0 + 4);
-    world.run_for(secs(5)).await;
-    assert_eq!((tasks(), probes()), idle);
-    assert_eq!(world.counter("actor_restarts"), 0);
-}
+    assert_eq!((tasks(), probes()), idle, "an event starts no actor and no probe");
 
-#[tokio::test(start_paused = true)]
-async fn the_next_guard_does_not_wait_as_after_a_crash() {
-    let world = World::with_formed(3).await;
+    world.scale("c", 5);
+    world.until_settled("c", 5, secs(60)).await;
     world.run_for(secs(300)).await;
-    let (guards, calls) = (world.at(|s| s.guards), world.calls().len());
-    world.scale("c", 4);
-    world.until("a member is added", secs(3), |w| w.calls().len() > calls).await;
-    assert_eq!(world.at(|s| s.guards), guards + 1);
+    assert_eq!(tasks(), idle.0 + 2);
+    assert_eq!((world.at(|s| s.guards), world.counter("actor_restarts")), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hourly_probe_that_outlasts_the_release_is_neither_aborted_nor_repeated() {
+async fn an_hourly_probe_that_outlasts_the_view_is_neither_aborted_nor_repeated() {
     let world = World::with_formed(3).await;
     world.run_for(secs(300)).await;
     let leader = world.leader("c");

@@ -296,9 +296,14 @@ impl ClusterMemory {
     }
 
     /// Drops the cached situation, and gives up the observed state that it was built from.
-    pub fn release(&mut self) -> Option<Arc<ObservedCluster>> {
+    pub fn drop_view(&mut self) -> Option<Arc<ObservedCluster>> {
         self.last = None;
         self.observed.take()
+    }
+
+    /// Whether no situation was built since [`Self::drop_view`].
+    pub fn is_view_dropped(&self) -> bool {
+        self.observed.is_none()
     }
 
     /// A member's memory, for writing. Invalidates the cached situation.
