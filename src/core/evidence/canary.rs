@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::{
     certificates::{Certificates, MemberTls, Port, PortView, Rejection, Source},
-    health::LINK_TIMEOUT,
+    health::{LINK_TIMEOUT, has_left_good},
     running::{is_up_to_date, stalled_for, time_to_load},
     situation::{ClusterSituation, MemberFacts},
     view::PodView,
@@ -142,7 +142,10 @@ fn failure(s: &ClusterSituation, rollout: &Rollout<'_>) -> Option<Rejection> {
         // The kubelet probes a plaintext port. So a Ready member has its peers, and rejects only the operator.
         let fails =
             |pod: &PodView| (pod.started || pod.restarts > 0) && pod.ready == (rollout.port == Port::Client);
-        m.pod.present().is_some_and(fails) && stalled_for(s, m) >= LONGEST_START + time_to_load(s)
+        // Each retry of a spec replaces the Pod, so the time in one Pod may never be up.
+        let fails_with_last_good = s.rollback().is_some() && m.has_failed() && !has_left_good(s, m);
+        m.pod.present().is_some_and(fails)
+            && (fails_with_last_good || stalled_for(s, m) >= LONGEST_START + time_to_load(s))
     };
     let m = s.members.iter().find(|m| rollout.is_canary(m) && (refused(m) || stuck(m)))?;
     // The cause may have been something else, such as DNS. Each attempt costs two restarts.

@@ -4,12 +4,14 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
     certificates::*,
     reason::Reason,
+    record::{LastGood, Rollback},
     time::Time,
     view::Presence,
 };
 
 use crate::{
     fixtures::*,
+    steps,
     tls_rotation::{DAY, OWN_NAMES, RIGHT_DOMAIN, World, by, renewed},
 };
 
@@ -107,6 +109,31 @@ fn a_member_that_refuses_the_operator_with_a_new_server_certificate_gets_the_old
     }
     assert_eq!(world.presented(), ["by o"; 3]);
     assert!(warning(&world).contains("did not serve"));
+}
+
+#[test]
+fn a_canary_that_fails_with_the_last_good_spec_too_rejects_its_certificate_at_once() {
+    let mut world = World::running(Port::Peer, by("o", "o"));
+    world.take(wrong("o"));
+    let n = until_the_canary(&mut world);
+    let s = &mut world.s;
+    steps::crash_loop(s, n);
+    steps::pod_of(&mut s.members[n]).restarts = 3;
+    s.members[n].peers = None;
+    assert!(report(s).record.rejected.is_empty(), "its start may only be slow");
+
+    let canary = &s.members[n].member;
+    let rollback = Rollback {
+        generation: s.cluster.generation,
+        revision: None,
+        keeps_metadata: false,
+        restart: None,
+        member: canary.name.clone(),
+        why: "it crashes".into(),
+    };
+    let good = LastGood { rollback: Some(rollback), ..LastGood::of(canary.blueprint.clone(), 3) };
+    s.cluster.recorded.last_good = Some(Box::new(good));
+    assert_eq!(report(s).record.rejected.len(), 1);
 }
 
 #[test]
