@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     backoff::Backoff,
-    guard::GuardMemory,
+    guard::Guard,
     ids::Uid,
     observed::{ObservedCluster, ObservedMember},
     time::Time,
@@ -120,10 +120,10 @@ impl Children {
     /// A child did not start, which is a bug. The supervisor then fails and is restarted.
     pub(crate) async fn reconcile(
         &mut self,
-        myself: &ActorRef<SupervisorMsg>,
         observed: &ObservedCluster,
         now: Time,
     ) -> Result<(), ActorProcessingErr> {
+        let myself = &self.supervisor.actor().clone();
         if self.guard.is_due(now) {
             Box::pin(self.start_guard(myself, observed)).await?;
         }
@@ -168,10 +168,10 @@ impl Children {
         };
         // No membership call is made for a cluster without a recorded ID, unless it adopts the members of another cluster.
         let fresh = !formed && !observed.adopts() && self.guards_started == 0;
-        let memory = GuardMemory::new(self.context.clock.now(), fresh);
+        let machine = Guard::new(self.context.clock.now(), fresh);
         self.guards_started += 1;
         let (guard, _) =
-            QuorumGuard::spawn_linked(None, QuorumGuard, (args, memory), myself.get_cell()).await?;
+            QuorumGuard::spawn_linked(None, QuorumGuard, (args, machine), myself.get_cell()).await?;
         self.guard.child = Some((guard.get_id(), guard));
         // The member actors still hold the previous guard. They get the new guard when they restart.
         for slot in self.members.values() {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use etcd_operator_core::ids::MemberName;
+use etcd_operator_core::{ids::MemberName, time::timeouts};
 use etcd_operator_etcd::{EtcdMaintenance, EtcdUsers, MemberReader, MembershipWriter, RootAccess};
 use etcd_operator_kubernetes::ports::{ClusterKey, KubeReads, KubeWrites};
 
@@ -53,4 +53,11 @@ pub struct Context {
     pub lost_node_after: Option<Duration>,
     /// Generates a unique member name from the cluster's name.
     pub names: Arc<dyn Fn(&str) -> MemberName + Send + Sync>,
+}
+
+impl Context {
+    /// Whether the Lease outlasts one more write to etcd. A write that outlives it could overlap one of the next owner.
+    pub(crate) fn may_change_etcd(&self) -> bool {
+        (self.owns_for)(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500))
+    }
 }

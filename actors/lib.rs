@@ -23,9 +23,9 @@ mod metrics;
 mod operator;
 mod queues;
 mod quorum_guard;
-mod requeue;
 mod shared_memory;
 mod tasks;
+mod timer;
 mod wake;
 mod work_queue;
 

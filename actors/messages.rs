@@ -1,20 +1,17 @@
 //! Messages between the actors. A message is a hint or a result, never the only record of a fact: a lost message costs time,
 //! never correctness.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use etcd_operator_core::{
     accounts::EtcdAccounts,
+    api::{ActionResult, ApiFailure},
     etcd::{EtcdFailure, KvHash, Probe},
-    guard::Change,
+    guard::{Answer, Change, Defragmentation, Request},
     ids::{MemberName, Uid},
-    kinds::defrag,
     links::PeerMetrics,
     observed::{Endpoint, ObservedCluster},
-    reason::Reason,
-    time::Time,
 };
-use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
 
 use crate::limits::Admission;
 
@@ -34,12 +31,12 @@ pub(crate) enum SupervisorMsg {
     Wake,
     /// The requeue timer fired. The number identifies the timer, so that a replaced timer is ignored.
     Tick(u64),
-    /// Result of a live read from the API server, and the time when the read began.
-    Read(Time, Result<Arc<ObservedCluster>, ApiFailure>),
+    /// Result of a live read from the API server.
+    Read(Result<Arc<ObservedCluster>, ApiFailure>),
     /// Result of an action's write.
-    Written(Result<Outcome, ApiFailure>),
+    Written(ActionResult),
     /// Result of a status write.
-    StatusWritten(Result<Outcome, ApiFailure>),
+    StatusWritten(ActionResult),
     /// Few enough other clusters are starting.
     Admitted(Admission),
     /// The probe of the member that is to be monitored until the first reconcile.
@@ -50,22 +47,29 @@ pub(crate) enum SupervisorMsg {
     MonitorEnded(EtcdFailure),
     /// A child's restart backoff is over.
     Respawn,
-    /// The guard's answer to a defrag request, with the member and the UID of the EtcdDefrag, if there is one.
-    Defragmented(MemberName, Option<Uid>, Change, Answer),
-    /// Result of taking a member out of the client Service, or of putting it back.
-    Excluded(Result<Outcome, ApiFailure>),
-    /// Result of disarming the NOSPACE alarm.
-    AlarmDisarmed(Result<(), EtcdFailure>),
-    /// The result of interrupting a snapshot, and the compacted revision before it.
-    SnapshotInterrupted(u64, Result<Outcome, ApiFailure>),
-    /// The members' data hashes.
-    Compared(Vec<KvHash>),
+    /// Result of a maintenance call.
+    Maintenance(MaintenanceMsg),
     /// Result of reading or changing etcd's users.
     Users(Result<Option<EtcdAccounts>, EtcdFailure>),
-    /// Result of writing an EtcdDefrag's status.
-    DefragStatusWritten(Result<Outcome, ApiFailure>),
     /// One of the actor's tasks panicked with this message.
     Panicked(String),
+}
+
+/// Results of the supervisor's maintenance calls.
+#[derive(Debug)]
+pub(crate) enum MaintenanceMsg {
+    /// The guard's answer about this member, for this EtcdDefrag or against the NOSPACE alarm.
+    Answered((MemberName, Option<Uid>), Change, Answer),
+    /// Result of writing an EtcdDefrag's status.
+    StatusWritten(ActionResult),
+    /// Result of taking a member out of the client Service, or of putting it back.
+    Excluded(ActionResult),
+    /// Result of disarming the NOSPACE alarm.
+    AlarmDisarmed(Result<(), EtcdFailure>),
+    /// The compacted revision before a snapshot was interrupted, and the result.
+    SnapshotInterrupted(u64, ActionResult),
+    /// The members' data hashes.
+    Compared(Vec<KvHash>),
 }
 
 /// Messages to a member's actor.
@@ -78,7 +82,7 @@ pub(crate) enum MemberMsg {
     /// Result of the live read that the next action depends on.
     Read(Result<Arc<ObservedCluster>, ApiFailure>),
     /// Result of an action's write.
-    Written(Result<Outcome, ApiFailure>),
+    Written(ActionResult),
     /// Result of a probe: the UID of the probed Pod, the probe, and the member's peers if they were read.
     Probed(Uid, Probe, Option<Box<PeerMetrics>>),
     /// The guard's answer.
@@ -90,39 +94,16 @@ pub(crate) enum MemberMsg {
 /// Messages to a cluster's guard.
 pub(crate) enum GuardMsg {
     /// A request for a change. The requester does not block: the answer is a message too.
-    Request(GuardRequest),
+    Request(Request<Reply>),
     /// The supervisor wants a fresh member list in the shared memory.
     RefreshList,
     /// Handle the pending requests.
     Reconcile,
-    /// A defragmentation finished: the request, the member, the answer, and a probe taken afterwards.
-    Defragmented(Box<(GuardRequest, Endpoint, Answer, Probe)>),
+    /// The result of a defragmentation, and a probe taken afterwards.
+    Defragmented(Box<(Defragmentation<Reply>, Result<(), EtcdFailure>, Probe)>),
     /// One of the actor's tasks panicked with this message.
     Panicked(String),
 }
 
-/// A request to the guard.
-pub(crate) struct GuardRequest {
-    /// UID of the requesting EtcdMember or EtcdCluster. The guard keeps one request for each.
-    pub requester: Uid,
-    /// The member to change.
-    pub name: MemberName,
-    pub change: Change,
-    /// The guard drops a request that is too old, because the requester has sent a new one.
-    pub sent_at: Time,
-    /// Delivers the answer. If the requester has exited, its successor sends the request again.
-    pub reply: Box<dyn Fn(Change, Answer) + Send + Sync>,
-}
-
-/// The guard's answer to a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
-    /// The member list shows the change. That list is in the shared memory.
-    Done,
-    /// Not now. Retry after `again`.
-    Wait { reason: Reason, again: Duration },
-    /// Not until something else changes.
-    Refused(Reason),
-    /// Result of a defragmentation.
-    Ended(defrag::MemberOutcome),
-}
+/// Delivers the guard's answer as a message. If the requester has exited, its successor sends the request again.
+pub(crate) type Reply = Box<dyn FnOnce(Change, Answer) + Send + Sync>;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use etcd_operator_core::{
-    guard::Change,
+    guard::{Answer, Change},
     reason::Reason,
     status::{ClusterGauges, Report},
     time::Time,
@@ -23,7 +23,6 @@ use etcd_operator_kubernetes::{
 };
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder, registry::Registry};
 
-use crate::messages::Answer;
 use clusters::{ClusterState, Clusters};
 use schedules::ScheduleSource;
 pub use table::Metric;
@@ -135,7 +134,7 @@ impl Metrics {
     /// The guard answered a request after this time.
     pub(crate) fn answered(&self, change: &Change, answer: &Answer, took: Duration) {
         let (decision, reason) = match answer {
-            Answer::Done | Answer::Ended(_) => ("done", None),
+            Answer::Done | Answer::Defragmented(_) => ("done", None),
             Answer::Wait { reason, .. } => ("wait", Some(*reason)),
             Answer::Refused(reason) => ("refuse", Some(*reason)),
         };

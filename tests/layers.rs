@@ -19,6 +19,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
             "topics",
             "cluster member kinds status diagnosis",
             "memory",
+            "reconcile",
         ],
     ),
     (

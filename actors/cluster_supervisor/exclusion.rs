@@ -1,66 +1,58 @@
-//! Writes the [`Exclusion`] of a member to the client Service. Like the status, it does not wait for other actions, so the
-//! member comes back also while the cluster is halted.
+//! Takes a member out of the client Service for a defragmentation, and puts it back. Like the status, this does not wait for
+//! other actions, so the member comes back also while the cluster is halted.
 
 use std::time::Duration;
 
 use etcd_operator_core::{
-    cluster::RESYNC_INTERVAL, ids::MemberName, kinds::defrag_exclusion::Exclusion,
-    situation::ClusterSituation,
+    api::{ActionResult, Outcome},
+    ids::MemberName,
+    reconcile::{REQUEUE_WHILE_FAILING, WriteLoop},
+    time::Time,
 };
-use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
-use ractor::ActorRef;
 
-use super::SupervisorState;
-use crate::{
-    messages::SupervisorMsg,
-    requeue::{LastSuccess, REQUEUE_WHILE_FAILING, RequeueTimer},
-};
+use super::scope::Scope;
+use crate::messages::{MaintenanceMsg, SupervisorMsg};
+
+/// The member to leave out, or none.
+type Excluded = Option<MemberName>;
 
 #[derive(Debug, Default)]
-pub(super) struct ExclusionState {
-    pub(super) wanted: Exclusion,
-    requeue: RequeueTimer,
-    /// What the failures in `requeue` are about.
-    change: Option<Option<MemberName>>,
-    last: LastSuccess<Option<MemberName>>,
-    writing: bool,
+pub(super) struct Exclusion {
+    writes: WriteLoop<Excluded>,
+    /// What the failed writes are about.
+    change: Option<Excluded>,
 }
 
-impl ExclusionState {
-    /// Why a member cannot be put back. One that cannot be left out does not degrade the cluster.
-    pub(super) fn refusal(&self) -> Option<&str> {
-        self.requeue.message().filter(|_| self.change == Some(None))
-    }
-}
-
-impl SupervisorState {
-    /// Returns the requeue delay.
-    pub(super) fn reconcile_exclusion(
+impl Exclusion {
+    /// Makes this change to the Service, if there is one.
+    pub(super) fn step(
         &mut self,
-        myself: &ActorRef<SupervisorMsg>,
-        s: &ClusterSituation,
-    ) -> Duration {
-        let state = &mut self.exclusion;
-        let change = state.wanted.change(s);
-        if std::mem::replace(&mut state.change, change.clone()) != change {
-            state.requeue.start_over();
+        scope: &mut Scope,
+        change: Option<Excluded>,
+        now: Time,
+    ) -> Option<Duration> {
+        if std::mem::replace(&mut self.change, change.clone()) != change {
+            self.writes.backoff.start_over();
         }
-        let Some(member) = change else { return RESYNC_INTERVAL };
-        let delay = state.requeue.delay(s.now).or(state.last.delay(&member, s.now));
-        if delay.is_none() && !state.writing {
-            state.writing = true;
-            state.last.record(Some(member.clone()), s.now);
-            let effect = self.context.writes.exclude_from_service(&self.key, member);
-            self.spawn(myself, effect, SupervisorMsg::Excluded);
+        let member = change?;
+        let delay = self.writes.delay(now).or(self.writes.repeat_delay(&member, now));
+        if delay.is_none() {
+            self.writes.write(member.clone());
+            let effect = scope.context.writes.exclude_from_service(&scope.key, member);
+            scope.write(effect, |result| SupervisorMsg::Maintenance(MaintenanceMsg::Excluded(result)));
         }
-        delay.unwrap_or(RESYNC_INTERVAL).min(REQUEUE_WHILE_FAILING)
+        delay.into_iter().chain([REQUEUE_WHILE_FAILING]).min()
     }
 
-    pub(super) fn on_excluded(&mut self, result: Result<Outcome, ApiFailure>) {
-        self.exclusion.writing = false;
-        if let Err(failure) = result {
+    pub(super) fn on_written(&mut self, result: ActionResult, now: Time) {
+        if let Err(failure) = &result {
             tracing::warn!(%failure, "cannot change the selector of the client Service for a defragmentation");
-            self.exclusion.requeue.failed(self.context.clock.now(), &failure);
         }
+        self.writes.ended(&result.map(|_| Outcome::Done), now);
+    }
+
+    /// Why a member cannot be put back. One that cannot be left out does not degrade the cluster.
+    pub(super) fn refusal(&self, now: Time) -> Option<&str> {
+        self.writes.backoff.message(now).filter(|_| self.change == Some(None))
     }
 }

@@ -1,4 +1,4 @@
-//! Signals instead of polls: the standing connection to one voter, and what an idle cluster gives up.
+//! Signals instead of polls: the standing connection to one voter, and the links of an idle cluster.
 //!
 //! A signal only makes the members probe and the guard read the member list. It is never evidence itself.
 
@@ -7,22 +7,18 @@ use std::time::Duration;
 use etcd_operator_core::{
     backoff::Backoff,
     cluster::RESYNC_INTERVAL,
-    endpoint::{endpoint, endpoints},
+    endpoint::endpoint,
     etcd::{EtcdFailure, Heartbeat},
     ids::Uid,
     links,
-    memory::{ClusterMemory, idle},
+    memory::idle,
     observed::{Endpoint, ObservedCluster},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
-use ractor::ActorRef;
 
-use super::SupervisorState;
+use super::scope::Scope;
 use crate::{messages::SupervisorMsg, tasks::Tasks};
-
-/// How long an idle cluster keeps its view and its connections, so that the members finish their reconciles and probes.
-pub(super) const RELEASE_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Monitor {
@@ -42,69 +38,51 @@ impl Default for Monitor {
 }
 
 impl Monitor {
-    pub(super) fn is_running(&self) -> bool {
-        self.running.is_some()
-    }
-
-    pub(super) fn stop(&mut self) {
-        (self.running, self.links) = (None, None);
-    }
-}
-
-impl SupervisorState {
-    /// Keeps the standing connection on the member that core chooses. Returns the requeue delay.
-    pub(super) fn reconcile_monitor(
+    /// Keeps the standing connection on the member that core chooses. Without one the cluster is not idle, so it is polled.
+    pub(super) fn step(
         &mut self,
-        myself: &ActorRef<SupervisorMsg>,
+        scope: &Scope,
         s: &ClusterSituation,
         observed: &ObservedCluster,
-    ) -> Duration {
+    ) -> Option<Duration> {
         let member = idle::to_monitor(s).map(|m| m.member.uid.clone());
         let member = observed.members.iter().find(|m| Some(&m.member.uid) == member.as_ref());
         let target = member.and_then(|m| endpoint(m, s.cluster.recorded.cluster_id));
-        self.monitor.running.take_if(|(monitored, _)| Some(&*monitored) != target.as_ref());
-        let (Some(member), Some(target), None) = (member, target, &self.monitor.running) else {
-            return RESYNC_INTERVAL;
-        };
-        if s.now < self.monitor.not_before {
-            return self.monitor.not_before.since(s.now);
+        self.running.take_if(|(monitored, _)| Some(&*monitored) != target.as_ref());
+        match member.zip(target) {
+            None => return Some(RESYNC_INTERVAL),
+            Some(_) if self.running.is_some() => {}
+            Some(_) if s.now < self.not_before => return Some(self.not_before.since(s.now)),
+            Some((member, target)) => self.connect(scope, member.member.uid.clone(), target),
         }
-        self.start_monitor(myself, member.member.uid.clone(), target);
-        RESYNC_INTERVAL
+        None
     }
 
-    pub(super) fn start_monitor(&mut self, myself: &ActorRef<SupervisorMsg>, uid: Uid, target: Endpoint) {
-        let (me, shared) = (myself.clone(), self.shared.clone());
+    pub(super) fn connect(&mut self, scope: &Scope, uid: Uid, target: Endpoint) {
+        let (me, shared) = (scope.me.actor().clone(), scope.shared.clone());
         let on_heartbeat = move |heartbeat: Heartbeat| {
             if shared.with(|memory| memory.is_outdated_by(&uid, &heartbeat)) {
                 let _ = me.cast(SupervisorMsg::Signal);
             }
         };
-        let (reader, monitored, mut task) = (self.reader.clone(), target.clone(), Tasks::default());
+        let (reader, monitored, mut task) = (scope.reader.clone(), target.clone(), Tasks::default());
         let monitor = async move { reader.monitor(&monitored, &on_heartbeat).await };
-        task.run(myself, monitor, SupervisorMsg::MonitorEnded, SupervisorMsg::Panicked);
-        self.monitor.running = Some((target, task));
+        task.run(scope.me.actor(), monitor, SupervisorMsg::MonitorEnded, SupervisorMsg::Panicked);
+        self.running = Some((target, task));
     }
 
     /// Reads the links of an idle cluster. etcd sends no event for a link between followers.
-    pub(super) fn monitor_links(
-        &mut self,
-        myself: &ActorRef<SupervisorMsg>,
-        s: &ClusterSituation,
-        observed: &ObservedCluster,
-    ) {
-        if !self.releases {
-            return;
-        }
+    pub(super) fn watch_links(&mut self, scope: &Scope, s: &ClusterSituation, observed: &ObservedCluster) {
         let target = |m: &MemberFacts| {
             let member = observed.members.iter().find(|member| member.member.uid == m.member.uid)?;
             Some((m.member.uid.clone(), endpoint(member, s.cluster.recorded.cluster_id)?))
         };
         let targets: Vec<(Uid, Endpoint)> = idle::to_read_links(s).filter_map(target).collect();
-        if self.monitor.links.as_ref().is_some_and(|(known, _)| *known == targets) {
+        if self.links.as_ref().is_some_and(|(known, _)| *known == targets) {
             return;
         }
-        let (reader, shared, clock) = (self.reader.clone(), self.shared.clone(), self.context.clock.clone());
+        let (reader, shared, clock) =
+            (scope.reader.clone(), scope.shared.clone(), scope.context.clock.clone());
         let (members, mut task) = (targets.clone(), Tasks::default());
         let until_a_change = async move {
             loop {
@@ -122,44 +100,22 @@ impl SupervisorState {
             }
         };
         if !targets.is_empty() {
-            task.run(myself, until_a_change, |()| SupervisorMsg::Signal, SupervisorMsg::Panicked);
+            task.run(scope.me.actor(), until_a_change, |()| SupervisorMsg::Signal, SupervisorMsg::Panicked);
         }
-        self.monitor.links = Some((targets, task));
+        self.links = Some((targets, task));
     }
 
-    /// Until there is a new connection the cluster is not idle, so it is polled.
-    pub(super) fn on_monitor_ended(&mut self, failure: &EtcdFailure) {
+    pub(super) fn stop_links(&mut self) {
+        self.links = None;
+    }
+
+    pub(super) fn stop(&mut self) {
+        (self.running, self.links) = (None, None);
+    }
+
+    pub(super) fn on_ended(&mut self, failure: &EtcdFailure, now: Time) {
         tracing::debug!(%failure, "the standing connection has ended");
-        let now = self.context.clock.now();
-        self.monitor.stop();
-        self.monitor.not_before = now + self.monitor.backoff.failed(now);
-        self.on_signal();
-    }
-
-    pub(super) fn on_signal(&mut self) {
-        self.start_reconciling();
-        self.shared.with(ClusterMemory::signal);
-        self.monitor.links = None;
-        self.list_requested_at = None;
-        self.requeue.changed();
-    }
-
-    pub(super) fn set_idle(&mut self, idle: bool) {
-        self.releases = idle;
-        self.monitor.links.take_if(|_| !idle);
-        self.shared.with(|memory| memory.set_idle(idle));
-    }
-
-    /// Frees what the next reconcile can get again. Returns the requeue delay.
-    pub(super) fn release(&mut self) -> Duration {
-        let observed = self.shared.with(ClusterMemory::drop_view);
-        observed.iter().flat_map(|observed| endpoints(observed)).for_each(|m| self.reader.disconnect(&m));
-        self.context.reads.release(&self.key);
-        self.tasks.reap();
-        self.last_status = Default::default();
-        let cluster = observed.as_ref().and_then(|observed| observed.cluster.present());
-        let resync = cluster.map_or(RESYNC_INTERVAL, |cluster| idle::intervals(cluster).0);
-        let users = self.users.next_step().filter(|_| cluster.is_some_and(|cluster| cluster.root.is_some()));
-        users.map_or(resync, |at| at.since(self.context.clock.now()).clamp(RESYNC_INTERVAL, resync))
+        self.stop();
+        self.not_before = now + self.backoff.failed(now);
     }
 }

@@ -3,21 +3,19 @@
 //! Most of a fleet's start is TLS handshakes and GETs of Secrets. So while clusters queue, one that looks settled only opens its
 //! standing connection, and queues again for the rest. A signal ends that wait, and so does no longer looking settled.
 
-use std::time::Duration;
+use std::{ops::ControlFlow, time::Duration};
 
 use etcd_operator_core::{
     etcd::Probe,
     ids::Uid,
     observed::{Endpoint, ObservedCluster},
     situation::ClusterSituation,
-    status::PROVISIONAL_FOR,
     time::Time,
     view::Presence,
 };
-use ractor::ActorRef;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::SupervisorState;
+use super::{monitor::Monitor, scope::Scope};
 use crate::{limits::Admission, messages::SupervisorMsg};
 
 /// How long a cluster counts as starting at most. Silent members must not hold up other clusters.
@@ -51,70 +49,68 @@ impl Start {
         self.permit.take_if(|_| !unprobed && !matches!(observed.cluster, Presence::Unknown));
         self.permit.as_ref().map(|_| LONGEST_START)
     }
-}
 
-impl SupervisorState {
-    pub(super) fn on_admitted(&mut self, Admission { permit, has_queued }: Admission) {
-        self.start.permit = permit.map(|permit| (permit, self.context.clock.now()));
-        match self.start.phase {
-            Phase::Queued if has_queued && self.context.reads.looks_settled(&self.key) => {
-                self.start.phase = Phase::ReadingSecrets
-            }
-            _ => self.start_reconciling(),
-        }
+    /// Queues for a permit. In a task, because an actor cannot be stopped while it awaits.
+    pub(super) fn queue(&self, scope: &mut Scope) {
+        let starts = scope.context.starts.clone();
+        scope.spawn(async move { starts.admit().await }, SupervisorMsg::Admitted);
     }
 
-    pub(super) fn start_reconciling(&mut self) {
-        if std::mem::replace(&mut self.start.phase, Phase::Reconciling) != Phase::Reconciling {
-            self.provisional_until = Some(self.context.clock.now() + PROVISIONAL_FOR);
-        }
+    pub(super) fn on_admitted(&mut self, scope: &Scope, Admission { permit, has_queued }: Admission) {
+        self.permit = permit.map(|permit| (permit, scope.now()));
+        let can_wait =
+            self.phase == Phase::Queued && has_queued && scope.context.reads.looks_settled(&scope.key);
+        self.phase = if can_wait { Phase::ReadingSecrets } else { Phase::Reconciling };
     }
 
-    /// Takes the next step of the start. Returns whether the cluster may be reconciled.
-    pub(super) fn reconcile_start(&mut self, myself: &ActorRef<SupervisorMsg>, now: Time) -> bool {
-        self.start.permit.take_if(|(_, since)| now.since(*since) >= LONGEST_START);
-        match self.start.phase {
-            Phase::ReadingSecrets => self.probe_one(myself),
-            Phase::Monitoring if !self.context.reads.looks_settled(&self.key) => self.start_reconciling(),
+    /// Ends the wait.
+    pub(super) fn finish(&mut self) {
+        self.phase = Phase::Reconciling;
+    }
+
+    /// Takes the next step of the start. Breaks, with the requeue delay, while the cluster may not be reconciled.
+    pub(super) fn step(&mut self, scope: &mut Scope) -> ControlFlow<Option<Duration>> {
+        self.permit.take_if(|(_, since)| scope.now().since(*since) >= LONGEST_START);
+        match self.phase {
+            Phase::ReadingSecrets => self.probe_one(scope),
+            Phase::Monitoring if !scope.context.reads.looks_settled(&scope.key) => self.finish(),
             _ => {}
         }
-        if matches!(self.start.phase, Phase::ReadingSecrets | Phase::ProbingOne) {
-            self.requeue.after(myself, LONGEST_START, SupervisorMsg::Tick);
+        match self.phase {
+            Phase::Queued | Phase::Monitoring => ControlFlow::Break(None),
+            Phase::ReadingSecrets | Phase::ProbingOne => ControlFlow::Break(Some(LONGEST_START)),
+            Phase::Reconciling => ControlFlow::Continue(()),
         }
-        self.start.phase == Phase::Reconciling
     }
 
-    fn probe_one(&mut self, myself: &ActorRef<SupervisorMsg>) {
-        let (member, target) = match self.context.reads.one_endpoint(&self.key) {
+    fn probe_one(&mut self, scope: &mut Scope) {
+        let (member, target) = match scope.context.reads.one_endpoint(&scope.key) {
             Presence::Unknown => return,
             Presence::Present(one) => one,
-            Presence::Absent => return self.start_reconciling(),
+            Presence::Absent => return self.finish(),
         };
-        let reader = self.reader.clone();
-        let probe = async move { Box::new((member, reader.probe(&target).await, target)) };
-        self.tasks.run(myself, probe, SupervisorMsg::ProbedOne, SupervisorMsg::Panicked);
-        self.start.phase = Phase::ProbingOne;
+        let reader = scope.reader.clone();
+        scope.spawn(
+            async move { Box::new((member, reader.probe(&target).await, target)) },
+            SupervisorMsg::ProbedOne,
+        );
+        self.phase = Phase::ProbingOne;
     }
 
     pub(super) fn on_probed_one(
         &mut self,
-        myself: &ActorRef<SupervisorMsg>,
+        scope: &mut Scope,
+        monitor: &mut Monitor,
         (member, probe, target): (Uid, Probe, Endpoint),
     ) {
         if !probe.serves() || probe.status().is_some_and(|status| !status.errors.is_empty()) {
-            return self.start_reconciling();
+            return self.finish();
         }
-        self.shared.with(|memory| memory.probed(&member, target.pod_uid.clone(), probe));
-        self.start_monitor(myself, member, target);
-        self.context.reads.release(&self.key);
-        self.requeue.cancel();
-        self.start = Start { phase: Phase::Monitoring, permit: None };
-        let starts = self.context.starts.clone();
-        self.tasks.run(
-            myself,
-            async move { starts.admit_again().await },
-            SupervisorMsg::Admitted,
-            SupervisorMsg::Panicked,
-        );
+        scope.shared.with(|memory| memory.probed(&member, target.pod_uid.clone(), probe));
+        monitor.connect(scope, member, target);
+        scope.context.reads.release(&scope.key);
+        *self = Start { phase: Phase::Monitoring, permit: None };
+        let starts = scope.context.starts.clone();
+        scope.spawn(async move { starts.admit_again().await }, SupervisorMsg::Admitted);
     }
 }

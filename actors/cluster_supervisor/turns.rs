@@ -13,7 +13,7 @@ use etcd_operator_core::{
     view::Presence,
 };
 
-use super::SupervisorState;
+use super::scope::Scope;
 use crate::queues::{Place, Turn};
 
 /// A cluster passes the queue of its namespace, and then that of the process.
@@ -55,17 +55,15 @@ impl Turns {
             .filter_map(|turn| turn.expires_in(now));
         queued.map(|time| time.max(Duration::from_secs(1))).min()
     }
-}
 
-impl SupervisorState {
     /// Takes and frees the cluster's turns. Returns the situation that results.
-    pub(super) fn with_turns(
+    pub(super) fn step(
         &mut self,
+        Scope { context, key, me, shared, .. }: &Scope,
         s: Option<Arc<ClusterSituation>>,
         observed: &Arc<ObservedCluster>,
         now: Time,
     ) -> Option<Arc<ClusterSituation>> {
-        let Self { turns, context, key, me, .. } = self;
         // A Secret that is being read must not cost the cluster its place.
         if matches!(observed.cluster, Presence::Unknown) {
             return s;
@@ -74,14 +72,14 @@ impl SupervisorState {
             let me = me.clone();
             move || me.wake()
         };
-        let phase = s.as_deref().and_then(|s| creation(s, turns.creation.process.is_admitted()));
+        let phase = s.as_deref().and_then(|s| creation(s, self.creation.process.is_admitted()));
         let join = || context.creations_in_namespace.join(&key.namespace, waker());
-        let creation = turns.creation.is_held(phase, now, join, || context.creations.join("", waker()));
+        let creation = self.creation.is_held(phase, now, join, || context.creations.join("", waker()));
         let phase = s.as_deref().and_then(rollout);
         let join = || context.rollouts_in_namespace.join(&key.namespace, waker());
-        let rollout = turns.rollout.is_held(phase, now, join, || context.rollouts.join("", waker()));
+        let rollout = self.rollout.is_held(phase, now, join, || context.rollouts.join("", waker()));
         s?;
-        self.shared.with(|memory| {
+        shared.with(|memory| {
             memory.hold_in_queues(creation, rollout);
             memory.situation(observed, now)
         })

@@ -3,48 +3,29 @@
 use std::time::Duration;
 
 use etcd_operator_core::{
-    login::PasswordId, situation::ClusterSituation, time::timeouts, topics::auth::users::UsersStep,
+    accounts::EtcdAccounts,
+    cluster::RESYNC_INTERVAL,
+    condition::Condition,
+    etcd::EtcdFailure,
+    situation::ClusterSituation,
+    time::Time,
+    topics::auth::users::{UsersMemory, UsersStep},
 };
-use etcd_operator_kubernetes::{
-    client::error::ApiFailure,
-    ports::{ActionFuture, Outcome},
-};
-use futures::FutureExt as _;
-use ractor::ActorRef;
 
-use super::SupervisorState;
+use super::scope::Scope;
 use crate::messages::SupervisorMsg;
 
-impl SupervisorState {
-    /// Sets root's password. Unlike the other steps, this one runs as an action.
-    pub(super) fn set_password(&self, password: PasswordId) -> ActionFuture {
-        let (root, owns_for) = (self.root.clone(), self.context.owns_for.clone());
-        async move {
-            // No write may outlive the Lease: the next leader may set another password.
-            let may_write = || owns_for(timeouts::MEMBERSHIP_CALL + Duration::from_millis(500));
-            if !may_write() {
-                return Err(ApiFailure::NotOwner);
-            }
-            match root.set_password(password, &may_write).await {
-                Ok(()) => Ok(Outcome::Done),
-                Err(failure) => {
-                    tracing::warn!(%failure, "cannot set the password of etcd's user root. Trying again");
-                    Ok(Outcome::Outdated)
-                }
-            }
-        }
-        .boxed()
-    }
+#[derive(Default)]
+pub(super) struct Users(UsersMemory);
 
-    /// Starts the next step, if one is due. Returns whether that had to wait for the Lease. The resync is soon enough for a
-    /// retry.
-    pub(super) fn reconcile_users(&mut self, myself: &ActorRef<SupervisorMsg>, s: &ClusterSituation) -> bool {
-        let longest = timeouts::MEMBERSHIP_CALL + Duration::from_millis(500);
-        if s.cluster.root.is_none() || !(self.context.owns_for)(longest) {
-            return s.cluster.root.is_some();
+impl Users {
+    /// Starts the next read or change, if one is due.
+    pub(super) fn step(&mut self, scope: &mut Scope, s: &ClusterSituation) -> Option<Duration> {
+        s.cluster.root.as_ref()?;
+        if !scope.context.may_change_etcd() {
+            return Some(RESYNC_INTERVAL);
         }
-        let Some(step) = self.users.begin(s) else { return false };
-        let etcd = self.context.etcd.users(&self.key);
+        let (step, etcd) = (self.0.begin(s)?, scope.context.etcd.users(&scope.key));
         let task = async move {
             let result = match step {
                 UsersStep::Read(spec, unless) => etcd.read(&spec, unless).await,
@@ -58,7 +39,21 @@ impl SupervisorState {
             }
             result
         };
-        self.tasks.run(myself, task, SupervisorMsg::Users, SupervisorMsg::Panicked);
-        false
+        scope.spawn(task, SupervisorMsg::Users);
+        None
+    }
+
+    pub(super) fn on_ended(&mut self, result: Result<Option<EtcdAccounts>, EtcdFailure>, now: Time) {
+        self.0.ended(result, now);
+    }
+
+    /// The condition UsersReady.
+    pub(super) fn condition(&self, s: &ClusterSituation) -> Option<Condition> {
+        self.0.condition(s)
+    }
+
+    /// When the next read or retry is due.
+    pub(super) fn next_step(&self) -> Option<Time> {
+        self.0.next_step()
     }
 }

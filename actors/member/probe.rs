@@ -6,75 +6,104 @@ use std::{
 };
 
 use etcd_operator_core::{
-    endpoint::endpoint, etcd::Probe, ids::Uid, links::PeerMetrics, observed::ObservedCluster, time::Time,
+    endpoint::endpoint, etcd::Probe, ids::Uid, links::PeerMetrics, observed::ObservedCluster,
+    situation::MemberSituation, time::Time,
 };
 use ractor::ActorRef;
 use tokio::time::{Instant, sleep};
 
-use super::{MIN_PROBE_INTERVAL, MemberState};
-use crate::messages::MemberMsg;
+use super::MemberArgs;
+use crate::{messages::MemberMsg, tasks::Tasks};
+
+/// More frequent probes would show nothing new.
+pub(super) const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The first probe of a joining member waits this long for etcd to listen. The kubelet reports a start up to a second late.
 const START_WAIT: Duration = Duration::from_secs(2);
 const START_POLL: Duration = Duration::from_millis(40);
 
 /// The last probe that was started.
-pub(super) struct LastProbe {
+struct LastProbe {
     pod: Uid,
     /// A hash of what calls for a new probe when it changes: see [`probe_triggers`].
     triggers: u64,
     at: Time,
 }
 
-impl MemberState {
-    pub(super) fn on_probed(&mut self, pod_uid: Uid, probe: Probe, peers: Option<Box<PeerMetrics>>) {
-        if self.args.shared.with(|memory| memory.probed(&self.args.key.uid, pod_uid.clone(), probe)) {
-            self.requeue.changed();
-            self.args.supervisor.wake();
-        }
-        let signals = self.probing.take().unwrap_or_default();
-        let mut changed = self.args.shared.with(|memory| memory.probed_after(self.uid(), signals));
-        if let Some(peers) = peers {
-            let now = self.now();
-            changed |= self.args.shared.with(|memory| memory.read_peers(self.uid(), pod_uid, &peers, now));
-        }
+/// Probes one member, one probe at a time.
+#[derive(Default)]
+pub(super) struct Prober {
+    last: Option<LastProbe>,
+    /// The number of signals when the running probe began, and its task.
+    running: Option<(u64, Tasks)>,
+    /// See [`MemberSituation::awaited`].
+    is_awaited: bool,
+}
+
+impl Prober {
+    /// Makes the next probe due, to see the member's state after a change.
+    pub(super) fn probe_at_once(&mut self) {
+        self.last = None;
+    }
+
+    /// Records a probe. Returns whether it differs from the last one.
+    pub(super) fn on_probed(
+        &mut self,
+        MemberArgs { key, context, shared, supervisor, .. }: &MemberArgs,
+        pod_uid: Uid,
+        probe: Probe,
+        peers: Option<Box<PeerMetrics>>,
+    ) -> bool {
+        let signals = self.running.take().map_or(0, |(signals, _)| signals);
+        let (differs, has_news) = shared.with(|memory| {
+            let differs = memory.probed(&key.uid, pod_uid.clone(), probe);
+            let was_awaited = memory.probed_after(&key.uid, signals);
+            let now = context.clock.now();
+            (
+                differs,
+                peers.is_some_and(|peers| memory.read_peers(&key.uid, pod_uid, &peers, now)) || was_awaited,
+            )
+        });
         // A decision that waits may depend on the age of an unchanged result.
-        if changed || self.awaited {
-            self.args.supervisor.wake();
+        if differs || has_news || self.is_awaited {
+            supervisor.wake();
         }
+        differs
     }
 
     /// Probes the member if the last probe is older than `every`, or if one of its triggers has changed. Returns the requeue
     /// delay.
-    pub(super) fn probe_if_due(
+    pub(super) fn step(
         &mut self,
+        args: &MemberArgs,
         myself: &ActorRef<MemberMsg>,
         observed: &ObservedCluster,
+        s: &MemberSituation,
         every: Duration,
-        now: Time,
     ) -> Duration {
-        let Some(mine) = observed.members.iter().find(|m| m.member.uid == *self.uid()) else { return every };
+        let (uid, now) = (&args.key.uid, s.now);
+        self.is_awaited = s.awaited;
+        let Some(mine) = observed.members.iter().find(|m| m.member.uid == *uid) else { return every };
         let cluster_id = observed.cluster.present().and_then(|cluster| cluster.recorded.cluster_id);
         let (Some(endpoint), Some(pod)) = (endpoint(mine, cluster_id), mine.pod.present()) else {
             return every;
         };
-        if self.probing.is_some() {
+        if self.running.is_some() {
             return every;
         }
-        let signals = self.args.shared.with(|memory| memory.signals());
-        let triggers = probe_triggers(observed, self.uid(), signals);
-        if let Some(last) = self.last_probe.as_ref().filter(|last| last.pod == pod.uid) {
+        let signals = args.shared.with(|memory| memory.signals());
+        let triggers = probe_triggers(observed, uid, signals);
+        if let Some(last) = self.last.as_ref().filter(|last| last.pod == pod.uid) {
             let every = if last.triggers == triggers { every } else { MIN_PROBE_INTERVAL };
             // A timer may fire up to 20% early: see `Clock::jittered`.
             if now.since(last.at) < every.mul_f64(0.75).max(MIN_PROBE_INTERVAL) {
                 return every;
             }
         }
-        let is_joining = self.last_probe.is_none() && !mine.member.had_data() && !pod.has_run();
+        let is_joining = self.last.is_none() && !mine.member.had_data() && !pod.has_run();
         let wait_until = Instant::now() + if is_joining { START_WAIT } else { Duration::ZERO };
-        self.last_probe = Some(LastProbe { pod: pod.uid.clone(), triggers, at: now });
-        self.probing = Some(signals);
-        let (reader, pod_uid) = (self.args.reader.clone(), pod.uid.clone());
+        self.last = Some(LastProbe { pod: pod.uid.clone(), triggers, at: now });
+        let (reader, pod_uid) = (args.reader.clone(), pod.uid.clone());
         let probe = async move {
             let mut probe = reader.probe(&endpoint).await;
             while probe.is_silent() && Instant::now() < wait_until {
@@ -90,7 +119,8 @@ impl MemberState {
             (probe, peers.ok().map(Box::new))
         };
         let done = move |(probe, peers)| MemberMsg::Probed(pod_uid, probe, peers);
-        self.tasks.run(myself, probe, done, MemberMsg::Panicked);
+        let (_, task) = self.running.insert((signals, Tasks::default()));
+        task.run(myself, probe, done, MemberMsg::Panicked);
         every
     }
 }

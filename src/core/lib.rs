@@ -12,6 +12,7 @@
 //! | 5 | the decisions, by topic: membership, rollout, TLS, recovery and so on | [`topics`] |
 //! | 6 | the next step for each kind, and its status | [`cluster`], [`member`], [`kinds`], [`status`], [`diagnosis`] |
 //! | 7 | what one operator process remembers | [`memory`] |
+//! | 8 | the loops that decide, confirm, write and back off, which the actors and the simulation drive | [`reconcile`] |
 
 pub mod action;
 pub mod cluster;
@@ -22,12 +23,13 @@ pub mod guard;
 pub mod kinds;
 pub mod member;
 pub mod memory;
+pub mod reconcile;
 pub mod status;
 pub mod topics;
 
 pub use evidence::{endpoint, health, lost, lost_node, running, state::assess, termination_message, volume};
 pub use facts::{
-    accounts, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links, login,
-    nodes, observed, reason, record, revision, situation, spec, stage, state, time, version, view, wal,
-    window,
+    accounts, api, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links,
+    login, nodes, observed, reason, record, revision, situation, spec, stage, state, time, version, view,
+    wal, window,
 };

@@ -64,26 +64,6 @@ const KEPT: &[Check] = &[
     pod::reconcile_metadata,
 ];
 
-/// An action that is carried out only after a live read from the API server has confirmed the facts behind it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Intent {
-    /// The action to confirm.
-    pub action: MemberAction,
-    recorded: MemberRecord,
-}
-
-impl Intent {
-    /// An intent for `action`, which was decided on `s`.
-    pub fn new(action: MemberAction, s: &MemberSituation) -> Self {
-        Self { action, recorded: s.facts.member.recorded.clone() }
-    }
-
-    /// Whether the live read led to the same decision, with the member's record unchanged.
-    pub fn stands(&self, live: &MemberSituation, again: &MemberDecision) -> bool {
-        *again == MemberDecision::Act(self.action.clone()) && live.facts.member.recorded == self.recorded
-    }
-}
-
 /// What the member does next. Labels and annotations that nothing relies on are repaired only when there is nothing else to
 /// do, because another controller may keep rewriting them.
 pub fn decide(s: &MemberSituation) -> MemberDecision {

@@ -20,6 +20,8 @@ use etcd_operator_core::{
 };
 use futures::future::BoxFuture;
 
+pub use etcd_operator_core::api::{ActionResult, Outcome};
+
 use crate::client::error::ApiFailure;
 pub use crate::client::keys::{ClusterKey, MemberKey};
 
@@ -71,18 +73,6 @@ pub trait KubeReads: Send + Sync {
         basis: Basis,
     ) -> BoxFuture<'static, Result<Arc<ObservedCluster>, ApiFailure>>;
 }
-
-/// The result of an action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
-    /// The action was carried out, and the cache shows it. Only an eviction shows later.
-    Done,
-    /// Nothing was done, because the objects have changed since the decision.
-    Outdated,
-}
-
-/// How an action ended.
-pub type ActionResult = Result<Outcome, ApiFailure>;
 
 /// An action in flight.
 pub type ActionFuture = BoxFuture<'static, ActionResult>;

@@ -1,6 +1,7 @@
 //! Layer 1: the observed state, as plain values. This layer makes no decisions.
 
 pub mod accounts;
+pub mod api;
 pub mod backoff;
 pub mod certificates;
 pub mod clients;

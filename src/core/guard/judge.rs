@@ -166,7 +166,7 @@ pub const MIN_PROBE_GAP: Duration = Duration::from_secs(1);
 pub const MAX_LEARNER_LAG: u64 = 1_000;
 
 /// The retry delay while waiting for etcd's own 5 s rule or for a probe.
-const SOON: Duration = Duration::from_millis(500);
+pub(super) const SOON: Duration = Duration::from_millis(500);
 
 /// The result of [`judge`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+pub use crate::guard::MemberOutcome;
 use crate::{
     action::{ClusterDecision, Wait},
     cluster,
@@ -140,30 +141,6 @@ pub struct MemberDefrag {
     pub was_leader: bool,
     /// None while the member is pending.
     pub outcome: Option<MemberOutcome>,
-}
-
-/// The outcome of one member's defragmentation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MemberOutcome {
-    /// The member was below the threshold.
-    Skipped {
-        /// Bytes that the database takes.
-        size: u64,
-    },
-    /// Done.
-    Defragmented {
-        /// Bytes before.
-        before: u64,
-        /// Bytes after. None if the member could not be probed.
-        after: Option<u64>,
-    },
-    /// etcd refused, or the call timed out.
-    Failed {
-        /// Bytes before.
-        before: u64,
-        /// The error. Empty when read back from a status.
-        why: String,
-    },
 }
 
 /// What one operator process remembers.

@@ -308,7 +308,7 @@ impl Writer {
         match self.send(Failpoint::EvictPod, request).await {
             Ok(_) => Ok(Deleted::Requested),
             Err(ApiFailure::NotFound) => Ok(Deleted::Gone),
-            Err(failure) => Err(failure.of_eviction(&target.namespace)),
+            Err(failure) => Err(crate::client::error::of_eviction(failure, &target.namespace)),
         }
     }
 

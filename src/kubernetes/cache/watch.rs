@@ -23,7 +23,7 @@ use super::{
 };
 use crate::client::{
     decode::Decoded,
-    error::{ApiFailure, Call},
+    error::{Call, classify},
 };
 
 // Released: users filter by it.
@@ -264,7 +264,7 @@ pub(crate) fn jittered_delay(backoff: &mut Backoff) -> Duration {
 pub(crate) fn retry_delay(backoff: &mut Backoff, error: &watcher::Error) -> Duration {
     match error {
         watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error) => {
-            jittered_delay(backoff).max(ApiFailure::classify(error, Call::Read).retry_after())
+            jittered_delay(backoff).max(classify(error, Call::Read).retry_after())
         }
         _ => jittered_delay(backoff),
     }

@@ -10,7 +10,6 @@ pub mod owner_refs;
 pub(crate) mod page_size;
 pub mod patch;
 pub mod rbac;
-pub mod refusal;
 pub(crate) mod request_times;
 pub(crate) mod retry_after;
 pub mod supervisor;
@@ -22,7 +21,7 @@ use etcd_operator_core::time::timeouts;
 use kube::Client;
 
 use crate::client::{
-    error::{ApiFailure, Call},
+    error::{ApiFailure, Call, classify},
     metrics::{Metered, OnRequest},
 };
 
@@ -90,7 +89,7 @@ pub async fn deadline<T>(
     request: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, ApiFailure> {
     match tokio::time::timeout(limit, request).await {
-        Ok(answer) => answer.map_err(|error| ApiFailure::classify(&error, call)),
+        Ok(answer) => answer.map_err(|error| classify(&error, call)),
         Err(_) => Err(ApiFailure::unanswered(call, format!("no answer within {limit:?}"))),
     }
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use etcd_operator_api::conditions;
-use etcd_operator_core::{backoff::Backoff, ids::Uid, reason::Reason, time::Time};
+use etcd_operator_core::{backoff::Backoff, ids::Uid, reason::Reason, reconcile::REPORT_AFTER, time::Time};
 use etcd_operator_failpoints::Failpoint;
 use futures::FutureExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -32,9 +32,7 @@ use crate::{
         writer::{Target, Writer},
     },
     cache::{Kind, Stored, Stores, WatchEvent},
-    client::{
-        error::ApiFailure, events::Events, patch::diff_of, refusal::REPORT_AFTER, supervisor::TaskSupervisor,
-    },
+    client::{error::ApiFailure, events::Events, patch::diff_of, supervisor::TaskSupervisor},
     util::lock,
 };
 

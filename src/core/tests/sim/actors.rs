@@ -1,5 +1,5 @@
-//! The supervisor and the member actors of one cluster, with the operator's real decisions and memory. The cache lags, each
-//! action is a step of its own, and a crash loses all memory.
+//! Drives the reconcilers of the supervisor and the member actors. The cache lags, each call is a step of its own, and a crash
+//! loses all memory.
 
 use std::{
     collections::BTreeMap,
@@ -10,14 +10,15 @@ use std::{
 
 use etcd_operator_core::{
     action::{Basis, ClusterAction, ClusterDecision, MemberAction, MemberDecision, Part},
+    api::{ActionResult, ApiFailure, Outcome},
     endpoint::endpoint,
-    etcd::Probe,
+    guard::{Answer, Request},
     ids::Uid,
     links::IDLE_INTERVAL,
-    member::Intent,
     memory::ClusterMemory,
     observed::ObservedCluster,
-    situation::{ClusterSituation, DryRun, MemberSituation, RemovalCheck},
+    reconcile::{ClusterReconciler, Command, MemberCommand, MemberReconciler},
+    situation::{ClusterSituation, MemberSituation, RemovalCheck},
     spec::Blueprint,
     status::Report,
     time::Time,
@@ -38,20 +39,24 @@ use super::{
     world::World,
 };
 
-/// What an actor is about to do.
+/// An actor's call that has not reached the API server yet.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant, reason = "each actor has one")]
-enum NextStep<A> {
-    /// Read what this rests on from the API server itself, and decide again.
-    Confirm(A),
-    /// This write.
+enum Pending {
+    Read(Basis),
     Write(ApiCall),
 }
+
+/// A write, or the result of an action that needs none.
+type Effect = Result<ApiCall, ActionResult>;
+
+const OUTDATED: ActionResult = Ok(Outcome::Outdated);
 
 #[derive(Clone, Debug)]
 struct MemberActor {
     uid: Uid,
-    next: Option<NextStep<Intent>>,
+    reconciler: MemberReconciler,
+    pending: Option<Pending>,
     /// Whether the last decision waited for the metrics, and when they were last read.
     awaited: bool,
     read: Time,
@@ -64,7 +69,8 @@ pub(crate) struct Operator {
     pub(crate) memory: ClusterMemory,
     pub(crate) guard: Option<Guard>,
     pub(crate) maintenance: Maintenance,
-    next: Option<NextStep<ClusterAction>>,
+    reconciler: ClusterReconciler,
+    pending: Option<Pending>,
     actors: BTreeMap<M, MemberActor>,
     /// What the stores show, until they show something else.
     seen: Option<Arc<ObservedCluster>>,
@@ -88,7 +94,8 @@ impl Operator {
             memory: ClusterMemory::new(now, lost_node_after),
             guard: None,
             maintenance: Maintenance::default(),
-            next: None,
+            reconciler: ClusterReconciler::default(),
+            pending: None,
             actors: BTreeMap::new(),
             seen: None,
         }
@@ -147,27 +154,25 @@ impl Operator {
     }
 
     /// A write of ours. The store shows what the API server has answered, if the answer has come.
-    fn write(&mut self, w: &mut World, call: &ApiCall) -> bool {
+    fn write(&mut self, w: &mut World, call: &ApiCall) -> ActionResult {
         w.coverage.hit("effect", call.name());
         let done = w.write(call);
         if done && (w.fair || w.chance.percent(70)) {
             self.cache.show(call, &w.server);
             self.seen = None;
         }
-        done
+        if done {
+            Ok(Outcome::Done)
+        } else {
+            Err(ApiFailure::Conflict("it has another resourceVersion".into()))
+        }
     }
 
     /// The write that the operator is about to make, for a crash at that moment.
     pub(crate) fn about_to_write(&self) -> Vec<ApiCall> {
-        let write = |next: &Option<NextStep<Intent>>| match next {
-            Some(NextStep::Write(call)) => Some(call.clone()),
-            _ => None,
-        };
-        let supervisor = match &self.next {
-            Some(NextStep::Write(call)) => Some(call.clone()),
-            _ => None,
-        };
-        supervisor.into_iter().chain(self.actors.values().filter_map(|a| write(&a.next))).collect()
+        let all = self.pending.iter().chain(self.actors.values().flat_map(|actor| &actor.pending));
+        all.filter_map(|pending| if let Pending::Write(call) = pending { Some(call.clone()) } else { None })
+            .collect()
     }
 
     /// The conditions Progressing and Degraded, and the last good spec.
@@ -182,11 +187,14 @@ impl Operator {
 
     /// Whether the supervisor has decided on an action that is not carried out yet.
     pub(crate) fn is_acting(&self) -> bool {
-        self.next.is_some()
+        self.pending.is_some()
     }
 
     /// What the stores show, with what a decision rests on as it is.
     fn live(&mut self, w: &World, basis: &Basis) -> Arc<ObservedCluster> {
+        if w.mutant == Some(Mutant::ReadSkipped) {
+            return self.seen();
+        }
         let mut cache = self.cache.clone();
         match basis {
             Basis::Cached => {}
@@ -209,39 +217,37 @@ impl Operator {
                 cache.cluster = Some(w.server.cluster.clone());
             }
         }
-        if matches!(basis, Basis::Members | Basis::Loss(_) | Basis::Cluster) {
-            self.memory.members_read(w.now);
-        }
         Arc::new(cache.seen())
     }
 
-    /// One step of the supervisor. Returns whether it did anything.
+    /// One step of the supervisor. Returns whether it did anything, or is about to.
     pub(crate) fn supervise(&mut self, w: &mut World) -> bool {
-        match self.next.take() {
-            Some(NextStep::Write(call)) => return self.write(w, &call),
-            Some(NextStep::Confirm(action)) => {
-                let live = self.live(w, &action.basis());
-                let again =
-                    self.memory.situation(&live, w.now).map(|s| mutants::decide_cluster(w.mutant, &s));
-                let stands = again == Some(ClusterDecision::Act(action.clone()));
-                w.coverage.hit("confirm", if stands { "still stands" } else { "outdated" });
-                if stands || w.mutant == Some(Mutant::ReadSkipped) {
-                    self.next = self.write_for(&action).map(NextStep::Write);
-                }
+        match self.pending.take() {
+            Some(Pending::Write(call @ ApiCall::Status { .. })) => return self.write(w, &call).is_ok(),
+            Some(Pending::Write(call)) => {
+                let result = self.write(w, &call);
+                self.written(w, &result);
+                return result.is_ok();
+            }
+            Some(Pending::Read(basis)) => {
+                let (live, mutant) = (Ok(self.live(w, &basis)), w.mutant);
+                let decide = |s: &ClusterSituation| mutants::decide_cluster(mutant, s);
+                let confirmed = self.reconciler.on_read(&live, &mut self.memory, decide, w.now);
+                w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
+                confirmed.into_iter().for_each(|(action, _)| self.start(w, Command::Write(action)));
                 return true;
             }
             None => {}
         }
-        if self.cache.cluster.as_ref().is_some_and(Option::is_none) && !self.memory.is_gone() {
-            // The API server itself is asked: only NotFound counts.
-            let gone = w.server.cluster.is_none();
-            if gone {
-                self.memory.cluster_gone();
-            }
-            return gone;
+        if self.cache.cluster.as_ref().is_some_and(Option::is_none) {
+            self.guard.get_or_insert_with(|| Guard::start(w, false));
+            let command = self.reconciler.check_deletion(&self.memory, w.now).command;
+            command.into_iter().for_each(|command| self.start(w, command));
+            return !self.memory.is_gone();
         }
         let seen = self.seen();
         w.show_maintenance(&mut self.memory, &seen);
+        self.reconciler.observe(&seen);
         let Some(s) = self.memory.situation(&seen, w.now) else { return false };
         if self.guard.is_none() {
             self.guard = Some(Guard::start(w, s.cluster.recorded.cluster_id.is_none() && !seen.adopts()));
@@ -249,59 +255,37 @@ impl Operator {
         if (w.fair || w.chance.percent(50))
             && let Some(write) = self.status_write(w, &s)
         {
-            self.next = Some(NextStep::Write(write));
+            self.pending = Some(Pending::Write(write));
             return true;
         }
-        let decision = match seen.metadata_drift.first().filter(|_| w.mutant == Some(Mutant::TidyFirst)) {
-            Some(metadata_drift) => {
-                ClusterDecision::Act(ClusterAction::RepairMetadata(metadata_drift.object))
-            }
-            None => mutants::decide_cluster(w.mutant, &s),
+        // Without a decision, a backoff runs.
+        let mut acts = true;
+        let decide = |s: &ClusterSituation| {
+            let decision = decide_cluster(w, &seen, s);
+            acts = matches!(decision, ClusterDecision::Act(_) | ClusterDecision::ReadMembers);
+            decision
         };
-        w.coverage.hit("cluster", cluster_name(&decision));
-        w.log(|| format!("supervisor's eyes: {}", story::sight(&s)));
-        w.log(|| format!("supervisor: {}", story::cluster(&decision)));
-        match decision {
-            ClusterDecision::Wait(wait) => w.coverage.hit("cluster waits", wait.reason().as_str()),
-            ClusterDecision::Halt { reason, .. } => w.coverage.hit("cluster hands off", reason.as_str()),
-            ClusterDecision::Settled => {}
-            ClusterDecision::ReadMembers => {
-                let live = self.live(w, &Basis::Members);
-                self.memory.situation(&live, w.now);
-                return true;
-            }
-            ClusterDecision::Act(action) => {
-                self.begin(w, &s, action);
-                return true;
-            }
+        if let Some(command) = self.reconciler.step(&s, &mut self.memory, decide, || true).command {
+            self.start(w, command);
         }
-        false
+        acts
     }
 
-    fn begin(&mut self, w: &mut World, s: &ClusterSituation, action: ClusterAction) {
-        w.check_maintenance(s, &action);
-        w.check_rollback(s, &action);
-        if let ClusterAction::DeleteMember { name, why, .. } = &action {
-            w.coverage.hit("cluster deletes", why.as_str());
-            let member = s.members.iter().find(|m| m.member.name == *name);
-            if let Some(member) = member {
-                w.check_termination_message(member, *why);
-            }
-        }
-        if let ClusterAction::RepairMetadata(object) = action {
-            self.memory.drift_repairs(None).begin(object, &s.metadata_drift, w.now);
-        }
-        if let (ClusterAction::PadLog { .. }, Some(index)) = (&action, w.main_instance())
-            && w.etcd.has_quorum(index)
-        {
-            w.etcd.commit(index, BATCH);
-            w.load.iter_mut().for_each(|load| load.padded += BATCH);
-            self.memory.padded();
-        }
-        self.next = match action.basis() {
-            Basis::Cached => self.write_for(&action).map(NextStep::Write),
-            _ => Some(NextStep::Confirm(action)),
+    fn start(&mut self, w: &mut World, command: Command<ClusterAction>) {
+        let effect = match command {
+            Command::Read(basis) => return self.pending = Some(Pending::Read(basis)),
+            Command::Write(ClusterAction::PadLog { .. }) => Err(pad_log(w)),
+            Command::Write(action) => self.write_for(&action).ok_or(OUTDATED),
         };
+        match effect {
+            Ok(call) => self.pending = Some(Pending::Write(call)),
+            Err(result) => self.written(w, &result),
+        }
+    }
+
+    fn written(&mut self, w: &World, result: &ActionResult) {
+        let seen = self.seen();
+        self.reconciler.on_written(result, &seen, &mut self.memory, w.now);
     }
 
     fn status_write(&self, w: &mut World, s: &ClusterSituation) -> Option<ApiCall> {
@@ -408,12 +392,14 @@ impl Operator {
 
     /// The members that have an actor.
     pub(crate) fn actors(&mut self) -> Vec<M> {
-        let all: Vec<_> = self.cache.members.iter().flatten().filter(|o| o.owned).collect();
+        let all = self.cache.members.iter().flatten().filter(|o| o.owned && self.guard.is_some());
+        let all: Vec<_> = all.collect();
         self.actors.retain(|m, a| all.iter().any(|o| o.m == *m && o.view.uid == a.uid));
         for o in all {
             self.actors.entry(o.m).or_insert_with(|| MemberActor {
                 uid: o.view.uid.clone(),
-                next: None,
+                reconciler: MemberReconciler::new(o.view.uid.clone(), o.view.name.clone()),
+                pending: None,
                 awaited: false,
                 read: Time(0),
             });
@@ -430,7 +416,7 @@ impl Operator {
         let Some(shown) = seen.members.iter().find(|s| s.member.name == name_of(m)) else { return false };
         let Some(endpoint) = endpoint(shown, None) else { return false };
         let process = w.answers_at(endpoint.address.ip());
-        let probe = process.map_or(Probe::Silent { at: w.now }, |p| w.probe(p));
+        let probe = w.probe_at(&endpoint);
         let uid = &shown.member.uid;
         let news = self.memory.probed(uid, endpoint.pod_uid.clone(), probe);
         self.memory.probed_after(uid, self.memory.signals());
@@ -445,143 +431,112 @@ impl Operator {
         self.memory.read_peers(uid, endpoint.pod_uid, &metrics, w.now) || news
     }
 
-    fn member_situation(
-        &mut self,
-        w: &World,
-        seen: &Arc<ObservedCluster>,
-        uid: &Uid,
-    ) -> Option<MemberSituation> {
-        let mut s = self.memory.member(seen, uid, w.now)?;
-        if w.mutant.is_some() {
-            let whole = self.memory.situation(seen, w.now);
-            mutants::member_situation(w.mutant, whole.as_deref(), &mut s);
-        }
-        Some(s)
-    }
-
-    /// One step of a member's actor. Returns whether it did anything.
+    /// One step of a member's actor. Returns whether it did anything, or is about to.
     pub(crate) fn act_member(&mut self, w: &mut World, m: M) -> bool {
-        let Some(actor) = self.actors.get_mut(&m) else { return false };
-        let (uid, next) = (actor.uid.clone(), actor.next.take());
-        let intent = match next {
-            Some(NextStep::Write(call)) => return self.write(w, &call),
-            Some(NextStep::Confirm(intent)) => {
-                let basis = self.basis(w, &uid, &intent.action);
-                let live = self.live(w, &basis);
-                let Some(s) = self.member_situation(w, &live, &uid) else { return false };
-                let stands = intent.stands(&s, &mutants::decide_member(w.mutant, &s));
-                w.coverage.hit("confirm", if stands { "still stands" } else { "outdated" });
-                if !stands && w.mutant != Some(Mutant::ReadSkipped) {
-                    return true;
-                }
-                intent
+        let Some(mut actor) = self.actors.remove(&m) else { return false };
+        let moved = match actor.pending.take() {
+            Some(Pending::Write(call)) => {
+                let result = self.write(w, &call);
+                actor.reconciler.on_written(&result, &mut self.memory, w.now);
+                result.is_ok()
             }
-            None => match self.decide_member(w, m, &uid) {
-                Ok(intent) => intent,
-                Err(moved) => return moved,
-            },
+            Some(Pending::Read(basis)) => {
+                let (live, mutant) = (self.live(w, &basis), w.mutant);
+                let whole = mutant.and_then(|_| self.memory.situation(&live, w.now));
+                let decide = |s: &MemberSituation| mutants::decide_member(mutant, whole.as_deref(), s);
+                let confirmed = actor.reconciler.on_read(&Ok(live), &mut self.memory, decide, w.now);
+                w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
+                confirmed.into_iter().for_each(|action| self.run(w, m, &mut actor, action));
+                true
+            }
+            None => self.reconcile_member(w, m, &mut actor),
         };
-        let call = self.member_call(w, m, intent.action);
-        if let Some(actor) = self.actors.get_mut(&m) {
-            actor.next = call.map(NextStep::Write);
-        }
-        true
+        actor.reconciler.record_refusals(&mut self.memory, w.now);
+        self.actors.insert(m, actor);
+        moved
     }
 
-    fn basis(&mut self, w: &World, uid: &Uid, action: &MemberAction) -> Basis {
+    fn reconcile_member(&mut self, w: &mut World, m: M, actor: &mut MemberActor) -> bool {
         let seen = self.seen();
-        self.memory.member(&seen, uid, w.now).map_or(Basis::Cached, |s| action.basis(&s))
-    }
-
-    /// What the member does next, if that is a write that rests on nothing else; else whether it did anything.
-    fn decide_member(&mut self, w: &mut World, m: M, uid: &Uid) -> Result<Intent, bool> {
-        let seen = self.seen();
-        let s = self.member_situation(w, &seen, uid).ok_or(false)?;
-        self.actors.entry(m).and_modify(|actor| actor.awaited = s.awaited);
-        let decision = mutants::decide_member(w.mutant, &s);
-        w.log(|| format!("m{m}: {}", story::member(&decision)));
-        if let RemovalCheck::Hold(reason) = s.departure
-            && !s.facts.member.stays()
-        {
-            w.coverage.hit("departure holds", reason.as_str());
-        }
-        let action = match decision {
-            MemberDecision::Act(action) => action,
-            MemberDecision::Ask(change) => {
-                w.coverage.hit("member", "Ask");
-                if let Some(guard) = &mut self.guard {
-                    guard.ask(m, change);
-                }
-                return Err(false);
-            }
-            MemberDecision::Record(record) => {
-                w.coverage.hit("member", "Record");
+        actor.reconciler.observe(&seen);
+        actor.reconciler.record_refusals(&mut self.memory, w.now);
+        let Some(s) = actor.reconciler.situation(&seen, &mut self.memory, w.now) else { return false };
+        actor.awaited = s.awaited;
+        let whole = w.mutant.and_then(|_| self.memory.situation(&seen, w.now));
+        // Without a decision, a backoff runs.
+        let mut acts = true;
+        let decide = |s: &MemberSituation| {
+            let decision = decide_member(w, m, whole.as_deref(), s);
+            acts = matches!(decision, MemberDecision::Act(_) | MemberDecision::Record(_));
+            decision
+        };
+        match actor.reconciler.step(&s, &mut self.memory, decide).command {
+            Some(MemberCommand::Read(basis)) => actor.pending = Some(Pending::Read(basis)),
+            Some(MemberCommand::Act(action)) => self.run(w, m, actor, action),
+            Some(MemberCommand::WriteStatus { record: Some(record), .. }) => {
                 let rv = self.cache.member(m).map_or(0, |o| o.rv);
-                let write = NextStep::Write(ApiCall::Record { m, rv, record });
-                self.actors.get_mut(&m).into_iter().for_each(|actor| actor.next = Some(write.clone()));
-                return Err(true);
+                actor.pending = Some(Pending::Write(ApiCall::Record { m, rv, record }));
             }
-            MemberDecision::Wait { reason, .. } => {
-                w.coverage.hit("member waits", reason.as_str());
-                return Err(false);
+            // An EtcdMember has no conditions here.
+            Some(MemberCommand::WriteStatus { record: None, .. }) => {
+                _ = actor.reconciler.on_status_unchanged()
             }
-            MemberDecision::Settled => {
-                w.coverage.hit("member", "Settled");
-                return Err(false);
+            Some(MemberCommand::Ask(change)) => {
+                let guard = self.guard.as_mut().expect("it starts before the members");
+                guard.ask(m, actor.uid.clone(), m, change, w.now);
             }
-        };
-        w.coverage.hit("member", action.name());
-        if let MemberAction::RepairMetadata(object) = action {
-            self.memory.drift_repairs(Some(uid)).begin(object, &s.facts.metadata_drift, w.now);
+            None => {}
         }
-        let (basis, intent) = (action.basis(&s), Intent::new(action, &s));
-        if basis == Basis::Cached {
-            return Ok(intent);
-        }
-        self.actors
-            .get_mut(&m)
-            .into_iter()
-            .for_each(|actor| actor.next = Some(NextStep::Confirm(intent.clone())));
-        Err(true)
+        acts
     }
 
-    fn member_call(&mut self, w: &mut World, m: M, action: MemberAction) -> Option<ApiCall> {
-        let o = self.cache.member(m)?.clone();
+    pub(crate) fn answer_member(&mut self, request: &Request<M>, answer: &Answer, now: Time) {
+        if let Some(actor) =
+            self.actors.get_mut(&request.reply).filter(|actor| actor.uid == request.requester)
+        {
+            actor.reconciler.on_answer(&request.change, answer, &mut self.memory, now);
+        }
+    }
+
+    fn run(&mut self, w: &mut World, m: M, actor: &mut MemberActor, action: MemberAction) {
+        match self.member_call(w, m, action) {
+            Ok(call) => actor.pending = Some(Pending::Write(call)),
+            Err(result) => _ = actor.reconciler.on_written(&result, &mut self.memory, w.now),
+        }
+    }
+
+    fn member_call(&self, w: &mut World, m: M, action: MemberAction) -> Effect {
+        let o = self.cache.member(m).ok_or(OUTDATED)?;
+        let forbidden = |why: &str| Err(ApiFailure::Forbidden(why.to_owned()));
         let (rv, pod_rv) = (o.rv, self.cache.pod(m).present().map_or(0, |p| p.rv));
-        Some(match action {
+        Ok(match action {
             MemberAction::CreatePvc => ApiCall::CreatePvc { m },
             MemberAction::RecordJoin { initial_cluster } => ApiCall::RecordJoin { m, rv, initial_cluster },
             MemberAction::CreatePod { instruction, .. } => {
                 let cluster = self.cache.cluster.as_ref().and_then(Option::as_ref);
                 if cluster.is_some_and(|c| is_staged(&c.view, m)) && !o.view.restores && !w.may_start(m) {
-                    return None;
+                    return Err(OUTDATED);
                 }
                 let blueprint = o.view.blueprint.clone();
-                let refusal = w.refusal(m, &blueprint);
-                self.memory.member_refused(&o.view.uid, refusal);
-                if refusal.is_some() {
-                    return None;
+                if let Some(why) = w.refusal(m, &blueprint) {
+                    return Err(forbidden(why));
                 }
-                self.memory.pod_created(&o.view.uid, w.now);
                 if w.mutant == Some(Mutant::FlagForEver) && w.was_recovered(m) {
-                    return Some(ApiCall::CreateRecoveryPod { m, instruction, blueprint });
+                    return Ok(ApiCall::CreateRecoveryPod { m, instruction, blueprint });
                 }
                 let source = o.source.clone().filter(|_| instruction.state() == "new");
                 ApiCall::CreatePod { m, instruction, generation: o.view.generation, blueprint, source }
             }
-            MemberAction::DryRunPod { pod_uid, generation, .. } => {
+            MemberAction::DryRunPod { .. } => {
                 let refusal = w.refusal(m, &o.view.blueprint).filter(|_| w.mutant != Some(Mutant::NoDryRun));
-                let result = DryRun::new(w.now, refusal.map(str::to_owned));
-                self.memory.dry_run_ended(&o.view.uid, pod_uid, generation, result);
-                return None;
+                return Err(refusal.map_or(Ok(Outcome::Done), forbidden));
             }
             MemberAction::CreateRecoveryPod { instruction, pvc_uid } => {
-                self.memory.pod_created(&o.view.uid, w.now);
                 let there = w.server.pvc(m).is_some_and(|v| v.view.uid == pvc_uid && !v.view.deleting);
                 let blind = w.mutant == Some(Mutant::FlagBesideOthers);
                 if !there || !(blind || w.others_are_fenced(m)) {
                     w.coverage.hit("create-recovery-pod", "the live objects are others");
-                    return None;
+                    return Err(OUTDATED);
                 }
                 ApiCall::CreateRecoveryPod { m, instruction, blueprint: o.view.blueprint.clone() }
             }
@@ -591,18 +546,17 @@ impl Operator {
             MemberAction::DeletePod { pod_uid, ready, .. } => {
                 let seen = self.cache.pod(m).present().is_some_and(|p| p.view.ready);
                 if seen && !ready {
-                    return None;
+                    return Err(OUTDATED);
                 }
                 ApiCall::DeletePod { m, uid: pod_uid, rv: pod_rv }
             }
             MemberAction::EvictPod { pod_uid, .. } => ApiCall::EvictPod { m, uid: pod_uid },
             MemberAction::ClearPermit => ApiCall::ClearPermit { m, rv },
             MemberAction::RecordRestore { quota } => ApiCall::RecordRestore { m, rv, quota },
-            MemberAction::GrowPvc { size, .. } => {
-                let is_refused = size > LARGEST_VOLUME;
-                self.memory.growth_refused(&o.view.uid, is_refused.then(|| "exceeded quota".into()), w.now);
-                (!is_refused).then_some(ApiCall::GrowPvc { m, size: Some(size) })?
+            MemberAction::GrowPvc { size, .. } if size > LARGEST_VOLUME => {
+                return Err(forbidden("exceeded quota"));
             }
+            MemberAction::GrowPvc { size, .. } => ApiCall::GrowPvc { m, size: Some(size) },
             MemberAction::PatchPvc { pvc_uid } => ApiCall::PatchPvc { m, uid: pvc_uid },
             MemberAction::ClaimPvc { pvc_uid } => ApiCall::ClaimPvc { m, uid: pvc_uid },
             MemberAction::LeavePvcBehind { pvc_uid } => ApiCall::LeavePvcBehind { m, uid: pvc_uid },
@@ -611,6 +565,62 @@ impl Operator {
             MemberAction::Release => ApiCall::Release { m, rv },
         })
     }
+}
+
+/// Decides, and shows the decision to the story, the coverage and the properties.
+fn decide_cluster(w: &mut World, seen: &ObservedCluster, s: &ClusterSituation) -> ClusterDecision {
+    let decision = match seen.metadata_drift.first().filter(|_| w.mutant == Some(Mutant::TidyFirst)) {
+        Some(drift) => ClusterDecision::Act(ClusterAction::RepairMetadata(drift.object)),
+        None => mutants::decide_cluster(w.mutant, s),
+    };
+    w.coverage.hit("cluster", cluster_name(&decision));
+    w.log(|| format!("supervisor's eyes: {}", story::sight(s)));
+    w.log(|| format!("supervisor: {}", story::cluster(&decision)));
+    match &decision {
+        ClusterDecision::Wait(wait) => w.coverage.hit("cluster waits", wait.reason().as_str()),
+        ClusterDecision::Halt { reason, .. } => w.coverage.hit("cluster hands off", reason.as_str()),
+        ClusterDecision::Settled | ClusterDecision::ReadMembers => {}
+        ClusterDecision::Act(action) => {
+            w.check_maintenance(s, action);
+            w.check_rollback(s, action);
+            if let ClusterAction::DeleteMember { name, why, .. } = action {
+                w.coverage.hit("cluster deletes", why.as_str());
+                s.member(name).into_iter().for_each(|member| w.check_termination_message(member, *why));
+            }
+        }
+    }
+    decision
+}
+
+/// The same for a member.
+fn decide_member(
+    w: &mut World,
+    m: M,
+    whole: Option<&ClusterSituation>,
+    s: &MemberSituation,
+) -> MemberDecision {
+    let decision = mutants::decide_member(w.mutant, whole, s);
+    w.log(|| format!("m{m}: {}", story::member(&decision)));
+    if let RemovalCheck::Hold(reason) = s.departure
+        && !s.facts.member.stays()
+    {
+        w.coverage.hit("departure holds", reason.as_str());
+    }
+    match &decision {
+        MemberDecision::Act(action) => w.coverage.hit("member", action.name()),
+        MemberDecision::Ask(_) => w.coverage.hit("member", "Ask"),
+        MemberDecision::Record(_) => w.coverage.hit("member", "Record"),
+        MemberDecision::Wait { reason, .. } => w.coverage.hit("member waits", reason.as_str()),
+        MemberDecision::Settled => w.coverage.hit("member", "Settled"),
+    }
+    decision
+}
+
+fn pad_log(w: &mut World) -> ActionResult {
+    let Some(index) = w.main_instance().filter(|index| w.etcd.has_quorum(*index)) else { return OUTDATED };
+    w.etcd.commit(index, BATCH);
+    w.load.iter_mut().for_each(|load| load.padded += BATCH);
+    Ok(Outcome::Done)
 }
 
 fn cluster_name(decision: &ClusterDecision) -> &'static str {

@@ -9,20 +9,20 @@
 use std::{ops::Range, time::Duration};
 
 use etcd_operator_core::{
-    endpoint::{endpoints, listed},
-    etcd::MemberList,
-    guard::{Change, GRANT_TTL, GuardMemory, Verdict},
-    ids::{MemberId, MemberName, Uid},
-    kinds::defrag::{
-        self, DefragAction, DefragMemory, DefragQueue, DefragView, MemberOutcome, Phase, Progress, Rule,
-    },
+    endpoint::endpoints,
+    etcd::{EtcdFailure, MemberList},
+    guard::{Answer, Defragmentation, GRANT_TTL, Request},
+    ids::{MemberId, Uid},
+    kinds::defrag::{DefragAction, DefragQueue, DefragView, Phase, Progress, Rule},
+    reconcile::DefragReconciler,
     time::{Time, timeouts},
 };
 
 use super::{
     actors::Operator,
     etcd::Process,
-    kube::M,
+    guard::{Guard, SUPERVISOR},
+    kube::{M, member_of},
     properties::Truth,
     schedule::round,
     world::{Fate, World},
@@ -33,9 +33,6 @@ pub(crate) const DEFRAGS: Range<u64> = 500_000_000_000..500_100_000_000;
 
 /// `--quota-backend-bytes` of every member.
 pub(crate) const QUOTA: u64 = 1_000;
-
-/// The supervisor among those that ask the guard.
-pub(crate) const SUPERVISOR: M = M::MAX;
 
 #[derive(Default)]
 pub(crate) struct Defrags {
@@ -66,11 +63,11 @@ impl Run {
 pub(crate) struct Maintenance {
     /// The cache of the EtcdDefrags.
     queue: Vec<DefragView>,
-    memory: DefragMemory,
-    /// The supervisor's last request to the guard, with its EtcdDefrag.
-    asked: Option<(MemberName, Change, Option<Uid>)>,
-    /// The Pod that the guard awaits an answer from, and whether the connection breaks first.
-    awaited: Option<(Uid, bool)>,
+    reconciler: DefragReconciler,
+    /// The EtcdDefrag of the supervisor's last request to the guard.
+    asked_for: Option<Uid>,
+    /// What the guard awaits the end of, and whether the connection breaks first.
+    awaited: Option<(Defragmentation<M>, bool)>,
 }
 
 impl Maintenance {
@@ -78,19 +75,8 @@ impl Maintenance {
         w.defrags.iter().for_each(|defrags| self.queue.clone_from(&defrags.queue));
     }
 
-    /// The guard has judged the supervisor's request.
-    pub(crate) fn judged(&mut self, verdict: &Verdict, now: Time) {
-        match verdict {
-            Verdict::AlreadyDone => self.ended(MemberOutcome::Skipped { size: 1 }, now),
-            Verdict::Wait { reason, .. } | Verdict::Refuse(reason) => self.memory.waits(*reason),
-            Verdict::Allow(_) => {}
-        }
-    }
-
-    fn ended(&mut self, outcome: MemberOutcome, now: Time) {
-        if let Some((member, change, of)) = self.asked.take() {
-            self.memory.ended(of, member, &change, outcome, now);
-        }
+    pub(crate) fn on_answer(&mut self, request: Request<M>, answer: Answer, now: Time) {
+        self.reconciler.on_answer((request.name, self.asked_for.clone()), &request.change, answer, now);
     }
 }
 
@@ -105,7 +91,7 @@ impl Operator {
             return false;
         };
         let queue = DefragQueue { defrags: self.maintenance.queue.clone(), ..DefragQueue::default() };
-        let next = defrag::next(&queue, &s, &self.maintenance.memory);
+        let next = self.maintenance.reconciler.step(&queue, &s);
         let cached = |uid: &Uid| queue.defrags.iter().find(|defrag| defrag.uid == *uid);
         let written = next
             .status
@@ -113,21 +99,21 @@ impl Operator {
         if written && (w.fair || w.chance.percent(70)) {
             self.maintenance.sync(w);
         }
-        match next.action.filter(|_| !guard.has_question(SUPERVISOR) && self.maintenance.awaited.is_none()) {
+        match next.action {
             Some(DefragAction::Defragment { member, change, of }) => {
-                self.maintenance.memory.asked(&member, &s);
-                guard.ask(SUPERVISOR, change.clone());
-                self.maintenance.asked = Some((member, change, of));
+                let about = member_of(member.as_str()).expect("it is one of ours");
+                guard.ask(SUPERVISOR, s.cluster.uid.clone(), about, change, w.now);
+                self.maintenance.asked_for = of;
             }
             Some(DefragAction::EndAlarm) => {
                 let serves = |p: &&Process| w.etcd.serves(p) && Some(p.instance) == w.main_instance();
                 let reached =
                     endpoints(&seen).iter().find_map(|e| w.answers_at(e.address.ip()).filter(serves));
+                self.maintenance.reconciler.on_alarm_disarmed(reached.is_some(), w.now);
                 let Some(instance) = reached.map(|p| p.instance) else { return written };
                 w.log(|| "supervisor: disarms the NOSPACE alarm".into());
                 w.coverage.hit("defrag", "the alarm is disarmed");
                 w.etcd.instances[instance].nospace = false;
-                self.maintenance.memory.alarm_ended(w.now);
                 return true;
             }
             // Sizes are always up to date here.
@@ -140,49 +126,56 @@ impl Operator {
     pub(crate) fn begin_defrag(
         &mut self,
         w: &mut World,
-        guard: &mut GuardMemory,
-        list: &MemberList,
-        id: MemberId,
+        guard: &mut Guard,
+        defrag: Defragmentation<M>,
     ) -> bool {
-        let (seen, fate) = (self.seen(), w.fate());
-        let (Some(endpoint), Some((member, change, _))) = (listed(list, id, &seen), &self.maintenance.asked)
-        else {
+        let (fate, expected) = (w.fate(), defrag.target.expected);
+        let is_expected = |p: &&Process| {
+            (Some(p.id), Some(w.etcd.instances[p.instance].cluster_id))
+                == (expected.member_id, expected.cluster_id)
+        };
+        let process = w.answers_at(defrag.target.address.ip()).filter(is_expected).cloned();
+        let Some(p) = process.filter(|_| fate != Fate::NotSent) else {
+            self.defragmented(w, guard, defrag, Err(EtcdFailure::Unreachable(String::new())));
             return false;
         };
-        let is_expected =
-            |p: &&Process| p.id == id && w.etcd.instances[p.instance].cluster_id == list.cluster_id;
-        let process = w.answers_at(endpoint.address.ip()).filter(is_expected).cloned();
-        let Some(p) = process.filter(|_| fate != Fate::NotSent) else { return false };
-        guard.defragments(change.clone(), w.now);
-        let member = seen.members.iter().find(|m| m.member.name == *member);
+        let seen = self.seen();
+        let member = seen.members.iter().find(|m| m.member.name == defrag.target.member);
         self.memory.defragments(member.map(|m| m.member.uid.clone()));
-        self.maintenance.awaited = Some((p.pod.clone(), fate != Fate::Prompt));
+        self.maintenance.awaited = Some((defrag, fate != Fate::Prompt));
         w.send_defrag(&p, fate);
         true
     }
 
     /// The guard gets the answer, or its connection breaks. Returns whether that happened now.
-    pub(crate) fn end_defrag(&mut self, w: &mut World, guard: &mut GuardMemory) -> bool {
-        let Some((pod, breaks)) = &self.maintenance.awaited else { return false };
-        let runs = w.defrags.iter().flat_map(|defrags| &defrags.runs).any(|run| run.pod == *pod);
-        if runs && !breaks {
-            return false;
-        }
-        let process = w.etcd.processes.iter().find(|p| p.pod == *pod).cloned();
-        let free = process.as_ref().and_then(|p| Some(w.etcd.volumes[p.volume].as_ref()?.free));
-        let outcome = match free.filter(|_| !breaks) {
-            Some(0) => {
-                MemberOutcome::Defragmented { before: QUOTA, after: process.as_ref().map(|p| w.file(p)) }
-            }
-            _ => MemberOutcome::Failed { before: QUOTA, why: "the connection broke".into() },
-        };
-        w.log(|| format!("guard: the defragmentation ends: {outcome:?}"));
-        guard.defragmented(matches!(outcome, MemberOutcome::Failed { .. }), w.now);
-        self.memory.defragments(None);
-        self.maintenance.ended(outcome, w.now);
-        self.maintenance.awaited = None;
-        process.iter().for_each(|p| _ = self.probe_member(w, p.m));
+    pub(crate) fn end_defrag(&mut self, w: &mut World, guard: &mut Guard) -> bool {
+        let runs = |pod: &Uid| w.defrags.iter().flat_map(|defrags| &defrags.runs).any(|run| run.pod == *pod);
+        let ended =
+            self.maintenance.awaited.take_if(|(defrag, breaks)| *breaks || !runs(&defrag.target.pod_uid));
+        let Some((defrag, breaks)) = ended else { return false };
+        let process = w.etcd.processes.iter().find(|p| p.pod == defrag.target.pod_uid);
+        let free = process.and_then(|p| Some(w.etcd.volumes[p.volume].as_ref()?.free));
+        let broken = || EtcdFailure::Ambiguous("the connection broke".into());
+        self.defragmented(w, guard, defrag, (free == Some(0) && !breaks).then_some(()).ok_or_else(broken));
         true
+    }
+
+    fn defragmented(
+        &mut self,
+        w: &mut World,
+        guard: &mut Guard,
+        defrag: Defragmentation<M>,
+        result: Result<(), EtcdFailure>,
+    ) {
+        let (target, seen) = (defrag.target.clone(), self.seen());
+        let probe = w.probe_at(&target);
+        let (request, answer) = guard.machine.defragmented(defrag, result, &probe, w.now);
+        w.log(|| format!("guard: the defragmentation ends: {answer:?}"));
+        self.memory.defragments(None);
+        if let Some(m) = seen.members.iter().find(|m| m.member.name == target.member) {
+            self.memory.probed(&m.member.uid, target.pod_uid, probe);
+        }
+        self.answer(w, request, answer);
     }
 }
 

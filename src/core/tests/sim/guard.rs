@@ -1,68 +1,65 @@
-//! The simulated guard. A reconcile lists, probes, probes again, judges and calls. Each is a step of its own, so the world
-//! may change in between.
+//! Drives the guard's state machine. Listing, probing, judging and calling are steps of their own, so the world may change in
+//! between.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use etcd_operator_core::{
-    endpoint::{endpoints, listed},
-    etcd::{MemberList, Probe},
-    guard::{self, AmbiguousCall, Call, Change, GuardMemory, MIN_PROBE_GAP, Verdict, weigh},
-    ids::{MemberId, PeerUrl},
-    observed::ObservedCluster,
-    situation::ObservedList,
-    time::timeouts,
-    view::Presence,
+    etcd::{EtcdFailure, MemberList, Probe, Refusal},
+    guard::{self, Answer, Call, Change, Command, Event, Evidence, Request, Verdict},
+    ids::{MemberId, Uid},
+    observed::Endpoint,
+    time::{Time, timeouts},
 };
 
 use super::{
     actors::Operator,
-    defrags::SUPERVISOR,
     kube::{M, name_of, url_of},
     mutants::{self, Mutant},
     properties::Truth,
     story,
-    world::{Reply, World},
+    world::{Fate, Reply, World},
 };
+
+/// Requesters that are no member: the supervisor, and one that nobody expects.
+pub(crate) const SUPERVISOR: M = M::MAX;
+const STRAY: M = M::MAX - 1;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Guard {
-    memory: GuardMemory,
-    questions: BTreeMap<M, Change>,
-    stray: Option<(M, Change)>,
-    reconcile: Option<Reconcile>,
+    pub(crate) machine: guard::Guard<M>,
+    pending: Option<Pending>,
+    /// What this reconcile has read, for the properties.
+    read: Option<Read>,
+    /// The list of the reconcile before.
     last_list: Option<MemberList>,
 }
 
+/// The next step of a reconcile.
 #[derive(Clone, Debug)]
-struct Reconcile {
-    question: Option<(M, Change)>,
-    stray: bool,
-    began: etcd_operator_core::time::Time,
+enum Pending {
+    Probe(BTreeMap<MemberId, Endpoint>, Time),
+    Judge(BTreeMap<MemberId, Probe>),
+    Call(Change, Call, Vec<Endpoint>),
+}
+
+#[derive(Clone, Debug)]
+struct Read {
+    at: Time,
     list: MemberList,
     instance: usize,
-    probes: Option<BTreeMap<MemberId, Probe>>,
-    second: Option<Probe>,
     truth: Truth,
-    call: Option<Call>,
 }
 
 impl Guard {
     /// A guard starts in doubt about what a previous operator process sent, unless the cluster had no recorded
     /// ID: without one no guard makes a call.
     pub(crate) fn start(w: &World, fresh: bool) -> Self {
-        let memory = GuardMemory::new(w.now, fresh || w.mutant == Some(Mutant::PreviousProcessIgnored));
-        Guard { memory, questions: BTreeMap::new(), stray: None, reconcile: None, last_list: None }
+        let machine = guard::Guard::new(w.now, fresh || w.mutant == Some(Mutant::PreviousProcessIgnored));
+        Guard { machine, pending: None, read: None, last_list: None }
     }
 
-    /// At most one pending question for each asker.
-    pub(crate) fn ask(&mut self, m: M, change: Change) {
-        self.questions.insert(m, change);
-    }
-
-    /// Whether this asker's question is yet to be answered.
-    pub(crate) fn has_question(&self, m: M) -> bool {
-        let judged = self.reconcile.as_ref().and_then(|reconcile| reconcile.question.as_ref());
-        self.questions.contains_key(&m) || judged.is_some_and(|(asker, _)| *asker == m)
+    pub(crate) fn ask(&mut self, reply: M, requester: Uid, about: M, change: Change, sent_at: Time) {
+        self.machine.request(Request { requester, name: name_of(about), change, sent_at, reply });
     }
 
     /// A question that no member of ours would ask. The guard must be right whoever asks.
@@ -79,220 +76,177 @@ impl Guard {
             (1, _) if only => Change::Remove { peer_url, id },
             _ => Change::Remove { peer_url, id: Some(MemberId(4_242)) },
         };
-        self.stray = Some((m, change));
+        self.ask(STRAY, Uid::from("stray"), m, change, w.now);
     }
 
     /// Whether the next step is the call itself, for a crash at that moment.
     pub(crate) fn about_to_call(&self) -> bool {
-        self.reconcile.as_ref().is_some_and(|t| t.call.is_some())
-    }
-}
-
-impl Operator {
-    fn guard_probe(&self, w: &World, seen: &ObservedCluster, list: &MemberList, id: MemberId) -> Probe {
-        let answer = listed(list, id, seen).map(|endpoint| {
-            let process = w.answers_at(endpoint.address.ip());
-            process.map_or(Probe::Silent { at: w.now }, |p| w.probe(p))
-        });
-        let at = |url: &PeerUrl| seen.members.iter().find(|m| m.member.peer_url.meets(url));
-        let member = list.by_id(id).and_then(|l| l.peer_urls.iter().find_map(at));
-        let pod = member.map_or(Presence::Unknown, |m| m.pod.clone());
-        match (w.mutant, answer) {
-            (Some(Mutant::SilenceIsDeath), Some(probe)) if probe.is_silent() => probe,
-            (Some(Mutant::AnyoneAnswers), Some(Probe::Answered { at, mut status, linearizable })) => {
-                (status.member_id, status.cluster_id) = (id, list.cluster_id);
-                Probe::Answered { at, status, linearizable }
-            }
-            (_, answer) => weigh(id, answer, &pod, w.now),
-        }
+        matches!(self.pending, Some(Pending::Call(..)))
     }
 
-    /// One step of the guard. Returns whether it brought news or changed anything.
-    pub(crate) fn guard_step(&mut self, w: &mut World) -> bool {
-        let Some(mut guard) = self.guard.take() else { return false };
-        // The guard handles one message at a time.
-        let ended = guard.reconcile.is_none() && self.end_defrag(w, &mut guard.memory);
-        let moved = self.guard_reconcile(w, &mut guard) || ended;
-        self.guard = Some(guard);
-        moved
-    }
-
-    fn guard_reconcile(&mut self, w: &mut World, guard: &mut Guard) -> bool {
-        let Some(mut reconcile) = guard.reconcile.take() else { return self.begin_reconcile(w, guard) };
-        let seen = self.seen();
-        let Some((asker, change)) = reconcile.question.clone() else { return false };
-        if w.now.since(reconcile.began) > timeouts::GUARD_RECONCILE {
-            w.coverage.hit("turn", "out of time");
-            return false;
-        }
-        let Some(probes) = &reconcile.probes else {
-            let all = reconcile
-                .list
-                .members
-                .iter()
-                .map(|l| (l.id, self.guard_probe(w, &seen, &reconcile.list, l.id)));
-            reconcile.probes = Some(all.collect());
-            reconcile.truth.healthy = w.truly_healthy(reconcile.instance);
-            (reconcile.truth.probed, reconcile.truth.nospace) = (w.now, w.has_alarm());
-            reconcile.truth.leader = w.etcd.instances[reconcile.instance].leader;
-            guard.reconcile = Some(reconcile);
-            return false;
-        };
-        if let (Change::Promote { peer_url }, None) = (&change, &reconcile.second)
-            && let Some(l) = reconcile.list.at(peer_url)
-            && matches!(probes.get(&l.id), Some(Probe::Answered { .. }))
-        {
-            if w.now.since(reconcile.truth.probed) < MIN_PROBE_GAP {
-                guard.reconcile = Some(reconcile);
-                return false;
-            }
-            let id = l.id;
-            reconcile.second = Some(self.guard_probe(w, &seen, &reconcile.list, id));
-            reconcile.truth.second = Some((w.now, w.truly_healthy(reconcile.instance)));
-            guard.reconcile = Some(reconcile);
-            return false;
-        }
-        if let Some(call) = &reconcile.call {
-            w.check_allowed(&change, call, &reconcile.list, reconcile.instance, &reconcile.truth);
-            w.coverage.hit("call", call_name(call));
-            let reply = w.send(&change, call, reconcile.instance);
-            let done = matches!(reply, Reply::Done(_));
-            // Once leadership has moved the change itself is judged anew.
-            let moves = matches!(call, Call::MoveLeader { .. });
-            if moves {
-                guard.memory.transfers_for(&change, w.now);
-            }
-            self.call_ended(w, guard, Some(asker).filter(|_| !reconcile.stray && !moves), &change, reply);
-            return done;
-        }
-        let stale = guard.last_list.replace(reconcile.list.clone());
-        let list = match (w.mutant, stale) {
-            (Some(Mutant::StaleList), Some(stale)) => stale,
-            _ => reconcile.list.clone(),
-        };
-        let probed = guard::Observation {
-            began: reconcile.began,
-            list: &list,
-            probes,
-            second_probe: reconcile.second.as_ref(),
-        };
-        guard.memory.unschedulable = self.memory.unschedulable();
-        let mut evidence = guard.memory.evidence(&change, &probed, &seen);
-        if w.mutant == Some(Mutant::ClockOfTheCall) {
-            evidence.now = w.now;
-        }
-        let verdict = mutants::judge(w.mutant, &change, &evidence);
-        w.log(|| format!("guard: {}", story::guard(&change, &verdict)));
-        w.coverage.hit("verdict", verdict_name(&verdict));
-        if asker == SUPERVISOR {
-            self.maintenance.judged(&verdict, w.now);
-        }
-        match verdict {
-            Verdict::Allow(Call::Defragment(id)) => {
-                w.check_defrag(&list, &reconcile.truth, id);
-                return self.begin_defrag(w, &mut guard.memory, &list, id);
-            }
-            Verdict::Allow(Call::Restart(id)) => {
-                w.coverage.hit("call", "Restart");
-                let Change::Restart { pod_uid, .. } = &change else { return false };
-                w.check_restart(&list, &reconcile.truth, id, pod_uid);
-                if reconcile.stray {
-                    return false;
-                }
-                w.ledger.granted.insert(pod_uid.clone(), w.now);
-                if w.mutant != Some(Mutant::GrantLost) {
-                    guard.memory.grant(id, pod_uid.clone(), w.now);
-                }
-                self.done(w, asker, &change);
-            }
-            Verdict::Allow(call) => {
-                reconcile.call = Some(call);
-                reconcile.list = list;
-                guard.reconcile = Some(reconcile);
-            }
-            Verdict::AlreadyDone if reconcile.stray => {}
-            Verdict::AlreadyDone => self.done(w, asker, &change),
-            Verdict::Wait { reason, .. } => w.coverage.hit("judge waits", reason.as_str()),
-            Verdict::Refuse(reason) => w.coverage.hit("judge refuses", reason.as_str()),
-        }
-        false
-    }
-
-    /// A linearizable list through any member that serves. It is published before any answer.
-    fn begin_reconcile(&mut self, w: &mut World, guard: &mut Guard) -> bool {
-        let seen = self.seen();
-        if guard.memory.waits_for_previous_restart(&seen, w.now) {
-            guard.questions.clear();
-            guard.stray = None;
-        }
+    /// A linearizable list through any member that serves.
+    fn list(&mut self, w: &mut World, members: &[Endpoint]) -> Result<MemberList, EtcdFailure> {
         // What a returning quorum finds in its log is committed before it serves a linearizable read.
         w.land_due();
-        let askers: Vec<M> = guard.questions.keys().copied().collect();
-        let stray = guard.stray.take();
-        let is_stray = stray.is_some();
-        let question =
-            stray.or_else(|| w.chance.pick(&askers).and_then(|m| Some((m, guard.questions.remove(&m)?))));
-        let serving = endpoints(&seen).iter().find_map(|endpoint| {
+        let serving = members.iter().find_map(|endpoint| {
             let p = w.answers_at(endpoint.address.ip())?;
             (w.etcd.serves(p) && !w.is_other_side_of_restore(p, endpoint.expected.cluster_id))
                 .then_some(p.instance)
         });
-        let Some(instance) = serving else {
-            return self.memory.listed(ObservedList::Unknown { since: w.now });
-        };
-        let list = w.etcd.instances[instance].list();
-        let news = self.memory.listed(ObservedList::Known { at: w.now, list: list.clone() });
+        let instance = serving.ok_or_else(|| EtcdFailure::Ambiguous(String::new()))?;
+        let mut list = w.etcd.instances[instance].list();
+        if w.mutant == Some(Mutant::StaleList) {
+            list = self.last_list.replace(list.clone()).unwrap_or(list);
+        }
         let truth = Truth { version: w.etcd.instances[instance].version, ..Truth::default() };
-        if question.is_none() {
-            return news;
-        }
-        let (probes, second, call) = (None, None, None);
-        guard.reconcile = Some(Reconcile {
-            question,
-            stray: is_stray,
-            began: w.now,
-            list,
-            instance,
-            probes,
-            second,
-            truth,
-            call,
-        });
-        news
+        self.read = Some(Read { at: w.now, list: list.clone(), instance, truth });
+        Ok(list)
     }
 
-    fn done(&mut self, w: &World, asker: M, change: &Change) {
-        let seen: Arc<ObservedCluster> = self.seen();
-        if let Some(member) = seen.members.iter().find(|s| s.member.name == name_of(asker)) {
-            self.memory.answered(&member.member.uid, change, w.now);
+    fn probe(&mut self, w: &World, targets: &BTreeMap<MemberId, Endpoint>) -> BTreeMap<MemberId, Probe> {
+        let Read { list, instance, truth, .. } = self.read.as_mut().expect("the list comes first");
+        if truth.probed == Time(0) {
+            (truth.healthy, truth.leader) = (w.truly_healthy(*instance), w.etcd.instances[*instance].leader);
+            (truth.probed, truth.nospace) = (w.now, w.has_alarm());
+        } else {
+            truth.second = Some((w.now, w.truly_healthy(*instance)));
+        }
+        let probe = |(id, target): (&MemberId, &Endpoint)| {
+            let mut probe = w.probe_at(target);
+            if let (Some(Mutant::AnyoneAnswers), Probe::Answered { status, .. }) = (w.mutant, &mut probe) {
+                (status.member_id, status.cluster_id) = (*id, list.cluster_id);
+            }
+            (*id, probe)
+        };
+        targets.iter().map(probe).collect()
+    }
+
+    /// Sends the call, unless the process was suspended for so long that its Lease has ended.
+    fn send(&self, w: &mut World, change: &Change, call: &Call, fate: Fate) -> Reply {
+        let read = self.read.as_ref().expect("the list comes first");
+        if w.now.since(read.at) > timeouts::GUARD_RECONCILE {
+            return Reply::Unreachable;
+        }
+        w.check_allowed(change, call, &read.list, read.instance, &read.truth);
+        w.coverage.hit("call", call_name(call));
+        w.send_with(change, call, read.instance, fate)
+    }
+
+    fn judged(&self, w: &mut World, change: &Change, verdict: &Verdict) {
+        w.log(|| format!("guard: {}", story::guard(change, verdict)));
+        w.coverage.hit("verdict", verdict_name(verdict));
+        let Read { list, truth, .. } = self.read.as_ref().expect("the list comes first");
+        match (verdict, change) {
+            (Verdict::Allow(Call::Defragment(id)), _) => w.check_defrag(list, truth, *id),
+            (Verdict::Allow(Call::Restart(id)), Change::Restart { pod_uid, .. }) => {
+                w.coverage.hit("call", "Restart");
+                w.check_restart(list, truth, *id, pod_uid);
+            }
+            (Verdict::Wait { reason, .. }, _) => w.coverage.hit("judge waits", reason.as_str()),
+            (Verdict::Refuse(reason), _) => w.coverage.hit("judge refuses", reason.as_str()),
+            (Verdict::Allow(_) | Verdict::AlreadyDone, _) => {}
+        }
+    }
+}
+
+impl Operator {
+    /// One step of the guard. Returns whether it brought news or changed anything.
+    pub(crate) fn guard_step(&mut self, w: &mut World) -> bool {
+        let Some(mut guard) = self.guard.take() else { return false };
+        let moved = match guard.pending.take() {
+            None => {
+                // The guard handles one message at a time.
+                let ended = self.end_defrag(w, &mut guard);
+                let event =
+                    Event::Reconcile { cached: self.seen(), unschedulable: self.memory.unschedulable() };
+                self.tell(w, &mut guard, event) || ended
+            }
+            Some(Pending::Probe(targets, not_before)) => {
+                let is_due = w.now >= not_before;
+                guard.pending = Some(if is_due {
+                    Pending::Judge(guard.probe(w, &targets))
+                } else {
+                    Pending::Probe(targets, not_before)
+                });
+                false
+            }
+            Some(Pending::Judge(probes)) => {
+                self.tell(w, &mut guard, Event::Probed { probes, holds_lease: true })
+            }
+            Some(Pending::Call(change, call, voters)) => {
+                let fate = if voters.is_empty() { Fate::NotSent } else { w.fate() };
+                let reply = guard.send(w, &change, &call, fate);
+                self.call_ended(w, &mut guard, &call, reply)
+            }
+        };
+        self.guard = Some(guard);
+        moved
+    }
+
+    fn call_ended(&mut self, w: &mut World, guard: &mut Guard, call: &Call, reply: Reply) -> bool {
+        let result = match reply {
+            Reply::Done(list) => Ok(Some(list).filter(|_| !matches!(call, Call::MoveLeader { .. }))),
+            Reply::Ambiguous => Err(EtcdFailure::Ambiguous(String::new())),
+            Reply::Unreachable => Err(EtcdFailure::Unreachable(String::new())),
+            Reply::Refused(refusal) => {
+                w.coverage.hit("etcd refuses", refusal_name(&refusal));
+                Err(EtcdFailure::Refused(refusal))
+            }
+        };
+        let (is_done, before) = (result.is_ok(), guard.machine.memory.ambiguous_call.clone());
+        self.tell(w, guard, Event::CallEnded(result));
+        match w.mutant {
+            Some(Mutant::AmbiguityEndsWithSuccess) if is_done => guard.machine.memory.ambiguous_call = None,
+            Some(Mutant::AmbiguousCallForgotten) => guard.machine.memory.ambiguous_call = before,
+            _ => {}
+        }
+        is_done
+    }
+
+    /// Passes an event to the machine, and carries out its commands. Returns whether they brought news or changed anything.
+    fn tell(&mut self, w: &mut World, guard: &mut Guard, event: Event) -> bool {
+        let (mutant, now, mut moved) = (w.mutant, w.now, false);
+        let judge = |change: &Change, evidence: &Evidence<'_>| mutants::judge(mutant, change, evidence, now);
+        for command in guard.machine.on(event, judge, now) {
+            match command {
+                Command::List(members) => {
+                    let list = guard.list(w, &members);
+                    moved |= self.tell(w, guard, Event::Listed(list));
+                }
+                Command::Probe(targets, not_before) => {
+                    guard.pending = Some(Pending::Probe(targets, not_before))
+                }
+                Command::Call(change, call, voters) => {
+                    guard.pending = Some(Pending::Call(change, call, voters))
+                }
+                Command::Defragment(defragmentation) => moved |= self.begin_defrag(w, guard, defragmentation),
+                Command::PublishList(list) => moved |= self.memory.listed(list),
+                Command::PublishListError(why) => moved |= self.memory.set_list_failure(why),
+                Command::PublishEvent(..) => {}
+                Command::Judged(change, verdict) => guard.judged(w, &change, &verdict),
+                Command::Answer(request, answer) => self.answer(w, request, answer),
+            }
+        }
+        moved
+    }
+
+    pub(crate) fn answer(&mut self, w: &mut World, request: Request<M>, answer: Answer) {
+        match request.reply {
+            STRAY => {}
+            SUPERVISOR => self.maintenance.on_answer(request, answer, w.now),
+            _ => {
+                if let (Change::Restart { pod_uid, .. }, Answer::Done) = (&request.change, &answer) {
+                    w.ledger.granted.insert(pod_uid.clone(), w.now);
+                }
+                self.answer_member(&request, &answer, w.now);
+            }
         }
     }
 
-    fn call_ended(
-        &mut self,
-        w: &mut World,
-        guard: &mut Guard,
-        asker: Option<M>,
-        change: &Change,
-        reply: Reply,
-    ) {
-        match reply {
-            Reply::Done(list) => {
-                // An earlier sending of the same change may still land, so its doubt stays.
-                if w.mutant == Some(Mutant::AmbiguityEndsWithSuccess) {
-                    guard.memory.ambiguous_call = None;
-                }
-                self.memory.listed(ObservedList::Known { at: w.now, list });
-                if let Some(asker) = asker {
-                    self.done(w, asker, change);
-                }
-            }
-            Reply::Ambiguous if w.mutant == Some(Mutant::DoubtForgotten) => {}
-            Reply::Ambiguous => {
-                guard.memory.ambiguous_call = Some(AmbiguousCall::about(change.clone(), w.now))
-            }
-            Reply::Refused(refusal) => w.coverage.hit("etcd refuses", refusal_name(&refusal)),
-            Reply::Unreachable => {}
+    /// The operator's process ends while its call is on the way.
+    pub(crate) fn send_and_die(self, w: &mut World, fate: Fate) {
+        if let Some(guard @ Guard { pending: Some(Pending::Call(change, call, _)), .. }) = &self.guard {
+            guard.send(w, change, call, fate);
         }
     }
 }
@@ -318,8 +272,7 @@ fn verdict_name(verdict: &Verdict) -> &'static str {
     }
 }
 
-fn refusal_name(refusal: &etcd_operator_core::etcd::Refusal) -> &'static str {
-    use etcd_operator_core::etcd::Refusal;
+fn refusal_name(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::UnhealthyCluster => "UnhealthyCluster",
         Refusal::NotEnoughStarted => "NotEnoughStarted",
@@ -330,17 +283,5 @@ fn refusal_name(refusal: &etcd_operator_core::etcd::Refusal) -> &'static str {
         Refusal::MemberNotFound => "MemberNotFound",
         Refusal::BadLeaderTransferee => "BadLeaderTransferee",
         _ => "other",
-    }
-}
-
-impl Operator {
-    /// The operator's process ends while its call is on the way.
-    pub(crate) fn send_and_die(mut self, w: &mut World, fate: super::world::Fate) {
-        let Some(reconcile) = self.guard.take().and_then(|g| g.reconcile) else { return };
-        let in_time = w.now.since(reconcile.began) <= timeouts::GUARD_RECONCILE;
-        if let (Some((_, change)), Some(call), true) = (&reconcile.question, &reconcile.call, in_time) {
-            w.check_allowed(change, call, &reconcile.list, reconcile.instance, &reconcile.truth);
-            w.send_with(change, call, reconcile.instance, fate);
-        }
     }
 }

@@ -68,8 +68,8 @@ pub(crate) enum Mutant {
     AmbiguousCallIgnored,
     /// The success of a repeated change ends the doubt about its first sending.
     AmbiguityEndsWithSuccess,
-    /// A call without a clear answer leaves no doubt.
-    DoubtForgotten,
+    /// The guard's machine forgets a call that got no clear answer.
+    AmbiguousCallForgotten,
     /// The guard does not remember the restart that it has granted.
     GrantLost,
     /// What a decision rests on is not read from the API server before it is carried out.
@@ -134,8 +134,8 @@ fn call_for(change: &Change, e: &Evidence<'_>) -> Option<Call> {
     }
 }
 
-/// [`membership::judge`].
-pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>) -> Verdict {
+/// [`guard::judge`].
+pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>, now: Time) -> Verdict {
     let real = guard::judge(change, e);
     let waits_for = |reason| matches!(&real, Verdict::Wait { reason: r, .. } if *r == reason);
     let allow = || call_for(change, e).map_or(real.clone(), Verdict::Allow);
@@ -187,14 +187,30 @@ pub(crate) fn judge(mutant: Option<Mutant>, change: &Change, e: &Evidence<'_>) -
         Some(Mutant::AmbiguousCallIgnored) => {
             guard::judge(change, &Evidence { ambiguous_call: None, ..e.clone() })
         }
+        Some(Mutant::ClockOfTheCall) => guard::judge(change, &Evidence { now, ..e.clone() }),
+        Some(Mutant::GrantLost) => guard::judge(change, &Evidence { restarting: None, ..e.clone() }),
+        Some(Mutant::SilenceIsDeath) => {
+            let dead = |probe: &Probe| probe.status().map_or(Probe::Silent { at: now }, |_| probe.clone());
+            let probes = e.probes.iter().map(|(id, probe)| (*id, dead(probe))).collect();
+            guard::judge(change, &Evidence { probes: &probes, ..e.clone() })
+        }
         Some(Mutant::LastVoterRemoved) if real == Verdict::Refuse(Reason::LastVoter) => allow(),
         _ => real,
     }
 }
 
 /// [`member::decide`].
-pub(crate) fn decide_member(mutant: Option<Mutant>, s: &MemberSituation) -> MemberDecision {
+pub(crate) fn decide_member(
+    mutant: Option<Mutant>,
+    whole: Option<&ClusterSituation>,
+    s: &MemberSituation,
+) -> MemberDecision {
     match mutant {
+        Some(Mutant::FloorOfTheTarget | Mutant::FlagBesideOthers | Mutant::VolumesGoAtOnce) => {
+            let mut s = s.clone();
+            member_situation(mutant, whole, &mut s);
+            member::decide(&s)
+        }
         Some(Mutant::RestoredSeedIsNew) => {
             member::decide(&MemberSituation { from_snapshot: false, ..s.clone() })
         }
@@ -345,11 +361,7 @@ pub(crate) fn decide_cluster(mutant: Option<Mutant>, s: &ClusterSituation) -> Cl
 }
 
 /// What a member's actor makes of the situation of its cluster.
-pub(crate) fn member_situation(
-    mutant: Option<Mutant>,
-    whole: Option<&ClusterSituation>,
-    s: &mut MemberSituation,
-) {
+fn member_situation(mutant: Option<Mutant>, whole: Option<&ClusterSituation>, s: &mut MemberSituation) {
     let (Some(whole), name) = (whole, s.facts.member.name.clone()) else { return };
     match mutant {
         Some(Mutant::FloorOfTheTarget) => s.pdb_covers_label = true,

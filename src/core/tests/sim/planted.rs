@@ -41,7 +41,7 @@ const IN_GENERAL: Planted = Planted {
         (Mutant::AnyVolume, 4_702, ANY),
         (Mutant::AmbiguousCallIgnored, 2, ANY),
         (Mutant::AmbiguityEndsWithSuccess, 37, ANY),
-        (Mutant::DoubtForgotten, 10, ANY),
+        (Mutant::AmbiguousCallForgotten, 10, ANY),
         (Mutant::GrantLost, 17, ANY),
         (Mutant::ReadSkipped, 10_078, ANY),
         (Mutant::PreviousProcessIgnored, 2, ANY),

@@ -456,10 +456,14 @@ pub(crate) fn fair(w: &mut World) -> Option<u64> {
         };
         let rests =
             || on_their_way(w) == 0 && w.unfinished().is_none() && !w.server.pods.iter().any(|p| is_due(p));
-        // The operator tries a spec again only after its backoff.
-        let retry = w.server.cluster.as_ref().and_then(|c| c.view.recorded.last_good.as_ref()?.retry);
-        if let Some(retry) = retry.filter(|retry| idle > 28 && w.now < retry.after) {
-            w.pass(retry.after.0 - w.now.0);
+        // The operator tries a spec or a certificate again only after its backoff.
+        let recorded = w.server.cluster.iter().map(|c| &c.view.recorded);
+        let retries = recorded.flat_map(|r| {
+            let of_spec = r.last_good.iter().filter_map(|good| Some(good.retry?.after));
+            of_spec.chain(r.rejected.iter().map(|rejected| rejected.retry))
+        });
+        if let Some(retry) = retries.filter(|retry| idle > 28 && w.now < *retry).min() {
+            w.pass(retry.0 - w.now.0);
             idle = 0;
             continue;
         }

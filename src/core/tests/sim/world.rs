@@ -12,6 +12,7 @@ use etcd_operator_core::{
     former::Ownership,
     guard::{Call, Change},
     ids::Uid,
+    observed::Endpoint,
     time::{Time, timeouts},
     version::EtcdVersion,
     view::{JoinInstruction, PodFailure},
@@ -249,6 +250,11 @@ impl World {
         probe
     }
 
+    /// What a probe of this address finds.
+    pub(crate) fn probe_at(&self, target: &Endpoint) -> Probe {
+        self.answers_at(target.address.ip()).map_or(Probe::Silent { at: self.now }, |p| self.probe(p))
+    }
+
     /// A write reaches the API server now.
     pub(crate) fn write(&mut self, call: &ApiCall) -> bool {
         self.observe(Event::Other);
@@ -281,12 +287,6 @@ impl World {
         done
     }
 
-    /// Sends a membership call and returns what its caller learns.
-    pub(crate) fn send(&mut self, change: &Change, call: &Call, instance: usize) -> Reply {
-        let fate = self.fate();
-        self.send_with(change, call, instance, fate)
-    }
-
     pub(crate) fn fate(&mut self) -> Fate {
         if self.fair {
             Fate::Prompt
@@ -301,6 +301,7 @@ impl World {
         }
     }
 
+    /// Sends a membership call and returns what its caller learns.
     pub(crate) fn send_with(&mut self, change: &Change, call: &Call, instance: usize, fate: Fate) -> Reply {
         let serves = |p: &Process| p.instance == instance && self.etcd.serves(p);
         let reached = self.etcd.processes.iter().any(|p| serves(p) && self.answers_at(p.ip).is_some());
@@ -496,7 +497,10 @@ impl World {
             return self.run_restore(&pod);
         }
         if self.etcd.processes.iter().any(|p| p.pod == pod.view.uid) {
-            if !pod.view.started {
+            // A fault may have reported a failure of a container that runs.
+            let is_misreported =
+                self.fair && pod.view.trouble.is_some() && pod.view.awaits_injected.is_none();
+            if !pod.view.started || is_misreported {
                 self.server.edit_pod(m, |p| {
                     p.view.started = true;
                     p.view.trouble = None;

@@ -2,7 +2,7 @@
 //! finished object current.
 
 use etcd_operator_api::{conditions, readiness::Readiness};
-use etcd_operator_core::{ids::Uid, reason::Reason};
+use etcd_operator_core::{ids::Uid, reason::Reason, reconcile::Refusal};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::ControllerContext;
 use crate::{
     cache::{Kind, Stored},
-    client::{error::ApiFailure, patch::diff_of, refusal::Refusal},
+    client::{error::ApiFailure, patch::diff_of},
     convert::time::to_api,
 };
 
@@ -67,14 +67,14 @@ impl<'a> Reporter<'a> {
     }
 
     pub(super) fn failed(&mut self, failure: &ApiFailure) {
-        self.refusal.failed(failure);
+        self.refusal.failed(failure, self.context.now());
     }
 
     /// Reports the failures once they have lasted.
     pub(super) async fn report<K: Stored>(&mut self, object: &K) {
-        let Some(message) = self.refusal.message().map(str::to_owned) else { return };
+        let Some(message) = self.refusal.message(self.context.now()).map(str::to_owned) else { return };
         // An Event too, because the refused write may be the status write.
-        if let Some(message) = self.refusal.take_unpublished() {
+        if let Some(message) = self.refusal.take_unpublished(self.context.now()) {
             self.context.events.publish(object, Reason::ObjectRefused, message);
         }
         if has_actor::<K>() {

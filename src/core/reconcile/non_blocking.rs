@@ -3,14 +3,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use etcd_operator_core::{action::ClusterAction, time::Time};
-use etcd_operator_kubernetes::{client::error::ApiFailure, ports::Outcome};
-
-use crate::requeue::RequeueTimer;
+use super::WriteBackoff;
+use crate::{
+    action::ClusterAction,
+    api::{ActionResult, Outcome},
+    time::Time,
+};
 
 /// The backoff and the last successful action, by the key of each non-blocking action.
-#[derive(Debug, Default)]
-pub(super) struct NonBlockingActions(BTreeMap<String, (RequeueTimer, Option<ClusterAction>)>);
+#[derive(Debug, Clone, Default)]
+pub(super) struct NonBlockingActions(BTreeMap<String, (WriteBackoff, Option<ClusterAction>)>);
 
 impl NonBlockingActions {
     /// Records an action's result. Returns the action's key and the end of its backoff, if it has to back off.
@@ -18,15 +20,15 @@ impl NonBlockingActions {
         &mut self,
         cluster: &str,
         action: &ClusterAction,
-        result: &Result<Outcome, ApiFailure>,
+        result: &ActionResult,
         now: Time,
     ) -> Option<(String, Time)> {
         let name = action.non_blocking_key()?;
-        let (requeue, done) = self.0.entry(name.clone()).or_default();
+        let (backoff, done) = self.0.entry(name.clone()).or_default();
         match result {
             // Each of these creates another member. The short backoff bounds a loop with a policy that changes them.
             Ok(Outcome::Done) if done.is_some() && *action == ClusterAction::PrepareMember => {
-                requeue.outdated(now)
+                backoff.outdated(now)
             }
             // The same action twice in a row: something reverted the first write.
             Ok(Outcome::Done) if done.as_ref() == Some(action) => {
@@ -37,53 +39,51 @@ impl NonBlockingActions {
                 let message = format!(
                     "{what} was changed right after the operator wrote it. Check for an admission policy or a controller that changes the object"
                 );
-                requeue.undone(now, message);
+                backoff.undone(now, message);
             }
             Ok(Outcome::Done) => {
-                requeue.succeeded();
+                backoff.succeeded();
                 *done = Some(action.clone());
             }
-            Ok(Outcome::Outdated) => requeue.outdated(now),
-            Err(failure) => requeue.failed(now, failure),
+            Ok(Outcome::Outdated) => backoff.outdated(now),
+            Err(failure) => backoff.failed(now, failure),
         }
-        requeue.delay(now).map(|delay| (name, now + delay))
+        backoff.delay(now).map(|delay| (name, now + delay))
     }
 
-    /// Call when none of these actions is due. An action that is neither due nor backing off is no longer needed. Returns
-    /// whether any was dropped.
-    pub(super) fn drop_expired(&mut self, now: Time) -> bool {
-        let before = self.0.len();
-        self.0.retain(|_, (requeue, _)| requeue.delay(now).is_some());
+    /// Call when none of these actions is due. An action that is neither due nor backing off is no longer needed.
+    pub(super) fn drop_expired(&mut self, now: Time) {
+        self.0.retain(|_, (backoff, _)| backoff.delay(now).is_some());
         if self.0.is_empty() {
             // An emptied tree keeps its node.
             self.0 = BTreeMap::new();
         }
-        self.0.len() < before
     }
 
     /// Time until the next retry.
     pub(super) fn delay(&self, now: Time) -> Option<Duration> {
-        self.timers().filter_map(|requeue| requeue.delay(now)).min()
+        self.backoffs().filter_map(|backoff| backoff.delay(now)).min()
     }
 
     /// The error of an action that keeps failing.
-    pub(super) fn fault(&self) -> Option<&str> {
-        self.timers().find_map(RequeueTimer::fault)
+    pub(super) fn fault(&self, now: Time) -> Option<&str> {
+        self.backoffs().find_map(|backoff| backoff.fault(now))
     }
 
     /// The message for an action that keeps being refused or reverted.
-    pub(super) fn refused(&self) -> Option<&str> {
-        self.timers().find_map(RequeueTimer::message)
+    pub(super) fn refused(&self, now: Time) -> Option<&str> {
+        self.backoffs().find_map(|backoff| backoff.message(now))
     }
 
-    fn timers(&self) -> impl Iterator<Item = &RequeueTimer> {
-        self.0.values().map(|(requeue, _)| requeue)
+    fn backoffs(&self) -> impl Iterator<Item = &WriteBackoff> {
+        self.0.values().map(|(backoff, _)| backoff)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_operator_core::{
+    use crate::{
+        api::ApiFailure,
         certificates::{IssuanceStep, Port},
         view::Owned,
     };
@@ -102,11 +102,12 @@ mod tests {
             let (held, until) = non_blocking.record("c", &client, &quota, NOW).unwrap();
             assert_eq!((Some(held), until > NOW), (client.non_blocking_key(), true));
             assert_eq!(non_blocking.record("c", &peer, &Ok(Outcome::Done), NOW), None);
-            assert!(!non_blocking.drop_expired(NOW) || non_blocking.delay(NOW).is_some());
+            non_blocking.drop_expired(NOW);
+            assert!(non_blocking.delay(NOW).is_some());
         }
-        assert!(non_blocking.refused().unwrap().contains("exceeded quota"));
-        assert!(non_blocking.drop_expired(NOW + Duration::from_secs(90)), "it is not wanted any more");
-        assert_eq!((non_blocking.refused(), non_blocking.delay(NOW)), (None, None));
+        assert!(non_blocking.refused(NOW).unwrap().contains("exceeded quota"));
+        non_blocking.drop_expired(NOW + Duration::from_secs(90));
+        assert_eq!((non_blocking.refused(NOW), non_blocking.delay(NOW)), (None, None));
     }
 
     #[test]
@@ -115,7 +116,7 @@ mod tests {
         for _ in 0..6 {
             non_blocking.record("c", &ClusterAction::PrepareMember, &Ok(Outcome::Done), NOW);
         }
-        assert_eq!(non_blocking.refused(), None);
+        assert_eq!(non_blocking.refused(NOW), None);
     }
 
     #[test]
@@ -128,7 +129,7 @@ mod tests {
             (_, now) = non_blocking.record("c", &repair, &Ok(Outcome::Done), now).unwrap();
         }
         assert!(now.since(NOW) > Duration::from_secs(120), "{now:?}");
-        assert!(non_blocking.refused().unwrap().contains("Certificate c-"));
+        assert!(non_blocking.refused(NOW).unwrap().contains("Certificate c-"));
         non_blocking.drop_expired(now);
         assert_eq!(non_blocking.record("c", &repair, &Ok(Outcome::Done), now), None, "it held for a while");
     }

@@ -1,0 +1,112 @@
+//! Carries out the commands of core's [`ClusterReconciler`]: the cluster's Services, PDB and Secrets, and its set of
+//! EtcdMembers.
+
+use std::{sync::Arc, time::Duration};
+
+use etcd_operator_core::{
+    action::{Basis, ClusterAction, ClusterDecision},
+    api::{ActionResult, ApiFailure, Call},
+    cluster::{RESYNC_INTERVAL, decide},
+    observed::ObservedCluster,
+    reason::Reason,
+    reconcile::{ClusterReconciler, Command},
+    situation::ClusterSituation,
+};
+use futures::TryFutureExt as _;
+
+use super::{etcd_actions, scope::Scope, status};
+use crate::{messages::SupervisorMsg, tasks::bounded};
+
+#[derive(Default)]
+pub(super) struct Actions(ClusterReconciler);
+
+impl Actions {
+    pub(super) fn reconciler(&mut self) -> &mut ClusterReconciler {
+        &mut self.0
+    }
+
+    /// Decides, and starts one call.
+    pub(super) fn step(
+        &mut self,
+        scope: &mut Scope,
+        s: &ClusterSituation,
+        cached: &ObservedCluster,
+    ) -> Option<Duration> {
+        let Scope { key, context, shared, .. } = &*scope;
+        context.replacements.observe(&key.uid, s);
+        let decide = |s: &ClusterSituation| {
+            let decision = decide(s);
+            tracing::trace!(?decision, "decided");
+            if decision == ClusterDecision::Settled {
+                context.replacements.leave(&key.uid);
+            }
+            decision
+        };
+        let may_replace = || {
+            let is_admitted = context.replacements.enter(&key.uid, s.now);
+            if !is_admitted {
+                context.metrics.replacement_delayed();
+            }
+            is_admitted
+        };
+        let step = shared.with(|memory| self.0.step(s, memory, decide, may_replace));
+        match step.command {
+            Some(Command::Write(action)) => self.run(scope, action, s),
+            Some(Command::Read(basis)) => read(scope, basis),
+            None => {}
+        }
+        // A repair of metadata is retried without an event.
+        step.requeue.or((!cached.metadata_drift.is_empty()).then_some(RESYNC_INTERVAL))
+    }
+
+    /// The step for an EtcdCluster that is missing from the cache.
+    pub(super) fn check_deletion(&mut self, scope: &mut Scope) -> Option<Duration> {
+        let now = scope.now();
+        let step = scope.shared.with(|memory| self.0.check_deletion(memory, now));
+        if let Some(Command::Read(basis)) = step.command {
+            read(scope, basis);
+        }
+        step.requeue
+    }
+
+    pub(super) fn on_read(&mut self, scope: &mut Scope, result: &Result<Arc<ObservedCluster>, ApiFailure>) {
+        let now = scope.now();
+        if let Some((action, live)) = scope.shared.with(|memory| self.0.on_read(result, memory, decide, now))
+        {
+            self.run(scope, action, &live);
+        }
+    }
+
+    fn run(&mut self, scope: &mut Scope, action: ClusterAction, s: &ClusterSituation) {
+        let Scope { key, context, root, .. } = &*scope;
+        context.metrics.cluster_acted(&action);
+        if let ClusterAction::DeleteMember { why, lost: true, .. } = action {
+            context.metrics.replaced(why);
+        }
+        let name = self.0.member_name(&action, s, || (context.names)(&key.name));
+        let effect = match action.clone() {
+            ClusterAction::SetPassword(password) => etcd_actions::set_password(scope, password),
+            ClusterAction::PadLog { .. } => etcd_actions::pad_log(scope),
+            ClusterAction::Downgrade(call) => etcd_actions::downgrade(scope, call, s),
+            ClusterAction::KeepPasswords(keep) => context.writes.keep_passwords(key, keep, root.accepted()),
+            other => context.writes.act(key, other, name, s.cluster.recorded.target.clone()),
+        };
+        let logged =
+            effect.inspect_err(move |failure| tracing::debug!(?action, %failure, "an action failed"));
+        scope.write(Box::pin(logged), SupervisorMsg::Written);
+    }
+
+    pub(super) fn on_written(&mut self, scope: &Scope, result: &ActionResult) {
+        let (cached, now) = (scope.context.reads.cluster(&scope.key), scope.now());
+        if let Some(drift) = scope.shared.with(|memory| self.0.on_written(result, &cached, memory, now)) {
+            let message = drift.contested(&scope.key.name);
+            tracing::warn!(target: status::LOG_TARGET, words = message, "another controller or a webhook keeps changing metadata");
+            scope.publish(Reason::DriftRepaired, None, message);
+        }
+    }
+}
+
+fn read(scope: &mut Scope, basis: Basis) {
+    let read = bounded(Call::Read, scope.context.reads.live(&scope.key, basis));
+    scope.spawn(read, SupervisorMsg::Read);
+}

@@ -1,0 +1,330 @@
+//! The actions of one EtcdMember and its requests to the guard, one at a time.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{Command, Pace, Refusal, Step, WriteLoop};
+use crate::{
+    action::{Basis, MemberAction, MemberDecision},
+    api::{ActionResult, ApiFailure, Outcome},
+    condition::ReasonMessage,
+    guard::{Answer, Change},
+    ids::{MemberName, Uid},
+    memory::ClusterMemory,
+    observed::ObservedCluster,
+    reason::Reason,
+    record::MemberRecord,
+    situation::{DryRun, MemberSituation},
+    status::member_trouble,
+    time::{Time, timeouts},
+    view::MetadataDrift,
+};
+
+/// While the guard says to wait, the delay doubles after this many requests, up to [`MAX_REQUEST_DELAY`].
+const REQUESTS_PER_DOUBLING: u32 = 20;
+const MAX_REQUEST_DELAY: Duration = Duration::from_secs(10);
+
+/// The delay after the guard has refused a change.
+const AFTER_REFUSAL: Duration = Duration::from_secs(5);
+
+/// What a member's actor is to start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberCommand {
+    /// Read these objects live. The result goes to [`MemberReconciler::on_read`].
+    Read(Basis),
+    /// Run this action. The result goes to [`MemberReconciler::on_written`].
+    Act(MemberAction),
+    /// Write the member's status. The result goes to [`MemberReconciler::on_written`], unless the status is
+    /// [unchanged](MemberReconciler::on_status_unchanged).
+    WriteStatus {
+        /// The new record. None keeps the present one.
+        record: Option<MemberRecord>,
+        /// Why the member is not ready.
+        trouble: Option<ReasonMessage>,
+    },
+    /// Request this change from the guard. The answer goes to [`MemberReconciler::on_answer`].
+    Ask(Change),
+}
+
+/// What others are to learn from the result of a write.
+#[derive(Debug, Default)]
+pub struct Written {
+    /// Whether the cluster's next decision may depend on it.
+    pub concerns_cluster: bool,
+    /// A label or an annotation that something else keeps changing. It is returned once.
+    pub contested: Option<MetadataDrift>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Write {
+    Action(MemberAction),
+    /// A status with a new record.
+    Record,
+    /// A status with other conditions.
+    Conditions,
+    /// A status that reports a refusal. Its success does not mean that the refusal is over.
+    Refusal,
+}
+
+/// Runs what [`crate::member::decide`] returns. The methods take that function, so that tests can plant a fault in it.
+#[derive(Debug, Clone)]
+pub struct MemberReconciler {
+    uid: Uid,
+    name: MemberName,
+    writes: WriteLoop<Write>,
+    /// The member's record when the action that is being confirmed was decided.
+    decided_on: Option<Box<MemberRecord>>,
+    /// The generation of the spec that the failed writes are about, and whether the member was waiting.
+    spec: (u64, bool),
+    /// Whether the status has the last refusal.
+    is_refusal_reported: bool,
+    /// Repairs of `additionalMetadata` have their own backoff, and delay nothing else.
+    metadata_refusal: Refusal,
+    pace: Pace,
+    /// The [version](ClusterMemory::version) of the last reconcile.
+    version: u64,
+    /// The request that the guard has not answered, and when it was sent.
+    request: Option<(Change, Time)>,
+    request_not_before: Time,
+    /// How many times in a row the guard has said to wait.
+    waits: u32,
+}
+
+impl MemberReconciler {
+    /// The reconciler of this EtcdMember.
+    pub fn new(uid: Uid, name: MemberName) -> Self {
+        Self {
+            uid,
+            name,
+            writes: WriteLoop::default(),
+            decided_on: None,
+            spec: (0, false),
+            is_refusal_reported: false,
+            metadata_refusal: Refusal::default(),
+            pace: Pace::default(),
+            version: 0,
+            request: None,
+            request_not_before: Time(0),
+            waits: 0,
+        }
+    }
+
+    /// The member's probe has changed.
+    pub fn changed(&mut self) {
+        self.pace.changed();
+    }
+
+    /// The probe interval while the member does not serve.
+    pub fn probe_interval(&self) -> Duration {
+        self.pace.probe_interval()
+    }
+
+    /// Whether a write or its live read is in flight or delayed.
+    pub fn is_writing(&self, now: Time) -> bool {
+        self.writes.delay(now).is_some()
+    }
+
+    /// Drops the errors that no longer apply to these objects.
+    pub fn observe(&mut self, cached: &ObservedCluster) {
+        let Some(own) = cached.members.iter().find(|m| m.member.uid == self.uid) else { return };
+        if own.metadata_drift.is_empty() {
+            self.metadata_refusal.clear();
+        }
+        let (generation, was_waiting) = self.spec;
+        let edited = own.member.pod_generation.max(own.member.metadata_generation);
+        if edited > generation || (was_waiting && !own.member.waiting) {
+            self.writes.backoff.start_over();
+        }
+        self.spec = (generation.max(edited), own.member.waiting);
+    }
+
+    /// Records the API server's lasting refusals. Returns whether they have changed.
+    pub fn record_refusals(&self, memory: &mut ClusterMemory, now: Time) -> bool {
+        let refused = self.writes.backoff.refused();
+        let other = self.writes.backoff.message(now).filter(|_| refused.is_none());
+        let other = other.or(self.metadata_refusal.message(now));
+        let other = other.map(|message| format!("member {}: {message}", self.name));
+        memory.member_refused(&self.uid, refused) | memory.write_fails(&self.uid, other)
+    }
+
+    /// The input of the next decision. None if the EtcdMember is gone.
+    pub fn situation(
+        &mut self,
+        cached: &Arc<ObservedCluster>,
+        memory: &mut ClusterMemory,
+        now: Time,
+    ) -> Option<MemberSituation> {
+        let s = memory.member(cached, &self.uid, now)?;
+        if std::mem::replace(&mut self.version, memory.version()) != self.version {
+            self.pace.changed();
+        }
+        Some(s)
+    }
+
+    /// Decides, unless a call is in flight or a backoff runs.
+    pub fn step(
+        &mut self,
+        s: &MemberSituation,
+        memory: &mut ClusterMemory,
+        decide: impl FnOnce(&MemberSituation) -> MemberDecision,
+    ) -> Step<MemberCommand> {
+        if let Some(delay) = self.writes.delay(s.now) {
+            return Step { command: self.report_refusal(s.now), requeue: Some(delay) };
+        }
+        let (reason, requeue) = match decide(s) {
+            MemberDecision::Act(action) => return self.begin(action, s, memory),
+            MemberDecision::Ask(change) => return self.ask(change, s.now),
+            MemberDecision::Record(record) => {
+                self.writes.write(Write::Record);
+                let trouble = member_trouble(&s.facts, Some(Reason::WaitingToJoin));
+                let trouble = trouble.filter(|_| s.facts.member.waiting);
+                return Step::start(MemberCommand::WriteStatus { record: Some(record), trouble });
+            }
+            MemberDecision::Wait { reason, again } => (Some(reason), Some(self.pace.stretched(again))),
+            MemberDecision::Settled => (None, None),
+        };
+        self.writes.write(Write::Conditions);
+        let trouble = member_trouble(&s.facts, reason);
+        Step { command: Some(MemberCommand::WriteStatus { record: None, trouble }), requeue }
+    }
+
+    /// Reports a refusal in the EtcdMember's status, once for each failure.
+    fn report_refusal(&mut self, now: Time) -> Option<MemberCommand> {
+        let is_due = !self.is_refusal_reported && !self.writes.is_in_flight();
+        let message = self.writes.backoff.message(now).filter(|_| is_due)?.to_owned();
+        self.is_refusal_reported = true;
+        self.writes.write(Write::Refusal);
+        Some(MemberCommand::WriteStatus { record: None, trouble: Some((Reason::ObjectRefused, message)) })
+    }
+
+    fn begin(
+        &mut self,
+        action: MemberAction,
+        s: &MemberSituation,
+        memory: &mut ClusterMemory,
+    ) -> Step<MemberCommand> {
+        let (basis, write) = (action.basis(s), Write::Action(action.clone()));
+        if let Some(delay) = self.writes.repeat_delay(&write, s.now) {
+            return Step::wait(delay);
+        }
+        if let MemberAction::RepairMetadata(object) = action {
+            memory.drift_repairs(Some(&self.uid)).begin(object, &s.facts.metadata_drift, s.now);
+        }
+        Step::start(match self.writes.begin(write, basis) {
+            Command::Write(_) => MemberCommand::Act(action),
+            Command::Read(basis) => {
+                self.decided_on = Some(Box::new(s.facts.member.recorded.clone()));
+                MemberCommand::Read(basis)
+            }
+        })
+    }
+
+    fn ask(&mut self, change: Change, now: Time) -> Step<MemberCommand> {
+        let is_sent =
+            |(sent, at): &(Change, Time)| *sent == change && now.since(*at) < timeouts::GUARD_REQUEST;
+        if self.request.as_ref().is_some_and(is_sent) {
+            return Step::wait(timeouts::GUARD_REQUEST);
+        }
+        if now < self.request_not_before {
+            return Step::wait(self.request_not_before.since(now));
+        }
+        self.request = Some((change.clone(), now));
+        Step { command: Some(MemberCommand::Ask(change)), requeue: Some(timeouts::GUARD_REQUEST) }
+    }
+
+    /// Ends a live read. Returns the action that it confirms: the decision is the same, and so is the member's record.
+    pub fn on_read(
+        &mut self,
+        result: &Result<Arc<ObservedCluster>, ApiFailure>,
+        memory: &mut ClusterMemory,
+        decide: impl FnOnce(&MemberSituation) -> MemberDecision,
+        now: Time,
+    ) -> Option<MemberAction> {
+        let live = result.as_ref().ok().and_then(|live| memory.member(live, &self.uid, now));
+        let decided_on = self.decided_on.take();
+        let live = live.filter(|s| Some(&s.facts.member.recorded) == decided_on.as_deref());
+        let stands = |write: &Write| match (write, live.as_ref().map(decide)) {
+            (Write::Action(action), Some(MemberDecision::Act(again))) => *action == again,
+            _ => false,
+        };
+        match self.writes.confirm(result.as_ref().err(), stands, now)? {
+            Write::Action(action) => Some(action),
+            Write::Record | Write::Conditions | Write::Refusal => None,
+        }
+    }
+
+    /// Ends a status write that would change nothing. Returns a requeue delay that replaces that of its step.
+    pub fn on_status_unchanged(&mut self) -> Option<Duration> {
+        match self.writes.take()? {
+            Write::Record => return Some(self.pace.stretched(Duration::from_secs(1))),
+            Write::Conditions => self.writes.backoff.idle(),
+            Write::Action(_) | Write::Refusal => {}
+        }
+        None
+    }
+
+    /// Ends a write.
+    pub fn on_written(&mut self, result: &ActionResult, memory: &mut ClusterMemory, now: Time) -> Written {
+        let mut written = Written::default();
+        let Some(write) = self.writes.take().filter(|write| *write != Write::Refusal) else { return written };
+        let is_done = *result == Ok(Outcome::Done);
+        let refusal = match result {
+            Err(failure @ (ApiFailure::Forbidden(_) | ApiFailure::Invalid(_))) => Some(failure.to_string()),
+            _ => None,
+        };
+        // A refused PVC expansion, dry run or repair blocks nothing else, and is retried now and then.
+        match &write {
+            Write::Action(MemberAction::GrowPvc { .. }) => {
+                written.concerns_cluster = refusal.is_some();
+                memory.growth_refused(&self.uid, refusal, now);
+            }
+            Write::Action(MemberAction::DryRunPod { pod_uid, generation, .. })
+                if is_done || refusal.is_some() =>
+            {
+                written.concerns_cluster = true;
+                memory.dry_run_ended(&self.uid, pod_uid.clone(), *generation, DryRun::new(now, refusal));
+                self.writes.backoff.succeeded();
+            }
+            Write::Action(MemberAction::RepairMetadata(_)) => {
+                let repairs = memory.drift_repairs(Some(&self.uid));
+                written.contested = self.metadata_refusal.repair_ended(result, repairs, now);
+                if result.is_err() {
+                    return written;
+                }
+            }
+            Write::Action(MemberAction::CreatePod { .. } | MemberAction::CreateRecoveryPod { .. })
+                if is_done =>
+            {
+                memory.pod_created(&self.uid, now);
+            }
+            _ => {}
+        }
+        if !written.concerns_cluster {
+            self.is_refusal_reported &= result.is_ok();
+            self.writes.record(write, result, now);
+        }
+        written
+    }
+
+    /// Records the guard's answer.
+    pub fn on_answer(&mut self, change: &Change, answer: &Answer, memory: &mut ClusterMemory, now: Time) {
+        self.request.take_if(|(sent, _)| sent == change);
+        match answer {
+            Answer::Done => {
+                memory.answered(&self.uid, change, now);
+                (self.waits, self.request_not_before) = (0, now);
+                self.pace.changed();
+            }
+            Answer::Wait { again, .. } => {
+                // No write is due while the member waits for its turn.
+                self.writes.backoff.idle();
+                // Each request costs a member list and a probe of every member.
+                let stretched = again.saturating_mul(1 << (self.waits / REQUESTS_PER_DOUBLING).min(6));
+                self.request_not_before = now + stretched.min(MAX_REQUEST_DELAY.max(*again));
+                self.waits = self.waits.saturating_add(1);
+            }
+            Answer::Refused(_) => self.request_not_before = now + AFTER_REFUSAL,
+            // Only the supervisor requests defragmentations.
+            Answer::Defragmented(_) => {}
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Layer 8: the loops around the decisions, as state machines without I/O. Each returns what is to be read or written, and is
+//! told the result. The actors drive them with real calls, and the simulation with simulated ones.
+
+mod cluster;
+mod defrag;
+mod member;
+mod non_blocking;
+mod pace;
+mod refusal;
+mod status;
+mod write_backoff;
+mod write_loop;
+
+pub use cluster::ClusterReconciler;
+pub use defrag::{DefragReconciler, DefragStep};
+pub use member::{MemberCommand, MemberReconciler, Written};
+pub use pace::Pace;
+pub use refusal::{REPORT_AFTER, Refusal};
+pub use status::{StatusEvents, StatusSchedule, Transitions};
+pub use write_backoff::WriteBackoff;
+pub use write_loop::{Command, REQUEUE_WHILE_FAILING, Step, WriteLoop};
