@@ -19,7 +19,7 @@ use crate::{
     member::{MemberActor, MemberArgs},
     messages::{GuardMsg, MemberMsg, SupervisorMsg},
     quorum_guard::{GuardArgs, QuorumGuard},
-    shared_memory::SharedMemory,
+    shared_memory::SupervisorHandle,
     wake::{Waker, WakerSlot},
 };
 
@@ -47,7 +47,7 @@ impl Exit {
 pub(crate) struct Children {
     key: ClusterKey,
     context: Arc<Context>,
-    shared: Arc<SharedMemory>,
+    shared: SupervisorHandle,
     supervisor: Waker<SupervisorMsg>,
     guard: Slot<ActorRef<GuardMsg>>,
     /// Boxed, because a B-tree allocates eleven values at once.
@@ -91,7 +91,7 @@ impl Children {
     pub(crate) fn new(
         key: ClusterKey,
         context: Arc<Context>,
-        shared: Arc<SharedMemory>,
+        shared: SupervisorHandle,
         supervisor: Waker<SupervisorMsg>,
     ) -> Self {
         Self {
@@ -163,7 +163,7 @@ impl Children {
             writer,
             maintenance: self.context.etcd.maintenance(&self.key),
             context: self.context.clone(),
-            shared: self.shared.clone(),
+            shared: self.shared.for_guard(),
             supervisor: self.supervisor.clone(),
         };
         // No membership call is made for a cluster without a recorded ID, unless it adopts the members of another cluster.
@@ -191,7 +191,7 @@ impl Children {
             },
             context: self.context.clone(),
             reader: self.context.etcd.reader(&self.key),
-            shared: self.shared.clone(),
+            shared: self.shared.for_member(member.member.uid.clone()),
             guard: guard.clone(),
             supervisor: self.supervisor.clone(),
         }
@@ -222,6 +222,10 @@ impl Children {
 
     pub(crate) fn has_guard(&self) -> bool {
         self.guard.child.is_some()
+    }
+
+    pub(crate) fn member(&self, uid: &Uid) -> Option<&ActorRef<MemberMsg>> {
+        self.members.get(uid)?.child.as_ref().map(|(_, waker)| waker.actor())
     }
 
     pub(crate) fn wake_members(&self) {

@@ -38,7 +38,7 @@ use crate::{
     children::{Children, Exit},
     context::Context,
     messages::SupervisorMsg,
-    shared_memory::SharedMemory,
+    shared_memory::SupervisorHandle,
     tasks::Tasks,
     timer::Timer,
     wake::{Waker, WakerSlot},
@@ -187,7 +187,7 @@ impl SupervisorState {
         self.drops_view = idle.is_some();
         self.scope.shared.with(|memory| memory.set_idle(idle.is_some()));
         match idle {
-            Some(s) => self.monitor.watch_links(&self.scope, s, &view.cached),
+            Some(s) => self.monitor.watch_links(&self.scope, &self.children, s, &view.cached),
             None => self.monitor.stop_links(),
         }
     }
@@ -195,7 +195,7 @@ impl SupervisorState {
     /// Frees what the next reconcile of an idle cluster can get again, and requeues it.
     fn drop_view(&mut self) {
         let Scope { key, context, shared, reader, tasks, .. } = &mut self.scope;
-        let cached = shared.with(ClusterMemory::drop_view);
+        let cached = shared.with(|memory| memory.drop_view());
         cached.iter().flat_map(|cached| endpoints(cached)).for_each(|m| reader.disconnect(&m));
         context.reads.release(key);
         tasks.reap();
@@ -211,7 +211,7 @@ impl SupervisorState {
     /// etcd may have changed. Every member is then probed, and the guard reads the member list.
     fn on_signal(&mut self) {
         self.start.finish();
-        self.scope.shared.with(ClusterMemory::signal);
+        self.scope.shared.with(|memory| memory.signal());
         self.monitor.stop_links();
         self.member_list.expire();
         self.actions.reconciler().changed();
@@ -271,7 +271,7 @@ impl Actor for ClusterSupervisor {
         slot.set(me.clone());
         me.wake();
         let now = context.clock.now();
-        let shared = Arc::new(SharedMemory::new(ClusterMemory::new(now, context.lost_node_after)));
+        let shared = SupervisorHandle::new(ClusterMemory::new(now, context.lost_node_after));
         let children = Children::new(key.clone(), context.clone(), shared.clone(), me.clone());
         let (root, reader) = (context.etcd.root(&key), context.etcd.reader(&key));
         Ok(Box::new(SupervisorState {

@@ -27,7 +27,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use crate::{
     context::Context,
     messages::{GuardMsg, MemberMsg, SupervisorMsg},
-    shared_memory::SharedMemory,
+    shared_memory::MemberHandle,
     tasks::{Tasks, bounded},
     timer::Timer,
     wake::{Waker, WakerSlot},
@@ -44,7 +44,7 @@ pub(crate) struct MemberArgs {
     pub key: MemberKey,
     pub context: Arc<Context>,
     pub reader: MemberReader,
-    pub shared: Arc<SharedMemory>,
+    pub shared: MemberHandle,
     pub guard: ActorRef<GuardMsg>,
     /// Woken when the cluster's next decision may depend on something that this actor has learned.
     pub supervisor: Waker<SupervisorMsg>,
@@ -102,6 +102,10 @@ impl Actor for MemberActor {
                     state.reconciler.changed();
                 }
             }
+            MemberMsg::Peers(pod_uid, peers) => {
+                probe::on_peers(&state.args, pod_uid, &peers);
+                return Ok(());
+            }
             MemberMsg::Answered(change, answer) => state.on_answer(&change, &answer),
             MemberMsg::Panicked(message) => return Err(message.into()),
         }
@@ -145,7 +149,7 @@ impl MemberActorState {
             self.args.supervisor.wake();
         }
         let (cached, now) = (self.args.context.reads.cluster(&self.args.key.cluster), self.now());
-        self.reconciler.observe(&cached);
+        self.args.shared.with(|memory| self.reconciler.observe(&cached, memory));
         self.publish_refusals();
         let s = self.args.shared.with(|memory| self.reconciler.situation(&cached, memory, now))?;
         Some((cached, s))
@@ -159,7 +163,7 @@ impl MemberActorState {
 
     /// Decides, and starts one call. Returns the requeue delay, or None if the member is settled.
     fn act(&mut self, s: &MemberSituation) -> Option<Duration> {
-        let step = self.args.shared.with(|memory| self.reconciler.step(s, memory, traced_decide));
+        let step = self.reconciler.step(s, traced_decide);
         step.command.and_then(|command| self.start(command, s)).or(step.requeue)
     }
 
@@ -233,7 +237,7 @@ impl MemberActorState {
         !self.reconciler.is_writing(s.now)
             && self.probe_interval(s) == RESYNC_INTERVAL
             && cached.members.iter().all(|m| m.metadata_drift.is_empty())
-            && self.args.shared.with(|memory| memory.is_idle() && !memory.retries_growth(&self.args.key.uid))
+            && self.args.shared.with(|memory| memory.is_idle() && !memory.retries_growth())
     }
 
     fn on_read(&mut self, result: &Result<Arc<ObservedCluster>, ApiFailure>) {
@@ -267,8 +271,7 @@ impl MemberActorState {
             Answer::Refused(reason) => tracing::warn!(?change, %reason, "the guard refused a change"),
             Answer::Wait { .. } | Answer::Defragmented(_) => {}
         }
-        let now = self.now();
-        self.args.shared.with(|memory| self.reconciler.on_answer(change, answer, memory, now));
+        self.reconciler.on_answer(change, answer, self.now());
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) enum SupervisorMsg {
     Admitted(Admission),
     /// The probe of the member that is to be monitored until the first reconcile.
     ProbedOne(Box<(Uid, Probe, Endpoint)>),
-    /// A heartbeat has shown a change in etcd.
+    /// A heartbeat or a link has shown a change in etcd.
     Signal,
     /// The standing connection has ended.
     MonitorEnded(EtcdFailure),
@@ -85,6 +85,8 @@ pub(crate) enum MemberMsg {
     Written(ActionResult),
     /// Result of a probe: the UID of the probed Pod, the probe, and the member's peers if they were read.
     Probed(Uid, Probe, Option<Box<PeerMetrics>>),
+    /// The metrics in the Pod with this UID, which the supervisor reads while the cluster is idle.
+    Peers(Uid, Box<PeerMetrics>),
     /// The guard's answer.
     Answered(Change, Answer),
     /// One of the actor's tasks panicked with this message.

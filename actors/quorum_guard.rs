@@ -11,8 +11,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use etcd_operator_core::{
     etcd::{EtcdFailure, MemberList, Probe},
     guard::{Call, Change, Command, Defragmentation, Event, Guard, judge},
-    ids::{MemberId, Uid},
-    memory::ClusterMemory,
+    ids::MemberId,
+    memory::GuardWriter,
     observed::Endpoint,
     time::{Time, timeouts},
 };
@@ -25,7 +25,7 @@ use tracing::Instrument;
 use crate::{
     context::Context,
     messages::{GuardMsg, Reply, SupervisorMsg},
-    shared_memory::SharedMemory,
+    shared_memory::GuardHandle,
     tasks::Tasks,
     wake::Waker,
 };
@@ -40,7 +40,7 @@ pub(crate) struct GuardArgs {
     pub writer: MembershipWriter,
     pub maintenance: Arc<dyn EtcdMaintenance>,
     /// Receives the member list.
-    pub shared: Arc<SharedMemory>,
+    pub shared: GuardHandle,
     /// Woken when the list has changed.
     pub supervisor: Waker<SupervisorMsg>,
 }
@@ -182,7 +182,10 @@ impl GuardState {
     fn defragment(&mut self, myself: &ActorRef<GuardMsg>, defragmentation: Defragmentation<Reply>) {
         let Defragmentation { target, before, .. } = &defragmentation;
         tracing::info!(member = %target.member, before, "starting a defragmentation");
-        self.record_for_member(target, |memory, member| memory.defragments(Some(member.clone())));
+        let cached = self.args.context.reads.cluster(&self.args.key);
+        let member = cached.members.iter().find(|m| m.member.name == target.member);
+        self.args.shared.with(|memory| memory.defragments(member.map(|m| m.member.uid.clone())));
+        self.args.supervisor.wake();
         let (maintenance, reader) = (self.args.maintenance.clone(), self.args.reader.clone());
         let task = async move {
             let result = maintenance.defragment(&defragmentation.target, timeouts::DEFRAGMENT).await;
@@ -199,24 +202,12 @@ impl GuardState {
         let target = defragmentation.target.clone();
         let (request, answer) = self.machine.defragmented(defragmentation, result, &probe, self.now());
         tracing::info!(member = %target.member, ?answer, "a defragmentation finished");
-        self.args.shared.with(|memory| memory.defragments(None));
-        self.record_for_member(&target, |memory, member| {
-            memory.probed(member, target.pod_uid.clone(), probe);
-        });
+        self.args.shared.with(|memory| memory.defragmented(target.pod_uid, probe));
         (request.reply)(request.change, answer);
     }
 
-    /// Updates the shared memory of a member and wakes the supervisor.
-    fn record_for_member(&self, target: &Endpoint, note: impl FnOnce(&mut ClusterMemory, &Uid)) {
-        let observed = self.args.context.reads.cluster(&self.args.key);
-        if let Some(m) = observed.members.iter().find(|m| m.member.name == target.member) {
-            self.args.shared.with(|memory| note(memory, &m.member.uid));
-            self.args.supervisor.wake();
-        }
-    }
-
     /// Writes to the shared memory, and wakes the supervisor if `write` returns that something has changed.
-    fn publish(&self, write: impl FnOnce(&mut ClusterMemory) -> bool) {
+    fn publish(&self, write: impl FnOnce(&mut GuardWriter<'_>) -> bool) {
         if self.args.shared.with(write) {
             self.args.supervisor.wake();
         }

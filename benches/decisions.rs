@@ -377,10 +377,10 @@ fn seen(voters: u64) -> ObservedCluster {
 fn is_settled(memory: &mut ClusterMemory, seen: &ObservedCluster) -> bool {
     // A new view, so that nothing is taken from the last round.
     let seen = Arc::new(seen.clone());
-    memory.listed(ObservedList::Known { at: NOW, list: list(3, false) });
-    memory.members_read(NOW);
+    memory.as_guard().listed(ObservedList::Known { at: NOW, list: list(3, false) });
+    memory.as_supervisor().members_read(NOW);
     for (n, of) in (1..).zip(&seen.members) {
-        memory.probed(&of.member.uid, Uid(format!("pod-{n}")), probe(n, false, NOW));
+        memory.as_member(&of.member.uid).probed(Uid(format!("pod-{n}")), probe(n, false, NOW));
     }
     memory.situation(&seen, NOW).is_some_and(|s| cluster::decide(&s) == ClusterDecision::Settled)
         && seen.members.iter().all(|of| {

@@ -8,7 +8,7 @@ use etcd_operator_core::{
     backoff::Backoff,
     cluster::RESYNC_INTERVAL,
     endpoint::endpoint,
-    etcd::{EtcdFailure, Heartbeat},
+    etcd::{EtcdFailure, Heartbeat, MemberStatus},
     ids::Uid,
     links,
     memory::idle,
@@ -16,16 +16,21 @@ use etcd_operator_core::{
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
+use ractor::ActorId;
 
 use super::scope::Scope;
-use crate::{messages::SupervisorMsg, tasks::Tasks};
+use crate::{
+    children::Children,
+    messages::{MemberMsg, SupervisorMsg},
+    tasks::Tasks,
+};
 
 #[derive(Debug)]
 pub(super) struct Monitor {
     /// The monitored member, and the task with the connection.
     running: Option<(Endpoint, Tasks)>,
     /// The followers whose links are read while the cluster is idle, and the task that reads them.
-    links: Option<(Vec<(Uid, Endpoint)>, Tasks)>,
+    links: Option<(Vec<(ActorId, Endpoint)>, Tasks)>,
     backoff: Backoff,
     not_before: Time,
 }
@@ -53,15 +58,22 @@ impl Monitor {
             None => return Some(RESYNC_INTERVAL),
             Some(_) if self.running.is_some() => {}
             Some(_) if s.now < self.not_before => return Some(self.not_before.since(s.now)),
-            Some((member, target)) => self.connect(scope, member.member.uid.clone(), target),
+            Some((member, target)) => self.connect(scope, member.member.uid.clone(), target, None),
         }
         None
     }
 
-    pub(super) fn connect(&mut self, scope: &Scope, uid: Uid, target: Endpoint) {
+    /// `first` is the member's status, if its actor has not probed it yet.
+    pub(super) fn connect(
+        &mut self,
+        scope: &Scope,
+        uid: Uid,
+        target: Endpoint,
+        first: Option<Box<MemberStatus>>,
+    ) {
         let (me, shared) = (scope.me.actor().clone(), scope.shared.clone());
         let on_heartbeat = move |heartbeat: Heartbeat| {
-            if shared.with(|memory| memory.is_outdated_by(&uid, &heartbeat)) {
+            if shared.with(|memory| memory.is_outdated_by(&uid, first.as_deref(), &heartbeat)) {
                 let _ = me.cast(SupervisorMsg::Signal);
             }
         };
@@ -71,36 +83,38 @@ impl Monitor {
         self.running = Some((target, task));
     }
 
-    /// Reads the links of an idle cluster. etcd sends no event for a link between followers.
-    pub(super) fn watch_links(&mut self, scope: &Scope, s: &ClusterSituation, observed: &ObservedCluster) {
+    /// Reads the links of an idle cluster, and passes them to the members' actors. etcd sends no event for a link between followers.
+    pub(super) fn watch_links(
+        &mut self,
+        scope: &Scope,
+        children: &Children,
+        s: &ClusterSituation,
+        observed: &ObservedCluster,
+    ) {
         let target = |m: &MemberFacts| {
             let member = observed.members.iter().find(|member| member.member.uid == m.member.uid)?;
-            Some((m.member.uid.clone(), endpoint(member, s.cluster.recorded.cluster_id)?))
+            Some((children.member(&m.member.uid)?.clone(), endpoint(member, s.cluster.recorded.cluster_id)?))
         };
-        let targets: Vec<(Uid, Endpoint)> = idle::to_read_links(s).filter_map(target).collect();
+        let members = Vec::from_iter(idle::to_read_links(s).filter_map(target));
+        let targets = Vec::from_iter(members.iter().map(|(actor, target)| (actor.get_id(), target.clone())));
         if self.links.as_ref().is_some_and(|(known, _)| *known == targets) {
             return;
         }
-        let (reader, shared, clock) =
-            (scope.reader.clone(), scope.shared.clone(), scope.context.clock.clone());
-        let (members, mut task) = (targets.clone(), Tasks::default());
-        let until_a_change = async move {
+        let (reader, clock, mut task) = (scope.reader.clone(), scope.context.clock.clone(), Tasks::default());
+        let read = async move {
             loop {
                 // Ends on a full second, so that many clusters share one wake of the process.
                 tokio::time::sleep(links::IDLE_INTERVAL - Duration::from_millis(clock.now().0 % 1_000)).await;
-                for (member, target) in &members {
+                for (actor, target) in &members {
                     // A member that cannot be read for long turns unready, and the hourly probe reports other causes.
-                    let Ok(metrics) = reader.peers(target).await else { continue };
-                    if shared.with(|memory| {
-                        memory.read_peers(member, target.pod_uid.clone(), &metrics, clock.now())
-                    }) {
-                        return;
+                    if let Ok(metrics) = reader.peers(target).await {
+                        let _ = actor.cast(MemberMsg::Peers(target.pod_uid.clone(), Box::new(metrics)));
                     }
                 }
             }
         };
         if !targets.is_empty() {
-            task.run(scope.me.actor(), until_a_change, |()| SupervisorMsg::Signal, SupervisorMsg::Panicked);
+            task.run(scope.me.actor(), read, |()| SupervisorMsg::Signal, SupervisorMsg::Panicked);
         }
         self.links = Some((targets, task));
     }

@@ -17,7 +17,7 @@ use etcd_operator_kubernetes::ports::{ActionFuture, ClusterKey};
 use crate::{
     context::Context,
     messages::SupervisorMsg,
-    shared_memory::SharedMemory,
+    shared_memory::SupervisorHandle,
     tasks::{Tasks, bounded},
     wake::Waker,
 };
@@ -26,7 +26,7 @@ use crate::{
 pub(super) struct Scope {
     pub key: ClusterKey,
     pub context: Arc<Context>,
-    pub shared: Arc<SharedMemory>,
+    pub shared: SupervisorHandle,
     pub root: Arc<dyn RootAccess>,
     pub reader: MemberReader,
     pub me: Waker<SupervisorMsg>,

@@ -106,8 +106,7 @@ impl Start {
         if !probe.serves() || probe.status().is_some_and(|status| !status.errors.is_empty()) {
             return self.finish();
         }
-        scope.shared.with(|memory| memory.probed(&member, target.pod_uid.clone(), probe));
-        monitor.connect(scope, member, target);
+        monitor.connect(scope, member, target, probe.status().cloned().map(Box::new));
         scope.context.reads.release(&scope.key);
         *self = Start { phase: Phase::Monitoring, permit: None };
         let starts = scope.context.starts.clone();

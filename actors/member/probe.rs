@@ -13,7 +13,10 @@ use ractor::ActorRef;
 use tokio::time::{Instant, sleep};
 
 use super::MemberArgs;
-use crate::{messages::MemberMsg, tasks::Tasks};
+use crate::{
+    messages::{MemberMsg, SupervisorMsg},
+    tasks::Tasks,
+};
 
 /// More frequent probes would show nothing new.
 pub(super) const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -49,20 +52,17 @@ impl Prober {
     /// Records a probe. Returns whether it differs from the last one.
     pub(super) fn on_probed(
         &mut self,
-        MemberArgs { key, context, shared, supervisor, .. }: &MemberArgs,
+        MemberArgs { context, shared, supervisor, .. }: &MemberArgs,
         pod_uid: Uid,
         probe: Probe,
         peers: Option<Box<PeerMetrics>>,
     ) -> bool {
         let signals = self.running.take().map_or(0, |(signals, _)| signals);
         let (differs, has_news) = shared.with(|memory| {
-            let differs = memory.probed(&key.uid, pod_uid.clone(), probe);
-            let was_awaited = memory.probed_after(&key.uid, signals);
+            let differs = memory.probed(pod_uid.clone(), probe);
+            let was_awaited = memory.probed_after(signals);
             let now = context.clock.now();
-            (
-                differs,
-                peers.is_some_and(|peers| memory.read_peers(&key.uid, pod_uid, &peers, now)) || was_awaited,
-            )
+            (differs, peers.is_some_and(|peers| memory.read_peers(pod_uid, &peers, now)) || was_awaited)
         });
         // A decision that waits may depend on the age of an unchanged result.
         if differs || has_news || self.is_awaited {
@@ -122,6 +122,13 @@ impl Prober {
         let (_, task) = self.running.insert((signals, Tasks::default()));
         task.run(myself, probe, done, MemberMsg::Panicked);
         every
+    }
+}
+
+/// Records the metrics that the supervisor has read while the cluster is idle. A change ends that state.
+pub(super) fn on_peers(args: &MemberArgs, pod_uid: Uid, peers: &PeerMetrics) {
+    if args.shared.with(|memory| memory.read_peers(pod_uid, peers, args.context.clock.now())) {
+        let _ = args.supervisor.actor().cast(SupervisorMsg::Signal);
     }
 }
 

@@ -55,11 +55,19 @@ pub(super) async fn compute(
     let mut memory = memory(observed, &objects, recorded);
     let member = || &objects.members[0].member.uid;
     match case {
-        "pod_security_refuses_root" => drop(memory.member_refused(member(), Some("violates PodSecurity"))),
-        "priority_class_missing" => drop(memory.member_refused(member(), Some("no PriorityClass was found"))),
-        "resource_quota_used_up" => drop(memory.member_refused(member(), Some("exceeded quota"))),
-        "volume_cannot_grow" => memory.growth_refused(member(), Some("forbidden".to_owned()), recorded),
-        "root_password_changed_by_hand" => memory.logged_in(Login::Refused),
+        "pod_security_refuses_root" => {
+            drop(memory.as_member(member()).set_refusals(Some("violates PodSecurity"), None))
+        }
+        "priority_class_missing" => {
+            drop(memory.as_member(member()).set_refusals(Some("no PriorityClass was found"), None))
+        }
+        "resource_quota_used_up" => {
+            drop(memory.as_member(member()).set_refusals(Some("exceeded quota"), None))
+        }
+        "volume_cannot_grow" => {
+            memory.as_member(member()).growth_refused(Some("forbidden".to_owned()), recorded)
+        }
+        "root_password_changed_by_hand" => memory.as_supervisor().logged_in(Login::Refused),
         _ => {}
     }
     memory.situation(&objects, recorded);
@@ -137,9 +145,9 @@ fn secret(case: &str, namespace: &str) -> Option<Secret> {
 fn memory(observed: &Observation, objects: &ObservedCluster, at: Time) -> ClusterMemory {
     let mut memory = ClusterMemory::new(at, None);
     if let Ok(list) = observed.list.clone() {
-        memory.listed(ObservedList::Known { at, list });
+        memory.as_guard().listed(ObservedList::Known { at, list });
     }
-    memory.members_read(at);
+    memory.as_supervisor().members_read(at);
     for m in &objects.members {
         let Some(pod) = m.pod.present() else { continue };
         let answer = observed.probes.get(m.member.name.as_str()).and_then(|probe| {
@@ -149,7 +157,7 @@ fn memory(observed: &Observation, objects: &ObservedCluster, at: Time) -> Cluste
                 linearizable: probe.serves.is_ok(),
             })
         });
-        memory.probed(&m.member.uid, pod.uid.clone(), answer.unwrap_or(Probe::Silent { at }));
+        memory.as_member(&m.member.uid).probed(pod.uid.clone(), answer.unwrap_or(Probe::Silent { at }));
     }
     memory
 }

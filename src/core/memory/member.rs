@@ -1,26 +1,17 @@
-//! What the operator remembers about one member, from its probes and actions.
+//! What a member's actor has learned from its probes and actions.
 
 use std::time::Duration;
 
 use crate::{
     backoff::Backoff,
     etcd::{MemberStatus, Probe},
-    facts::crash_loop::CrashLoop,
-    guard::{Change, GRANT_TTL},
     history::History,
     ids::{MemberId, Uid},
     links::{PeerMetrics, Peers},
-    lost_node::{is_on_lost_node, is_stranded},
-    nodes::NodeView,
     observed::ObservedMember,
-    situation::{DryRun, FailedPods, LastUp, MemberFacts, MemberSituation},
+    situation::{DryRun, FailedPods},
     time::Time,
-    topics::resources::metadata_drift::DriftRepairs,
-    view::{JoinInstruction, PodFailure, PodView},
 };
-
-/// The delay before a refused PVC expansion is retried. A user may have edited the StorageClass meanwhile.
-const GROW_AGAIN: Duration = Duration::from_secs(60);
 
 /// How long the first linearizable reads of this process may fail before that counts against a member that seems well. If
 /// its reads really hang, its Pod turns unready sooner.
@@ -36,141 +27,95 @@ enum FirstReads {
     Over,
 }
 
-/// A member's progress in one Pod: how far Kubernetes has set it up, and etcd's applied index.
-type Progress = (usize, u64);
-
+/// Written through [`super::MemberWriter`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct MemberMemory {
+pub(super) struct MemberPart {
     /// The last probe, and the Pod that was probed.
     probed: Option<(Uid, Probe)>,
+    /// The number of signals when that probe began.
+    pub signals: u64,
     first_reads: FirstReads,
+    pub serving_since: Option<Time>,
     /// The last reading of the peer connections, and its Pod.
     peers: Option<(Uid, Peers)>,
-    pub(super) history: Option<History>,
-    serving_since: Option<Time>,
-    /// Since when the member's node has seemed to be gone without a break.
-    stranded: Option<Time>,
-    /// A timer of its own, so that time on a Ready node does not count once the watch of Nodes fails.
-    node_lost: Option<Time>,
-    last_up: Option<LastUp>,
-    restarts: Option<u32>,
-    crash_loop: Option<CrashLoop>,
-    /// The member's furthest progress in its Pod without serving, and when it got there.
-    progress: Option<(Uid, Progress, Time)>,
-    /// Whether the member was receiving a raft snapshot when its facts were last built.
-    received: bool,
-    /// The backoff of the Pods that were created since the member last answered.
-    pods: Option<Backoff>,
-    failed_pods: FailedPods,
-    pub(super) refused: Option<String>,
-    /// Since when that has kept the member without a Pod.
-    refused_since: Option<Time>,
-    /// The generation of the spec that `pods`, `failed_pods` and `refused` are about.
-    pod_generation: Option<u64>,
-    /// Whether they are about a waiting member. Its Pod may have an init container that the next Pod lacks.
-    waiting: bool,
+    pub history: Option<History>,
+    pub attempts: Attempts,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
-    pub(super) failing_write: Option<String>,
+    pub failing_write: Option<String>,
     /// The API server's error for the PVC expansion, and its time.
-    pub(super) cannot_grow: Option<(String, Time)>,
-    /// Whether the guard has confirmed that etcd does not list the member, and that no call in flight could add it again.
-    removed: bool,
-    /// The Pod whose restart the guard granted, and when.
-    granted: Option<(Uid, Time)>,
-    /// The last dry run, with the Pod that ran and the generation of the spec.
-    pub(super) dry_run: Option<(Uid, u64, DryRun)>,
-    pub(super) drift_repairs: DriftRepairs,
+    pub cannot_grow: Option<(String, Time)>,
 }
 
-impl MemberMemory {
-    /// The member's facts, given its observed state. Silence during a defragmentation counts as unknown.
-    pub(super) fn facts(
-        &mut self,
-        observed: &ObservedMember,
-        node: Option<&NodeView>,
-        defragmenting: bool,
-        receiving: bool,
-        now: Time,
-    ) -> MemberFacts {
-        let generation = observed.member.pod_generation;
-        let is_admitted = self.waiting && !observed.member.waiting;
-        let edited = generation.max(observed.member.metadata_generation);
-        if is_admitted || self.pod_generation.is_some_and(|before| before < edited) {
-            (self.pods, self.failed_pods, self.refused) = (None, FailedPods::default(), None);
-            self.dry_run = None;
+/// The attempts to give the member a Pod with one spec.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Attempts {
+    /// The generation of that spec, and whether the member was waiting. A waiting Pod may have an init container that the next
+    /// Pod lacks.
+    spec: Option<(u64, bool)>,
+    /// The backoff of the Pods that were created since the member last answered.
+    pods: Option<Backoff>,
+    pub failed_pods: FailedPods,
+    pub refused: Option<String>,
+    /// The last dry run, with the Pod that ran and the generation of the spec.
+    pub dry_run: Option<(Uid, u64, DryRun)>,
+}
+
+fn spec(observed: &ObservedMember) -> (u64, bool) {
+    (observed.member.pod_generation.max(observed.member.metadata_generation), observed.member.waiting)
+}
+
+impl Attempts {
+    /// Whether the member has been edited or admitted since.
+    pub(super) fn are_outdated(&self, observed: &ObservedMember) -> bool {
+        let (generation, is_waiting) = spec(observed);
+        self.spec.is_some_and(|(before, was_waiting)| before < generation || (was_waiting && !is_waiting))
+    }
+
+    /// The last dry run, if it is about the present Pod and spec.
+    pub(super) fn dry_run(&self, observed: &ObservedMember) -> Option<&DryRun> {
+        let (pod, generation, result) = self.dry_run.as_ref()?;
+        (*pod == observed.pod.present()?.uid && *generation == observed.member.pod_generation)
+            .then_some(result)
+    }
+
+    pub(super) fn pod_created(&mut self, now: Time) {
+        let backoff = self.pods.get_or_insert_with(Backoff::for_pods);
+        let until = now + backoff.failed(now);
+        self.failed_pods = FailedPods { pods: backoff.failures(), until };
+    }
+}
+
+impl MemberPart {
+    /// Drops what no longer applies. Returns whether the member has been edited or admitted.
+    pub(super) fn observe(&mut self, observed: &ObservedMember) -> bool {
+        let (is_new, (generation, is_waiting)) = (self.attempts.are_outdated(observed), spec(observed));
+        let generation = self.attempts.spec.map_or(generation, |(before, _)| before.max(generation));
+        if is_new {
+            self.attempts = Attempts::default();
         }
-        self.waiting = observed.member.waiting;
-        self.pod_generation = self.pod_generation.max(Some(edited));
-        let pod = observed.pod.present();
-        if let Some(pod) = pod {
-            // etcd may have crashed and come back between two probes.
-            if self.restarts.replace(pod.restarts).is_some_and(|before| before < pod.restarts) {
-                self.serving_since = self.serving_since.map(|_| now);
-            }
-            self.last_up = Some(LastUp::after(self.last_up.as_ref(), pod));
+        self.attempts.spec = Some((generation, is_waiting));
+        if self.attempts.dry_run(observed).is_none() {
+            self.attempts.dry_run = None;
         }
-        self.crash_loop = pod.map(|pod| CrashLoop::after(self.crash_loop.take(), pod, now));
-        // A probe counts only for the Pod that was probed, and only until that Pod terminates.
-        let current = |(uid, _): &&(Uid, Probe)| pod.is_some_and(|pod| pod.uid == *uid && !pod.ended);
-        let probe = self.probed.as_ref().filter(current).map(|(_, probe)| probe.clone());
-        let probe = probe.filter(|probe| !(defragmenting && probe.is_silent()));
-        let probe = probe.map(|probe| self.unless_first_read_failed(probe, observed));
-        let applied = probe.as_ref().and_then(Probe::status).map_or(0, |status| status.applied_index);
-        let is_awaited = !observed.member.waiting && !probe.as_ref().is_some_and(Probe::serves);
-        // A Pod that is set up and waits for the guard is held up by other members.
-        let awaits_guard = |pod: &PodView| {
-            let is_set_up = pod.ip.is_some() && pod.trouble.is_none();
-            is_set_up
-                && pod.instruction == Some(JoinInstruction::Wait)
-                && observed.member.initial_cluster.is_empty()
-        };
-        self.progress = pod.filter(|pod| is_awaited && !awaits_guard(pod)).map(|pod| {
-            let has_image = matches!(pod.trouble, Some(PodFailure::CannotStart(_)));
-            let stages = [
-                pod.node.is_some(),
-                pod.ip.is_some(),
-                has_image,
-                pod.has_run(),
-                pod.started || applied > 0,
-                pod.deleting,
-            ];
-            let progress =
-                (stages.iter().rposition(|reached| *reached).map_or(0, |stage| stage + 1), applied);
-            let same =
-                self.progress.take().filter(|(uid, furthest, _)| *uid == pod.uid && progress <= *furthest);
-            same.filter(|_| !receiving && !self.received).unwrap_or_else(|| (pod.uid.clone(), progress, now))
-        });
-        self.received = receiving;
-        self.refused_since =
-            (pod.is_none() && self.refused.is_some()).then(|| self.refused_since.unwrap_or(now));
-        self.peers.take_if(|(uid, _)| pod.is_none_or(|pod| pod.uid != *uid));
-        self.dry_run.take_if(|(uid, of, _)| *of != generation || pod.is_none_or(|pod| pod.uid != *uid));
-        let mut facts = MemberFacts {
-            dry_run: self.dry_run.as_ref().map(|(_, _, result)| result.clone()),
-            peers: self.peers.as_ref().map(|(_, peers)| peers.clone()),
-            serving_since: self.serving_since,
-            receiving,
-            state: Default::default(),
-            member: observed.member.clone(),
-            pod: observed.pod.clone(),
-            pvc: observed.pvc.clone(),
-            probe: probe.unwrap_or(Probe::Unknown { since: now }),
-            refused: self.refused.clone(),
-            cannot_grow: self.cannot_grow.as_ref().map(|(message, _)| message.clone()),
-            failed_pods: self.failed_pods,
-            stranded: None,
-            node_lost: None,
-            last_up: self.last_up.clone(),
-            crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
-            no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
-            defragmenting,
-            metadata_drift: observed.metadata_drift.clone(),
-        };
-        self.node_lost = is_on_lost_node(&facts, node).then(|| self.node_lost.unwrap_or(now));
-        self.stranded =
-            (is_stranded(&facts) || self.node_lost.is_some()).then(|| self.stranded.unwrap_or(now));
-        (facts.stranded, facts.node_lost) = (self.stranded, self.node_lost);
-        facts
+        is_new
+    }
+
+    /// The last probe of this Pod.
+    pub(super) fn probe(&self, pod: &Uid, observed: &ObservedMember) -> Option<Probe> {
+        let (_, probe) = self.probed.as_ref().filter(|(probed, _)| probed == pod)?;
+        Some(self.unless_first_read_failed(probe.clone(), observed))
+    }
+
+    /// The last reading of the peer connections in the present Pod.
+    pub(super) fn peers(&self, observed: &ObservedMember) -> Option<&Peers> {
+        let (pod, peers) = self.peers.as_ref()?;
+        (*pod == observed.pod.present()?.uid).then_some(peers)
+    }
+
+    /// Whether this member serves, and is sending a raft snapshot to that one.
+    pub(super) fn sends_snapshot_to(&self, id: MemberId, observed: &ObservedMember) -> bool {
+        self.serving_since.is_some()
+            && self.peers(observed).is_some_and(|peers| peers.receiving.contains(&id))
     }
 
     /// The probe, or unknown if only a first read speaks against the member: see [`FirstReads`].
@@ -184,22 +129,6 @@ impl MemberMemory {
                 && recorded.member_id == Some(status.member_id)
         });
         if was_well && seems_well { Probe::Unknown { since } } else { probe }
-    }
-
-    /// Adds the facts that only the member's own actor acts on.
-    pub(super) fn complete(&mut self, s: &mut MemberSituation) {
-        s.removed = (self.removed || s.facts.member.waiting) && s.facts.member.deleting.is_some();
-        s.granted = self.granted.as_ref().is_some_and(|(uid, at)| {
-            s.now.since(*at) < GRANT_TTL && s.facts.pod.present().is_some_and(|pod| pod.uid == *uid)
-        });
-        s.facts.metadata_drift.retain(|entry| self.drift_repairs.is_due(entry, s.now));
-        if s.facts.pvc.present().is_some_and(|pvc| pvc.requested >= s.facts.member.blueprint.size) {
-            self.cannot_grow = None;
-        }
-        // This triggers a retry. The status keeps reporting the error until the API server answers differently.
-        if self.cannot_grow.as_ref().is_some_and(|(_, at)| s.now.since(*at) >= GROW_AGAIN) {
-            s.facts.cannot_grow = None;
-        }
     }
 
     /// The Status from the last probe.
@@ -224,7 +153,7 @@ impl MemberMemory {
 
     pub(super) fn probed(&mut self, pod: Uid, probe: Probe) -> bool {
         if probe.status().is_some() {
-            (self.pods, self.failed_pods) = (None, FailedPods::default());
+            (self.attempts.pods, self.attempts.failed_pods) = (None, FailedPods::default());
         }
         let was_failing = matches!(self.first_reads, FirstReads::FailingSince(_));
         self.first_reads = match (self.first_reads, &probe) {
@@ -258,29 +187,5 @@ impl MemberMemory {
         self.history = metrics.store.map(|store| History::read(self.history, store, now));
         self.peers = Some((pod, peers));
         changed
-    }
-
-    /// Whether this member serves, and is sending a raft snapshot to that one.
-    pub(super) fn sends_snapshot_to(&self, id: MemberId) -> bool {
-        self.serving_since.is_some()
-            && self.peers.as_ref().is_some_and(|(_, peers)| peers.receiving.contains(&id))
-    }
-
-    pub(super) fn answered(&mut self, change: &Change, now: Time) {
-        match change {
-            Change::Remove { .. } => self.removed = true,
-            Change::Restart { pod_uid, .. } => self.granted = Some((pod_uid.clone(), now)),
-            Change::Add { .. }
-            | Change::Promote { .. }
-            | Change::Update { .. }
-            | Change::MoveLeader { .. }
-            | Change::Defragment { .. } => {}
-        }
-    }
-
-    pub(super) fn pod_created(&mut self, now: Time) {
-        let backoff = self.pods.get_or_insert_with(Backoff::for_pods);
-        let until = now + backoff.failed(now);
-        self.failed_pods = FailedPods { pods: backoff.failures(), until };
     }
 }

@@ -2,13 +2,18 @@
 //! code.
 //!
 //! The memory is empty after a restart and is refilled by probing, so no safety property may depend on it. A guard's state
-//! is in [`crate::guard::GuardMemory`].
+//! is in [`crate::guard::Guard`].
 
 mod cluster;
+mod guard;
 pub mod idle;
 mod member;
+mod member_timers;
 mod observer;
 mod sizes;
+mod supervisor;
+mod writers;
 
 pub use cluster::ClusterMemory;
 pub use observer::observe_once;
+pub use writers::{GuardWriter, MemberWriter, SupervisorWriter};

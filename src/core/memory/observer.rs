@@ -20,12 +20,12 @@ pub fn observe_once(
 ) -> Option<Arc<ClusterSituation>> {
     let mut memory = ClusterMemory::new(now, None);
     if let Some(list) = list {
-        memory.listed(ObservedList::Known { at: now, list });
+        memory.as_guard().listed(ObservedList::Known { at: now, list });
     }
-    memory.members_read(now);
+    memory.as_supervisor().members_read(now);
     for m in &observed.members {
         if let Some((pod, probe)) = m.pod.present().zip(probe(&m.member.name)) {
-            memory.probed(&m.member.uid, pod.uid.clone(), probe);
+            memory.as_member(&m.member.uid).probed(pod.uid.clone(), probe);
         }
     }
     memory.situation(&Arc::new(observed), now)

@@ -16,36 +16,43 @@ pub(super) struct Sizes {
     quota: Option<u64>,
     /// The signal that asked for the sizes.
     signal: u64,
-    /// The members without a probe that began after that signal.
-    outdated: Vec<Uid>,
+    /// The members that it asked.
+    asked: Vec<Uid>,
+    /// How often the sizes have become outdated. Each time is a signal.
+    pub signals: u64,
 }
 
 impl Sizes {
-    /// Returns whether the sizes have just become outdated. The caller must then give `next_signal`.
-    pub(super) fn expire(&mut self, s: &ClusterSituation, next_signal: u64) -> bool {
+    /// Gives a signal if the sizes have just become outdated. `signals` is the number of all signals so far.
+    pub(super) fn expire(&mut self, s: &ClusterSituation, signals: u64) {
         let quota = budget::falls_to(s).filter(|_| !s.is_outside_window());
         let expired = s.cluster.generation > self.generation || (quota.is_some() && quota != self.quota);
         (self.generation, self.quota) = (self.generation.max(s.cluster.generation), quota);
         if expired {
-            self.signal = next_signal;
-            self.outdated = s.members.iter().map(|m| m.member.uid.clone()).collect();
+            (self.signal, self.signals) = (signals + 1, self.signals + 1);
+            self.asked = s.members.iter().map(|m| m.member.uid.clone()).collect();
         }
-        expired
     }
 
-    /// Returns whether this probe, which began after so many signals, was awaited.
-    pub(super) fn measured(&mut self, member: &Uid, signals: u64) -> bool {
-        let at = self.outdated.iter().position(|uid| uid == member).filter(|_| signals >= self.signal);
-        at.map(|at| self.outdated.swap_remove(at)).is_some()
+    /// Whether a newer probe of this member is awaited than one that began after so many signals.
+    pub(super) fn awaits(&self, member: &Uid, signals: u64) -> bool {
+        signals < self.signal && self.asked.contains(member)
     }
 
     /// See [`ClusterSituation::sizes_outdated`]. Nothing waits for a member that is silent or cannot be probed.
-    pub(super) fn are_outdated(&self, s: &ClusterSituation, observed: &ObservedCluster) -> bool {
+    pub(super) fn are_outdated(
+        &self,
+        s: &ClusterSituation,
+        observed: &ObservedCluster,
+        probed_after: impl Fn(&Uid) -> u64,
+    ) -> bool {
         let is_probed = |m: &MemberFacts| {
             observed.members.iter().any(|o| o.member.uid == m.member.uid && endpoint(o, None).is_some())
         };
-        s.members
-            .iter()
-            .any(|m| self.outdated.contains(&m.member.uid) && m.probe.status().is_some() && is_probed(m))
+        s.members.iter().any(|m| {
+            self.awaits(&m.member.uid, probed_after(&m.member.uid))
+                && m.probe.status().is_some()
+                && is_probed(m)
+        })
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     api::{ActionResult, ApiFailure, Outcome},
     cluster::RESYNC_INTERVAL,
     ids::MemberName,
-    memory::ClusterMemory,
+    memory::{ClusterMemory, SupervisorWriter},
     observed::ObservedCluster,
     situation::ClusterSituation,
     time::Time,
@@ -56,7 +56,7 @@ impl ClusterReconciler {
     pub fn step(
         &mut self,
         s: &ClusterSituation,
-        memory: &mut ClusterMemory,
+        memory: &mut SupervisorWriter<'_>,
         decide: impl FnOnce(&ClusterSituation) -> ClusterDecision,
         may_replace: impl FnOnce() -> bool,
     ) -> Step<Command<ClusterAction>> {
@@ -72,7 +72,7 @@ impl ClusterReconciler {
         &mut self,
         decision: ClusterDecision,
         s: &ClusterSituation,
-        memory: &mut ClusterMemory,
+        memory: &mut SupervisorWriter<'_>,
         may_replace: impl FnOnce() -> bool,
     ) -> Step<Command<ClusterAction>> {
         if !matches!(&decision, ClusterDecision::Act(action) if action.is_non_blocking()) {
@@ -95,7 +95,7 @@ impl ClusterReconciler {
         &mut self,
         action: ClusterAction,
         s: &ClusterSituation,
-        memory: &mut ClusterMemory,
+        memory: &mut SupervisorWriter<'_>,
         may_replace: impl FnOnce() -> bool,
     ) -> Step<Command<ClusterAction>> {
         if let Some(delay) = self.writes.repeat_delay(&action, s.now) {
@@ -107,7 +107,7 @@ impl ClusterReconciler {
             return Step::wait(self.pace.stretched(SOON));
         }
         if let ClusterAction::RepairMetadata(object) = action {
-            memory.drift_repairs(None).begin(object, &s.metadata_drift, s.now);
+            memory.drift_repairs().begin(object, &s.metadata_drift, s.now);
         }
         let basis = action.basis();
         (self.read_at, self.checks_deletion) = (s.now, false);
@@ -132,7 +132,7 @@ impl ClusterReconciler {
     pub fn on_read(
         &mut self,
         result: &Result<Arc<ObservedCluster>, ApiFailure>,
-        memory: &mut ClusterMemory,
+        memory: &mut SupervisorWriter<'_>,
         decide: impl FnOnce(&ClusterSituation) -> ClusterDecision,
         now: Time,
     ) -> Option<(ClusterAction, Arc<ClusterSituation>)> {
@@ -174,14 +174,14 @@ impl ClusterReconciler {
         &mut self,
         result: &ActionResult,
         cached: &ObservedCluster,
-        memory: &mut ClusterMemory,
+        memory: &mut SupervisorWriter<'_>,
         now: Time,
     ) -> Option<MetadataDrift> {
         let action = self.writes.take()?;
         let created = self.pending_name.take_if(|_| creates_member(&action) && result.is_ok());
-        let name = cached.cluster.present().map_or("", |cluster| &cluster.name);
+        let (name, generation) = cached.cluster.present().map_or(("", 0), |it| (&it.name, it.generation));
         if let Some((key, until)) = self.non_blocking.record(name, &action, result, now) {
-            memory.hold(key, until);
+            memory.hold(key, generation, until);
         }
         if matches!((&action, result), (ClusterAction::PadLog { .. }, Ok(Outcome::Done))) {
             memory.padded();
@@ -198,7 +198,7 @@ impl ClusterReconciler {
         if is_next {
             self.writes.forget_success();
         }
-        is_repair.then(|| self.metadata_refusal.repair_ended(result, memory.drift_repairs(None), now))?
+        is_repair.then(|| self.metadata_refusal.repair_ended(result, memory.drift_repairs(), now))?
     }
 
     /// The error of writes that keep failing for an unknown cause.

@@ -7,15 +7,16 @@ use crate::{
     action::{Basis, MemberAction, MemberDecision},
     api::{ActionResult, ApiFailure, Outcome},
     condition::ReasonMessage,
-    guard::{Answer, Change},
+    guard::{Answer, Change, GRANT_TTL},
     ids::{MemberName, Uid},
-    memory::ClusterMemory,
+    memory::MemberWriter,
     observed::ObservedCluster,
     reason::Reason,
     record::MemberRecord,
     situation::{DryRun, MemberSituation},
     status::member_trouble,
     time::{Time, timeouts},
+    topics::resources::metadata_drift::DriftRepairs,
     view::MetadataDrift,
 };
 
@@ -73,20 +74,23 @@ pub struct MemberReconciler {
     writes: WriteLoop<Write>,
     /// The member's record when the action that is being confirmed was decided.
     decided_on: Option<Box<MemberRecord>>,
-    /// The generation of the spec that the failed writes are about, and whether the member was waiting.
-    spec: (u64, bool),
     /// Whether the status has the last refusal.
     is_refusal_reported: bool,
     /// Repairs of `additionalMetadata` have their own backoff, and delay nothing else.
     metadata_refusal: Refusal,
+    drift_repairs: DriftRepairs,
     pace: Pace,
-    /// The [version](ClusterMemory::version) of the last reconcile.
+    /// The [version](crate::memory::ClusterMemory::version) of the last reconcile.
     version: u64,
     /// The request that the guard has not answered, and when it was sent.
     request: Option<(Change, Time)>,
     request_not_before: Time,
     /// How many times in a row the guard has said to wait.
     waits: u32,
+    /// Whether the guard has confirmed that etcd does not list the member, and that no call in flight could add it again.
+    is_removed: bool,
+    /// The Pod whose restart the guard granted, and when.
+    granted: Option<(Uid, Time)>,
 }
 
 impl MemberReconciler {
@@ -97,14 +101,16 @@ impl MemberReconciler {
             name,
             writes: WriteLoop::default(),
             decided_on: None,
-            spec: (0, false),
             is_refusal_reported: false,
             metadata_refusal: Refusal::default(),
+            drift_repairs: DriftRepairs::default(),
             pace: Pace::default(),
             version: 0,
             request: None,
             request_not_before: Time(0),
             waits: 0,
+            is_removed: false,
+            granted: None,
         }
     }
 
@@ -124,54 +130,65 @@ impl MemberReconciler {
     }
 
     /// Drops the errors that no longer apply to these objects.
-    pub fn observe(&mut self, cached: &ObservedCluster) {
+    pub fn observe(&mut self, cached: &ObservedCluster, memory: &mut MemberWriter<'_>) {
         let Some(own) = cached.members.iter().find(|m| m.member.uid == self.uid) else { return };
         if own.metadata_drift.is_empty() {
             self.metadata_refusal.clear();
         }
-        let (generation, was_waiting) = self.spec;
-        let edited = own.member.pod_generation.max(own.member.metadata_generation);
-        if edited > generation || (was_waiting && !own.member.waiting) {
+        if memory.observe(own) {
             self.writes.backoff.start_over();
         }
-        self.spec = (generation.max(edited), own.member.waiting);
     }
 
     /// Records the API server's lasting refusals. Returns whether they have changed.
-    pub fn record_refusals(&self, memory: &mut ClusterMemory, now: Time) -> bool {
+    pub fn record_refusals(&self, memory: &mut MemberWriter<'_>, now: Time) -> bool {
         let refused = self.writes.backoff.refused();
         let other = self.writes.backoff.message(now).filter(|_| refused.is_none());
         let other = other.or(self.metadata_refusal.message(now));
         let other = other.map(|message| format!("member {}: {message}", self.name));
-        memory.member_refused(&self.uid, refused) | memory.write_fails(&self.uid, other)
+        memory.set_refusals(refused, other)
     }
 
     /// The input of the next decision. None if the EtcdMember is gone.
     pub fn situation(
         &mut self,
         cached: &Arc<ObservedCluster>,
-        memory: &mut ClusterMemory,
+        memory: &mut MemberWriter<'_>,
         now: Time,
     ) -> Option<MemberSituation> {
-        let s = memory.member(cached, &self.uid, now)?;
+        let mut s = memory.situation(cached, now)?;
         if std::mem::replace(&mut self.version, memory.version()) != self.version {
             self.pace.changed();
         }
+        let is_large =
+            s.facts.pvc.present().is_some_and(|pvc| pvc.requested >= s.facts.member.blueprint.size);
+        if is_large && memory.retries_growth() {
+            memory.growth_refused(None, now);
+        }
+        self.complete(&mut s);
         Some(s)
+    }
+
+    /// Adds what only this reconciler knows.
+    fn complete(&self, s: &mut MemberSituation) {
+        s.removed |= self.is_removed && s.facts.member.deleting.is_some();
+        s.granted = self.granted.as_ref().is_some_and(|(uid, at)| {
+            s.now.since(*at) < GRANT_TTL && s.facts.pod.present().is_some_and(|pod| pod.uid == *uid)
+        });
+        s.facts.metadata_drift.retain(|entry| self.drift_repairs.is_due(entry, s.now));
     }
 
     /// Decides, unless a call is in flight or a backoff runs.
     pub fn step(
         &mut self,
         s: &MemberSituation,
-        memory: &mut ClusterMemory,
         decide: impl FnOnce(&MemberSituation) -> MemberDecision,
     ) -> Step<MemberCommand> {
         if let Some(delay) = self.writes.delay(s.now) {
             return Step { command: self.report_refusal(s.now), requeue: Some(delay) };
         }
         let (reason, requeue) = match decide(s) {
-            MemberDecision::Act(action) => return self.begin(action, s, memory),
+            MemberDecision::Act(action) => return self.begin(action, s),
             MemberDecision::Ask(change) => return self.ask(change, s.now),
             MemberDecision::Record(record) => {
                 self.writes.write(Write::Record);
@@ -196,18 +213,13 @@ impl MemberReconciler {
         Some(MemberCommand::WriteStatus { record: None, trouble: Some((Reason::ObjectRefused, message)) })
     }
 
-    fn begin(
-        &mut self,
-        action: MemberAction,
-        s: &MemberSituation,
-        memory: &mut ClusterMemory,
-    ) -> Step<MemberCommand> {
+    fn begin(&mut self, action: MemberAction, s: &MemberSituation) -> Step<MemberCommand> {
         let (basis, write) = (action.basis(s), Write::Action(action.clone()));
         if let Some(delay) = self.writes.repeat_delay(&write, s.now) {
             return Step::wait(delay);
         }
         if let MemberAction::RepairMetadata(object) = action {
-            memory.drift_repairs(Some(&self.uid)).begin(object, &s.facts.metadata_drift, s.now);
+            self.drift_repairs.begin(object, &s.facts.metadata_drift, s.now);
         }
         Step::start(match self.writes.begin(write, basis) {
             Command::Write(_) => MemberCommand::Act(action),
@@ -235,11 +247,12 @@ impl MemberReconciler {
     pub fn on_read(
         &mut self,
         result: &Result<Arc<ObservedCluster>, ApiFailure>,
-        memory: &mut ClusterMemory,
+        memory: &mut MemberWriter<'_>,
         decide: impl FnOnce(&MemberSituation) -> MemberDecision,
         now: Time,
     ) -> Option<MemberAction> {
-        let live = result.as_ref().ok().and_then(|live| memory.member(live, &self.uid, now));
+        let mut live = result.as_ref().ok().and_then(|live| memory.situation(live, now));
+        live.iter_mut().for_each(|s| self.complete(s));
         let decided_on = self.decided_on.take();
         let live = live.filter(|s| Some(&s.facts.member.recorded) == decided_on.as_deref());
         let stands = |write: &Write| match (write, live.as_ref().map(decide)) {
@@ -263,7 +276,7 @@ impl MemberReconciler {
     }
 
     /// Ends a write.
-    pub fn on_written(&mut self, result: &ActionResult, memory: &mut ClusterMemory, now: Time) -> Written {
+    pub fn on_written(&mut self, result: &ActionResult, memory: &mut MemberWriter<'_>, now: Time) -> Written {
         let mut written = Written::default();
         let Some(write) = self.writes.take().filter(|write| *write != Write::Refusal) else { return written };
         let is_done = *result == Ok(Outcome::Done);
@@ -275,18 +288,17 @@ impl MemberReconciler {
         match &write {
             Write::Action(MemberAction::GrowPvc { .. }) => {
                 written.concerns_cluster = refusal.is_some();
-                memory.growth_refused(&self.uid, refusal, now);
+                memory.growth_refused(refusal, now);
             }
             Write::Action(MemberAction::DryRunPod { pod_uid, generation, .. })
                 if is_done || refusal.is_some() =>
             {
                 written.concerns_cluster = true;
-                memory.dry_run_ended(&self.uid, pod_uid.clone(), *generation, DryRun::new(now, refusal));
+                memory.dry_run_ended(pod_uid.clone(), *generation, DryRun::new(now, refusal));
                 self.writes.backoff.succeeded();
             }
             Write::Action(MemberAction::RepairMetadata(_)) => {
-                let repairs = memory.drift_repairs(Some(&self.uid));
-                written.contested = self.metadata_refusal.repair_ended(result, repairs, now);
+                written.contested = self.metadata_refusal.repair_ended(result, &mut self.drift_repairs, now);
                 if result.is_err() {
                     return written;
                 }
@@ -294,7 +306,7 @@ impl MemberReconciler {
             Write::Action(MemberAction::CreatePod { .. } | MemberAction::CreateRecoveryPod { .. })
                 if is_done =>
             {
-                memory.pod_created(&self.uid, now);
+                memory.pod_created(now);
             }
             _ => {}
         }
@@ -306,11 +318,14 @@ impl MemberReconciler {
     }
 
     /// Records the guard's answer.
-    pub fn on_answer(&mut self, change: &Change, answer: &Answer, memory: &mut ClusterMemory, now: Time) {
+    pub fn on_answer(&mut self, change: &Change, answer: &Answer, now: Time) {
         self.request.take_if(|(sent, _)| sent == change);
         match answer {
             Answer::Done => {
-                memory.answered(&self.uid, change, now);
+                self.is_removed |= matches!(change, Change::Remove { .. });
+                if let Change::Restart { pod_uid, .. } = change {
+                    self.granted = Some((pod_uid.clone(), now));
+                }
                 (self.waits, self.request_not_before) = (0, now);
                 self.pace.changed();
             }

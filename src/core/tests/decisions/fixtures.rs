@@ -485,9 +485,9 @@ pub(crate) fn hold_all(s: &mut ClusterSituation) {
 /// A memory with the list and the probes of `s`.
 pub(crate) fn remembered(s: &ClusterSituation) -> ClusterMemory {
     let mut memory = ClusterMemory::new(NOW, None);
-    memory.listed(s.list.clone());
+    memory.as_guard().listed(s.list.clone());
     for m in &s.members {
-        memory.probed(&m.member.uid, m.pod.present().unwrap().uid.clone(), m.probe.clone());
+        memory.as_member(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), m.probe.clone());
     }
     memory
 }

@@ -2,7 +2,7 @@
 //! loses all memory.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
@@ -60,6 +60,8 @@ struct MemberActor {
     /// Whether the last decision waited for the metrics, and when they were last read.
     awaited: bool,
     read: Time,
+    /// For [`Mutant::SituationInMessages`]: what the supervisor knew at each of its steps, from the message that was read last.
+    mailbox: VecDeque<(Arc<ObservedCluster>, ClusterMemory)>,
 }
 
 /// One life of the operator.
@@ -232,12 +234,17 @@ impl Operator {
             Some(Pending::Read(basis)) => {
                 let (live, mutant) = (Ok(self.live(w, &basis)), w.mutant);
                 let decide = |s: &ClusterSituation| mutants::decide_cluster(mutant, s);
-                let confirmed = self.reconciler.on_read(&live, &mut self.memory, decide, w.now);
+                let confirmed =
+                    self.reconciler.on_read(&live, &mut self.memory.as_supervisor(), decide, w.now);
                 w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
                 confirmed.into_iter().for_each(|(action, _)| self.start(w, Command::Write(action)));
                 return true;
             }
             None => {}
+        }
+        if w.mutant == Some(Mutant::SituationInMessages) {
+            let message = (self.seen(), self.memory.clone());
+            self.actors.values_mut().for_each(|actor| actor.mailbox.push_back(message.clone()));
         }
         if self.cache.cluster.as_ref().is_some_and(Option::is_none) {
             self.guard.get_or_insert_with(|| Guard::start(w, false));
@@ -265,7 +272,9 @@ impl Operator {
             acts = matches!(decision, ClusterDecision::Act(_) | ClusterDecision::ReadMembers);
             decision
         };
-        if let Some(command) = self.reconciler.step(&s, &mut self.memory, decide, || true).command {
+        if let Some(command) =
+            self.reconciler.step(&s, &mut self.memory.as_supervisor(), decide, || true).command
+        {
             self.start(w, command);
         }
         acts
@@ -285,7 +294,7 @@ impl Operator {
 
     fn written(&mut self, w: &World, result: &ActionResult) {
         let seen = self.seen();
-        self.reconciler.on_written(result, &seen, &mut self.memory, w.now);
+        self.reconciler.on_written(result, &seen, &mut self.memory.as_supervisor(), w.now);
     }
 
     fn status_write(&self, w: &mut World, s: &ClusterSituation) -> Option<ApiCall> {
@@ -402,6 +411,7 @@ impl Operator {
                 pending: None,
                 awaited: false,
                 read: Time(0),
+                mailbox: VecDeque::new(),
             });
         }
         self.actors.keys().copied().collect()
@@ -418,8 +428,9 @@ impl Operator {
         let process = w.answers_at(endpoint.address.ip());
         let probe = w.probe_at(&endpoint);
         let uid = &shown.member.uid;
-        let news = self.memory.probed(uid, endpoint.pod_uid.clone(), probe);
-        self.memory.probed_after(uid, self.memory.signals());
+        let news = self.memory.as_member(uid).probed(endpoint.pod_uid.clone(), probe);
+        let signals = self.memory.signals();
+        self.memory.as_member(uid).probed_after(signals);
         let is_due =
             |actor: &&mut MemberActor| news || actor.awaited || w.now.since(actor.read) >= IDLE_INTERVAL;
         let Some((p, actor)) = process.zip(self.actors.get_mut(&m).filter(is_due)) else { return news };
@@ -428,7 +439,7 @@ impl Operator {
         if w.mutant == Some(Mutant::ServingIsProof) {
             metrics.active = w.etcd.processes.iter().map(|p| p.id).collect();
         }
-        self.memory.read_peers(uid, endpoint.pod_uid, &metrics, w.now) || news
+        self.memory.as_member(uid).read_peers(endpoint.pod_uid, &metrics, w.now) || news
     }
 
     /// One step of a member's actor. Returns whether it did anything, or is about to.
@@ -437,30 +448,44 @@ impl Operator {
         let moved = match actor.pending.take() {
             Some(Pending::Write(call)) => {
                 let result = self.write(w, &call);
-                actor.reconciler.on_written(&result, &mut self.memory, w.now);
+                actor.reconciler.on_written(&result, &mut self.memory.as_member(&actor.uid), w.now);
                 result.is_ok()
             }
             Some(Pending::Read(basis)) => {
                 let (live, mutant) = (self.live(w, &basis), w.mutant);
                 let whole = mutant.and_then(|_| self.memory.situation(&live, w.now));
                 let decide = |s: &MemberSituation| mutants::decide_member(mutant, whole.as_deref(), s);
-                let confirmed = actor.reconciler.on_read(&Ok(live), &mut self.memory, decide, w.now);
+                let confirmed = actor.reconciler.on_read(
+                    &Ok(live),
+                    &mut self.memory.as_member(&actor.uid),
+                    decide,
+                    w.now,
+                );
                 w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
                 confirmed.into_iter().for_each(|action| self.run(w, m, &mut actor, action));
                 true
             }
             None => self.reconcile_member(w, m, &mut actor),
         };
-        actor.reconciler.record_refusals(&mut self.memory, w.now);
+        actor.reconciler.record_refusals(&mut self.memory.as_member(&actor.uid), w.now);
         self.actors.insert(m, actor);
         moved
     }
 
     fn reconcile_member(&mut self, w: &mut World, m: M, actor: &mut MemberActor) -> bool {
         let seen = self.seen();
-        actor.reconciler.observe(&seen);
-        actor.reconciler.record_refusals(&mut self.memory, w.now);
-        let Some(s) = actor.reconciler.situation(&seen, &mut self.memory, w.now) else { return false };
+        actor.reconciler.observe(&seen, &mut self.memory.as_member(&actor.uid));
+        actor.reconciler.record_refusals(&mut self.memory.as_member(&actor.uid), w.now);
+        while actor.mailbox.len() > 1 && (w.fair || w.chance.percent(70)) {
+            actor.mailbox.pop_front();
+        }
+        let (view, memory) = match actor.mailbox.front_mut() {
+            Some((view, memory)) => (&*view, memory),
+            None => (&seen, &mut self.memory),
+        };
+        let Some(s) = actor.reconciler.situation(view, &mut memory.as_member(&actor.uid), w.now) else {
+            return false;
+        };
         actor.awaited = s.awaited;
         let whole = w.mutant.and_then(|_| self.memory.situation(&seen, w.now));
         // Without a decision, a backoff runs.
@@ -470,7 +495,7 @@ impl Operator {
             acts = matches!(decision, MemberDecision::Act(_) | MemberDecision::Record(_));
             decision
         };
-        match actor.reconciler.step(&s, &mut self.memory, decide).command {
+        match actor.reconciler.step(&s, decide).command {
             Some(MemberCommand::Read(basis)) => actor.pending = Some(Pending::Read(basis)),
             Some(MemberCommand::Act(action)) => self.run(w, m, actor, action),
             Some(MemberCommand::WriteStatus { record: Some(record), .. }) => {
@@ -494,14 +519,16 @@ impl Operator {
         if let Some(actor) =
             self.actors.get_mut(&request.reply).filter(|actor| actor.uid == request.requester)
         {
-            actor.reconciler.on_answer(&request.change, answer, &mut self.memory, now);
+            actor.reconciler.on_answer(&request.change, answer, now);
         }
     }
 
     fn run(&mut self, w: &mut World, m: M, actor: &mut MemberActor, action: MemberAction) {
         match self.member_call(w, m, action) {
             Ok(call) => actor.pending = Some(Pending::Write(call)),
-            Err(result) => _ = actor.reconciler.on_written(&result, &mut self.memory, w.now),
+            Err(result) => {
+                _ = actor.reconciler.on_written(&result, &mut self.memory.as_member(&actor.uid), w.now)
+            }
         }
     }
 

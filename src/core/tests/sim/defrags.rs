@@ -141,7 +141,7 @@ impl Operator {
         };
         let seen = self.seen();
         let member = seen.members.iter().find(|m| m.member.name == defrag.target.member);
-        self.memory.defragments(member.map(|m| m.member.uid.clone()));
+        self.memory.as_guard().defragments(member.map(|m| m.member.uid.clone()));
         self.maintenance.awaited = Some((defrag, fate != Fate::Prompt));
         w.send_defrag(&p, fate);
         true
@@ -167,14 +167,10 @@ impl Operator {
         defrag: Defragmentation<M>,
         result: Result<(), EtcdFailure>,
     ) {
-        let (target, seen) = (defrag.target.clone(), self.seen());
-        let probe = w.probe_at(&target);
+        let (pod, probe) = (defrag.target.pod_uid.clone(), w.probe_at(&defrag.target));
         let (request, answer) = guard.machine.defragmented(defrag, result, &probe, w.now);
         w.log(|| format!("guard: the defragmentation ends: {answer:?}"));
-        self.memory.defragments(None);
-        if let Some(m) = seen.members.iter().find(|m| m.member.name == target.member) {
-            self.memory.probed(&m.member.uid, target.pod_uid, probe);
-        }
+        self.memory.as_guard().defragmented(pod, probe);
         self.answer(w, request, answer);
     }
 }

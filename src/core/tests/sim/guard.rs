@@ -220,8 +220,8 @@ impl Operator {
                     guard.pending = Some(Pending::Call(change, call, voters))
                 }
                 Command::Defragment(defragmentation) => moved |= self.begin_defrag(w, guard, defragmentation),
-                Command::PublishList(list) => moved |= self.memory.listed(list),
-                Command::PublishListError(why) => moved |= self.memory.set_list_failure(why),
+                Command::PublishList(list) => moved |= self.memory.as_guard().listed(list),
+                Command::PublishListError(why) => moved |= self.memory.as_guard().set_list_failure(why),
                 Command::PublishEvent(..) => {}
                 Command::Judged(change, verdict) => guard.judged(w, &change, &verdict),
                 Command::Answer(request, answer) => self.answer(w, request, answer),

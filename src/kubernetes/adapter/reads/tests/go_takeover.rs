@@ -165,7 +165,7 @@ impl World {
             is_learner: false,
         };
         let list = MemberList { cluster_id, members: observed.members.iter().map(listed).collect() };
-        self.memory.listed(ObservedList::Known { at: NOW, list });
+        self.memory.as_guard().listed(ObservedList::Known { at: NOW, list });
         for m in &observed.members {
             let status = MemberStatus {
                 cluster_id,
@@ -183,7 +183,7 @@ impl World {
                 errors: vec![],
             };
             let observe = Probe::Answered { at: NOW, status, linearizable: true };
-            self.memory.probed(&m.member.uid, m.pod.present().unwrap().uid.clone(), observe);
+            self.memory.as_member(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), observe);
         }
     }
 
@@ -209,7 +209,8 @@ impl World {
         let observed = Arc::new(view_of(&cached, &Parts::new(&cached, None), &PodSettings::default()));
         self.memory.situation(&observed, NOW);
         for m in &observed.members {
-            self.memory.probed_after(&m.member.uid, self.memory.signals());
+            let signals = self.memory.signals();
+            self.memory.as_member(&m.member.uid).probed_after(signals);
         }
         let s = self.memory.situation(&observed, NOW).unwrap();
         let cluster = cached.cluster.clone().unwrap();
