@@ -1,8 +1,8 @@
 //! A panic crashes only one actor, which is restarted with backoff. All other actors keep running.
 
-use etcd_operator_core::time::Time;
+use etcd_operator_core::time::{Time, timeouts};
 
-use crate::world::{Fault, Rule, World, secs};
+use crate::world::{Fault, MembershipCall, Rule, World, secs};
 
 /// The pauses between panics, in whole seconds.
 fn pauses(panics: &[Time]) -> Vec<u64> {
@@ -82,4 +82,38 @@ async fn a_member_actor_that_outlived_a_guard_asks_the_next_one() {
     let fallen = world.at(|s| s.guards);
     world.until_settled("c", 3, secs(60)).await;
     assert_eq!(world.at(|s| s.guards), fallen + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_actor_that_dies_during_a_promotion_is_restarted_and_no_other_change_overlaps_it() {
+    // The promotion is carried out after the death, and the fifth member then wants to be added.
+    let late = Fault::Late { answer: secs(7), lands: secs(2) };
+    for (actor, fault, dies_in) in [
+        ("member", late.clone(), Some("Probe")),
+        ("guard", Fault::PanicInFlight(secs(2)), None),
+        ("supervisor", late, Some("SupervisorTurn")),
+    ] {
+        let world = World::with_formed(3).await;
+        let before = world.calls().len();
+        world.fault(&["MemberPromote"], 1, fault);
+        world.scale("c", 5);
+        let promotion = |w: &World| w.calls().into_iter().skip(before).find(|c| c.verb == "MemberPromote");
+        world.until("a promotion is sent", secs(30), |w| promotion(w).is_some()).await;
+        let MembershipCall { member, sent, .. } = promotion(&world).unwrap();
+        if let Some(verb) = dies_in {
+            let member = (actor == "member").then(|| member.clone());
+            let rule = Rule { verbs: vec![verb], cluster: None, member, times: 1, fault: Fault::Panic };
+            world.at(|s| s.faults.rules.push(rule));
+            world.touch("c");
+        }
+        world.until_settled("c", 5, secs(120)).await;
+
+        let died = world.at(|s| s.journal.panics.clone());
+        assert!(died.len() == 1 && died[0] < sent + secs(2), "{actor}: {died:?} after {sent:?}");
+        assert!(world.metrics().contains(&format!("actor_restarts_total{{actor=\"{actor}\"}} 1")), "{actor}");
+        let is_other =
+            |c: &MembershipCall| c.sent >= sent && (c.verb, &c.member) != ("MemberPromote", &member);
+        let next = world.calls().into_iter().find(is_other).unwrap();
+        assert!(next.sent >= sent + timeouts::AMBIGUOUS_CALL, "{actor}: {next:?} after {sent:?}");
+    }
 }

@@ -233,7 +233,10 @@ impl EtcdReads for Reads {
     }
 
     fn probe<'a>(&'a self, target: &'a Endpoint) -> BoxFuture<'a, Probe> {
-        Box::pin(self.look_now(target))
+        Box::pin(async move {
+            self.0.panic_if_injected("Probe", &cluster_of(target), Some(target.member.as_str()));
+            self.look_now(target).await
+        })
     }
 }
 
@@ -373,6 +376,13 @@ impl Writes {
             tokio::time::sleep(after.min(timeouts::MEMBERSHIP_CALL - half)).await;
             Err(EtcdFailure::Ambiguous("no answer came".into()))
         };
+        let land_after = |delay| {
+            let (shared, change) = (shared.clone(), change.clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                let _ = land(&shared, n, &change);
+            });
+        };
         let result = match fault {
             _ if !quorate => unknown(Duration::from_secs(7)).await,
             Some(Fault::Refuse(refusal)) => Err(EtcdFailure::Refused(refusal)),
@@ -382,12 +392,12 @@ impl Writes {
                 unknown(after).await
             }
             Some(Fault::Late { answer, lands }) => {
-                let (shared, change) = (shared.clone(), change.clone());
-                tokio::spawn(async move {
-                    tokio::time::sleep(lands).await;
-                    let _ = land(&shared, n, &change);
-                });
+                land_after(lands);
                 unknown(answer).await
+            }
+            Some(Fault::PanicInFlight(lands)) => {
+                land_after(lands);
+                shared.inject_panic()
             }
             Some(Fault::Never) => std::future::pending().await,
             Some(Fault::Panic) => shared.inject_panic(),

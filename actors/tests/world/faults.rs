@@ -30,6 +30,8 @@ pub(crate) enum Fault {
     Never,
     /// The fake panics, as a bug in the caller or below it would.
     Panic,
+    /// The caller panics while a membership call is on its way, which is carried out after this long.
+    PanicInFlight(Duration),
 }
 
 /// A rule.

@@ -68,7 +68,7 @@ impl FakeApi {
                 result
             };
             match fault {
-                Some(Fault::Panic) => shared.inject_panic(),
+                Some(Fault::Panic | Fault::PanicInFlight(_)) => shared.inject_panic(),
                 None | Some(Fault::Refuse(_)) => {
                     let landed = land();
                     tokio::time::sleep(half).await;
