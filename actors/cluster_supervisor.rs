@@ -11,6 +11,7 @@ mod exclusion;
 mod maintenance;
 mod member_list;
 mod monitor;
+mod replacement;
 mod scope;
 mod start;
 mod status;
@@ -338,9 +339,8 @@ impl Actor for ClusterSupervisor {
         myself: ActorRef<SupervisorMsg>,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        state.scope.context.replacements.leave(&state.scope.key.uid);
         // ractor passes the state to the parent, which may be stopping too and then keeps it.
-        (state.start, state.turns) = Default::default();
+        (state.start, state.turns, state.actions) = Default::default();
         // Exiting now would kill the guard in the middle of a call. Let the guard finish its reconcile first.
         myself.stop_children_and_wait(Some("the supervisor ends".into()), Some(GUARD_STOP)).await;
         Ok(())

@@ -6,12 +6,7 @@ use etcd_operator_core::{ids::MemberName, time::timeouts};
 use etcd_operator_etcd::{EtcdMaintenance, EtcdUsers, MemberReader, MembershipWriter, RootAccess};
 use etcd_operator_kubernetes::ports::{ClusterKey, KubeReads, KubeWrites};
 
-use crate::{
-    clock::Clock,
-    limits::{ReplacementLimit, StartRateLimit},
-    metrics::Metrics,
-    queues::Queues,
-};
+use crate::{clock::Clock, metrics::Metrics, queues::Queues, start_limit::StartRateLimit};
 
 /// Creates the ports to a cluster's etcd, with that cluster's certificates.
 pub trait EtcdPorts: Send + Sync {
@@ -39,7 +34,8 @@ pub struct Context {
     /// Whether this process owns the shard for longer than the given time. Checked right before each membership call. The
     /// Kubernetes writer has its own check.
     pub owns_for: Arc<dyn Fn(Duration) -> bool + Send + Sync>,
-    pub replacements: ReplacementLimit,
+    /// One queue for the process, so that the loss of many nodes does not cause a storm of snapshot transfers.
+    pub replacements: Queues,
     /// One queue for the process.
     pub creations: Queues,
     /// One queue for each namespace. A new cluster passes it before it joins [`Self::creations`].

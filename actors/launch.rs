@@ -37,7 +37,7 @@ pub struct WorkSender {
 impl WorkSender {
     /// Queues a reconcile of each cluster, by namespace and name, because one of its objects has changed.
     pub fn enqueue(&self, clusters: impl IntoIterator<Item = (String, String)>) {
-        self.queue.extend(clusters, &self.waker);
+        self.queue.push(clusters, &self.waker);
     }
 }
 

@@ -10,13 +10,11 @@
 //! A reconcile reads the cache, lets core decide and starts one action. Only the guard awaits in its handler. Mailboxes hold
 //! wakes, which coalesce, and results.
 
-mod backlog;
 mod children;
 mod clock;
 mod cluster_supervisor;
 mod context;
 mod launch;
-mod limits;
 mod member;
 mod messages;
 mod metrics;
@@ -24,6 +22,7 @@ mod operator;
 mod queues;
 mod quorum_guard;
 mod shared_memory;
+mod start_limit;
 mod tasks;
 mod timer;
 mod wake;
@@ -32,10 +31,10 @@ mod work_queue;
 pub use clock::Clock;
 pub use context::{Context, EtcdPorts};
 pub use launch::{LaunchError, Running, WorkSender};
-pub use limits::{ReplacementLimit, StartRateLimit};
 pub use messages::OperatorMsg;
 pub use metrics::{Metric, Metrics, Series};
 pub use operator::{Operator, OperatorArgs};
 pub use queues::Queues;
+pub use start_limit::StartRateLimit;
 pub use wake::{Waker, WakerSlot};
 pub use work_queue::WorkQueue;

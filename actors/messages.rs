@@ -13,7 +13,7 @@ use etcd_operator_core::{
     observed::{Endpoint, ObservedCluster},
 };
 
-use crate::limits::Admission;
+use crate::start_limit::Admission;
 
 /// Messages to the root actor.
 #[derive(Debug)]

@@ -9,15 +9,15 @@ use std::{
 use etcd_operator_core::{backoff::Backoff, ids::Uid};
 use etcd_operator_kubernetes::ports::ClusterKey;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
+use tokio::time::Instant;
 
 use crate::{
-    backlog::Backlog,
     children::Exit,
     cluster_supervisor::{ClusterSupervisor, SupervisorArgs},
     context::Context,
     messages::{OperatorMsg, SupervisorMsg},
     wake::{Waker, WakerSlot},
-    work_queue::{ClusterName, WorkQueue},
+    work_queue::{ClusterName, Turn, WorkQueue},
 };
 
 /// The root actor.
@@ -42,7 +42,6 @@ pub struct OperatorState {
     supervisors: BTreeMap<Uid, Slot>,
     by_name: BTreeSet<(ClusterName, Uid)>,
     by_actor: BTreeMap<ActorId, Uid>,
-    backlog: Backlog,
 }
 
 struct Slot {
@@ -76,7 +75,6 @@ impl Actor for Operator {
             supervisors: BTreeMap::new(),
             by_name: BTreeSet::new(),
             by_actor: BTreeMap::new(),
-            backlog: Backlog::default(),
         })
     }
 
@@ -89,18 +87,16 @@ impl Actor for Operator {
         match message {
             OperatorMsg::Wake => {
                 state.context.metrics.observe_queue_time("operator", state.me.acknowledge());
-                let mut clusters = Vec::from_iter(state.queue.drain());
+                let Turn { mut changed, due, has_more } = state.queue.next_turn();
                 // Starting a large fleet takes a minute, and clusters that need the operator must not wait for that.
-                clusters.sort_by_cached_key(|(namespace, name)| state.can_wait(namespace, name));
-                for (namespace, name) in clusters {
-                    state.reconcile(&myself, namespace, name).await?;
+                changed.sort_by_cached_key(|cluster| (state.can_wait(cluster), cluster.clone()));
+                for cluster in changed {
+                    state.start_supervisors(&myself, cluster).await?;
                 }
-                for (uid, since) in state.backlog.next_batch() {
-                    if let Some(Slot { child: Some(waker), .. }) = state.supervisors.get(&uid) {
-                        waker.wake_for(since);
-                    }
+                for (cluster, since) in due {
+                    state.wake_supervisors(cluster, since);
                 }
-                if !state.backlog.is_empty() {
+                if has_more {
                     tokio::task::yield_now().await;
                     state.me.wake();
                 }
@@ -141,17 +137,17 @@ impl Actor for Operator {
 }
 
 impl OperatorState {
-    fn can_wait(&self, namespace: &str, name: &str) -> bool {
+    fn can_wait(&self, (namespace, name): &ClusterName) -> bool {
         let reads = &self.context.reads;
         let can_wait = |key: &ClusterKey| self.supervisors.contains_key(&key.uid) || reads.looks_settled(key);
         reads.owners(namespace, name).iter().all(can_wait)
     }
 
-    async fn reconcile(
+    /// Makes sure that each owner UID with this name has a supervisor, if this shard owns it.
+    async fn start_supervisors(
         &mut self,
         myself: &ActorRef<OperatorMsg>,
-        namespace: String,
-        name: String,
+        (namespace, name): ClusterName,
     ) -> Result<(), ActorProcessingErr> {
         for key in self.context.reads.owners(&namespace, &name) {
             if !(self.owns)(&key) {
@@ -181,19 +177,16 @@ impl OperatorState {
             }
             self.start(myself, &uid).await?;
         }
-        // Also wake supervisors whose objects have left the cache, so that they notice the deletion.
-        let first = ((namespace, name), Uid::from(""));
-        for (_, uid) in self.by_name.range(&first..).take_while(|(name, _)| *name == first.0) {
-            if self
-                .supervisors
-                .get(uid)
-                .and_then(|slot| slot.child.as_ref())
-                .is_some_and(|it| !it.is_pending())
-            {
-                self.backlog.push(uid.clone());
-            }
-        }
         Ok(())
+    }
+
+    /// Includes those whose objects have left the cache, so that they notice the deletion.
+    fn wake_supervisors(&self, cluster: ClusterName, since: Instant) {
+        let first = (cluster, Uid::from(""));
+        let named = self.by_name.range(&first..).take_while(|(name, _)| *name == first.0);
+        named
+            .filter_map(|(_, uid)| self.supervisors.get(uid)?.child.as_ref())
+            .for_each(|it| it.wake_for(since));
     }
 
     /// Starts the supervisor, unless it is running or its start is delayed.
@@ -248,7 +241,7 @@ impl OperatorState {
             None => {
                 self.forget(&uid);
                 // The supervisor may have exited just before a member appeared in the cache again.
-                self.queue.push(&name.0, &name.1, &self.me);
+                self.queue.push([name], &self.me);
             }
         }
     }

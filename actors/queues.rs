@@ -1,4 +1,4 @@
-//! The limits on concurrent creations and rollouts. [`Phase`] says which clusters wait and which count.
+//! The limits on concurrent creations, rollouts and replacements. [`Phase`] says which clusters wait and which count.
 
 use std::{
     collections::HashMap,
@@ -32,6 +32,11 @@ impl Queues {
         Self { max: max.max(1), timeout, queues: Arc::default() }
     }
 
+    /// At most `max` clusters of a queue at once, or none at all. Each decides for itself how long it counts.
+    pub fn without_timeout(max: usize) -> Self {
+        Self { max, timeout: Duration::MAX, queues: Arc::default() }
+    }
+
     /// A place at the end of this queue. `wake` is called when its turn comes.
     pub(crate) fn join(&self, queue: &str, wake: impl Fn() + Send + Sync + 'static) -> Place {
         let wake: Wake = Arc::new(wake);
@@ -58,7 +63,7 @@ impl Place {
     }
 
     /// Whether the cluster may go ahead. One that has begun always may, and moves ahead of the clusters that wait.
-    fn admits(&self, phase: Phase) -> bool {
+    pub(crate) fn admits(&self, phase: Phase) -> bool {
         let mut queues = self.limit.queues();
         let Some(queue) = queues.get_mut(&self.queue) else { return true };
         let Some(index) = self.index(queue).filter(|index| *index >= self.limit.max) else { return true };
@@ -76,7 +81,9 @@ impl Drop for Place {
         let Some(queue) = queues.get_mut(&self.queue) else { return };
         let Some(index) = self.index(queue) else { return };
         queue.remove(index);
-        if let Some(next) = queue.get(self.limit.max - 1).filter(|_| index < self.limit.max) {
+        if index < self.limit.max
+            && let Some(next) = queue.get(self.limit.max - 1)
+        {
             next();
         }
         if queue.is_empty() {

@@ -56,10 +56,6 @@ impl<M: Message> Waker<M> {
         self.pending().take().map(|sent| sent.elapsed()).unwrap_or_default()
     }
 
-    pub(crate) fn is_pending(&self) -> bool {
-        self.pending().is_some()
-    }
-
     fn pending(&self) -> MutexGuard<'_, Option<Instant>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }

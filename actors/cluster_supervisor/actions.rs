@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
-    action::{Basis, ClusterAction, ClusterDecision},
+    action::{Basis, ClusterAction},
     api::{ActionResult, ApiFailure, Call},
     cluster::{RESYNC_INTERVAL, decide},
     observed::ObservedCluster,
@@ -14,15 +14,18 @@ use etcd_operator_core::{
 };
 use futures::TryFutureExt as _;
 
-use super::{etcd_actions, scope::Scope, status};
+use super::{etcd_actions, replacement::Replacement, scope::Scope, status};
 use crate::{messages::SupervisorMsg, tasks::bounded};
 
 #[derive(Default)]
-pub(super) struct Actions(ClusterReconciler);
+pub(super) struct Actions {
+    reconciler: ClusterReconciler,
+    replacement: Replacement,
+}
 
 impl Actions {
     pub(super) fn reconciler(&mut self) -> &mut ClusterReconciler {
-        &mut self.0
+        &mut self.reconciler
     }
 
     /// Decides, and starts one call.
@@ -32,37 +35,36 @@ impl Actions {
         s: &ClusterSituation,
         cached: &ObservedCluster,
     ) -> Option<Duration> {
-        let Scope { key, context, shared, .. } = &*scope;
-        context.replacements.observe(&key.uid, s);
+        let Scope { context, shared, .. } = &*scope;
+        let counts_for = self.replacement.observe(&context.replacements, s);
         let decide = |s: &ClusterSituation| {
             let decision = decide(s);
             tracing::trace!(?decision, "decided");
-            if decision == ClusterDecision::Settled {
-                context.replacements.leave(&key.uid);
-            }
             decision
         };
         let may_replace = || {
-            let is_admitted = context.replacements.enter(&key.uid, s.now);
+            let is_admitted = self.replacement.enter(&context.replacements, s.now);
             if !is_admitted {
                 context.metrics.replacement_delayed();
             }
             is_admitted
         };
-        let step = shared.with(|memory| self.0.step(s, memory, decide, may_replace));
+        let step = shared.with(|memory| self.reconciler.step(s, memory, decide, may_replace));
         match step.command {
             Some(Command::Write(action)) => self.run(scope, action, s),
             Some(Command::Read(basis)) => read(scope, basis),
             None => {}
         }
         // A repair of metadata is retried without an event.
-        step.requeue.or((!cached.metadata_drift.is_empty()).then_some(RESYNC_INTERVAL))
+        let drifts = (!cached.metadata_drift.is_empty()).then_some(RESYNC_INTERVAL);
+        [step.requeue, drifts, counts_for].into_iter().flatten().min()
     }
 
     /// The step for an EtcdCluster that is missing from the cache.
     pub(super) fn check_deletion(&mut self, scope: &mut Scope) -> Option<Duration> {
+        self.replacement = Replacement::default();
         let now = scope.now();
-        let step = scope.shared.with(|memory| self.0.check_deletion(memory, now));
+        let step = scope.shared.with(|memory| self.reconciler.check_deletion(memory, now));
         if let Some(Command::Read(basis)) = step.command {
             read(scope, basis);
         }
@@ -71,7 +73,8 @@ impl Actions {
 
     pub(super) fn on_read(&mut self, scope: &mut Scope, result: &Result<Arc<ObservedCluster>, ApiFailure>) {
         let now = scope.now();
-        if let Some((action, live)) = scope.shared.with(|memory| self.0.on_read(result, memory, decide, now))
+        if let Some((action, live)) =
+            scope.shared.with(|memory| self.reconciler.on_read(result, memory, decide, now))
         {
             self.run(scope, action, &live);
         }
@@ -83,7 +86,7 @@ impl Actions {
         if let ClusterAction::DeleteMember { why, lost: true, .. } = action {
             context.metrics.replaced(why);
         }
-        let name = self.0.member_name(&action, s, || (context.names)(&key.name));
+        let name = self.reconciler.member_name(&action, s, || (context.names)(&key.name));
         let effect = match action.clone() {
             ClusterAction::SetPassword(password) => etcd_actions::set_password(scope, password),
             ClusterAction::PadLog { .. } => etcd_actions::pad_log(scope),
@@ -98,7 +101,9 @@ impl Actions {
 
     pub(super) fn on_written(&mut self, scope: &Scope, result: &ActionResult) {
         let (cached, now) = (scope.context.reads.cluster(&scope.key), scope.now());
-        if let Some(drift) = scope.shared.with(|memory| self.0.on_written(result, &cached, memory, now)) {
+        if let Some(drift) =
+            scope.shared.with(|memory| self.reconciler.on_written(result, &cached, memory, now))
+        {
             let message = drift.contested(&scope.key.name);
             tracing::warn!(target: status::LOG_TARGET, words = message, "another controller or a webhook keeps changing metadata");
             scope.publish(Reason::DriftRepaired, None, message);

@@ -16,7 +16,7 @@ use etcd_operator_core::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{monitor::Monitor, scope::Scope};
-use crate::{limits::Admission, messages::SupervisorMsg};
+use crate::{messages::SupervisorMsg, start_limit::Admission};
 
 /// How long a cluster counts as starting at most. Silent members must not hold up other clusters.
 const LONGEST_START: Duration = Duration::from_secs(1);

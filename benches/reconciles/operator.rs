@@ -3,8 +3,7 @@
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, EtcdPorts, LaunchError, Metrics, Queues, ReplacementLimit, Running, Series,
-    StartRateLimit,
+    Clock, Context, EtcdPorts, LaunchError, Metrics, Queues, Running, Series, StartRateLimit,
 };
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -38,7 +37,7 @@ pub(crate) async fn run(client: kube::Client, etcd: Arc<dyn EtcdPorts>) -> Resul
         clock: Clock::system(),
         metrics: Metrics::register(&mut Registry::default(), Series { per_cluster: true, deprecated: true }),
         owns_for: Arc::new(|_| true),
-        replacements: ReplacementLimit::new(1),
+        replacements: Queues::without_timeout(1),
         creations: queues(),
         creations_in_namespace: queues(),
         rollouts: queues(),

@@ -9,7 +9,7 @@ use std::{
 };
 
 use etcd_operator_actors::{
-    Clock, Context, LaunchError, Metrics, Queues, ReplacementLimit, Running, StartRateLimit, WorkSender,
+    Clock, Context, LaunchError, Metrics, Queues, Running, StartRateLimit, WorkSender,
 };
 use etcd_operator_api::names;
 use etcd_operator_core::time::timeouts::ACTORS_STOP;
@@ -44,7 +44,7 @@ pub(super) struct Manager {
     pub(super) settings: PodSettings,
     pub(super) clock: Clock,
     pub(super) metrics: Metrics,
-    pub(super) replacements: ReplacementLimit,
+    pub(super) replacements: Queues,
     pub(super) creations: Queues,
     pub(super) creations_in_namespace: Queues,
     pub(super) rollouts: Queues,

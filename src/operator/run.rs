@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use etcd_operator_actors::{Clock, LaunchError, Metrics, Queues, ReplacementLimit, Series, StartRateLimit};
+use etcd_operator_actors::{Clock, LaunchError, Metrics, Queues, Series, StartRateLimit};
 use etcd_operator_core::{
     reason::Reason,
     topics::{
@@ -204,7 +204,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         settings,
         clock,
         metrics,
-        replacements: ReplacementLimit::new(max_concurrent_replacements),
+        replacements: Queues::without_timeout(max_concurrent_replacements),
         creations: Queues::new(MAX_CREATIONS, CREATION_TIMEOUT),
         creations_in_namespace: Queues::new(MAX_CREATIONS_IN_NAMESPACE, CREATION_TIMEOUT),
         rollouts: Queues::new(max_concurrent_rollouts.get(), ROLLOUT_TIMEOUT),

@@ -6,9 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use etcd_operator_actors::{
-    Clock, Context, Metrics, Queues, ReplacementLimit, Running, Series, StartRateLimit,
-};
+use etcd_operator_actors::{Clock, Context, Metrics, Queues, Running, Series, StartRateLimit};
 use etcd_operator_api::{API_VERSION, labels, names::suffix};
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -222,7 +220,7 @@ async fn operator(client: kube::Client, world: Arc<Shared>, takes_snapshots: boo
             Series { per_cluster: false, deprecated: false },
         ),
         owns_for: Arc::new(|_| true),
-        replacements: ReplacementLimit::new(1),
+        replacements: Queues::without_timeout(1),
         creations: Queues::new(1, LIMIT),
         creations_in_namespace: Queues::new(1, LIMIT),
         rollouts: Queues::new(1, LIMIT),

@@ -16,8 +16,8 @@ mod writes;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, Queues, ReplacementLimit, Series,
-    StartRateLimit, WakerSlot, WorkQueue,
+    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, Queues, Series, StartRateLimit, WakerSlot,
+    WorkQueue,
 };
 use etcd_operator_core::{
     etcd::MemberList,
@@ -152,7 +152,7 @@ impl World {
             etcd: Arc::new(FakeEtcd(self.shared.clone())),
             clock: self.shared.clock.clone(),
             metrics,
-            replacements: ReplacementLimit::new(5),
+            replacements: Queues::without_timeout(5),
             creations: Queues::new(self.max_creations.0, CREATION_TIMEOUT),
             creations_in_namespace: Queues::new(self.max_creations.1, CREATION_TIMEOUT),
             rollouts: Queues::new(self.max_rollouts.0, ROLLOUT_TIMEOUT),

@@ -159,7 +159,7 @@ impl Shared {
 
     pub(crate) fn touch(&self, key: &ClusterKey) {
         if let Some((queue, waker)) = &*self.operator.lock().unwrap() {
-            queue.push(&key.namespace, &key.name, waker);
+            queue.push([(key.namespace.clone(), key.name.clone())], waker);
         }
     }
 

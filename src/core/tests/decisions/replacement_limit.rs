@@ -22,7 +22,7 @@ impl Counted {
     fn after(&mut self, seconds: u64, mut s: ClusterSituation) -> bool {
         s.now = NOW + Duration::from_secs(seconds);
         self.0.observe(&s);
-        self.0.counts(s.now)
+        self.0.counts_for(s.now).is_some()
     }
 }
 

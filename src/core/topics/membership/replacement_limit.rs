@@ -60,13 +60,14 @@ impl ReplacementProgress {
         }
     }
 
-    /// Whether the cluster counts against the limit.
-    pub fn counts(&self, now: Time) -> bool {
-        match self.phase {
-            Phase::Starting => now.since(self.begun) < START_TIMEOUT,
-            Phase::Copying => now.since(self.copied.unwrap_or(self.begun)) < COPY_TIMEOUT,
-            Phase::Stuck | Phase::Done => false,
-        }
+    /// How much longer the cluster counts against the limit. None if it does not count.
+    pub fn counts_for(&self, now: Time) -> Option<Duration> {
+        let until = match self.phase {
+            Phase::Starting => self.begun + START_TIMEOUT,
+            Phase::Copying => self.copied.unwrap_or(self.begun) + COPY_TIMEOUT,
+            Phase::Stuck | Phase::Done => return None,
+        };
+        (now < until).then(|| until.since(now))
     }
 
     /// Whether the cluster has all its voters again. The next lost member starts a new replacement.
