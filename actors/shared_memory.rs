@@ -1,6 +1,4 @@
 //! The memory that the actors of one cluster share. Each actor's handle reads all of it, and writes only that actor's part.
-//!
-//! A message would arrive after its reader has decided on what it was to correct: see ADR 36.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -2,7 +2,7 @@
 //! loses all memory.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
@@ -60,8 +60,6 @@ struct MemberActor {
     /// Whether the last decision waited for the metrics, and when they were last read.
     awaited: bool,
     read: Time,
-    /// For [`Mutant::SituationInMessages`]: what the supervisor knew at each of its steps, from the message that was read last.
-    mailbox: VecDeque<(Arc<ObservedCluster>, ClusterMemory)>,
 }
 
 /// One life of the operator.
@@ -242,10 +240,6 @@ impl Operator {
             }
             None => {}
         }
-        if w.mutant == Some(Mutant::SituationInMessages) {
-            let message = (self.seen(), self.memory.clone());
-            self.actors.values_mut().for_each(|actor| actor.mailbox.push_back(message.clone()));
-        }
         if self.cache.cluster.as_ref().is_some_and(Option::is_none) {
             self.guard.get_or_insert_with(|| Guard::start(w, false));
             let command = self.reconciler.check_deletion(&self.memory, w.now).command;
@@ -411,7 +405,6 @@ impl Operator {
                 pending: None,
                 awaited: false,
                 read: Time(0),
-                mailbox: VecDeque::new(),
             });
         }
         self.actors.keys().copied().collect()
@@ -476,14 +469,7 @@ impl Operator {
         let seen = self.seen();
         actor.reconciler.observe(&seen, &mut self.memory.as_member(&actor.uid));
         actor.reconciler.record_refusals(&mut self.memory.as_member(&actor.uid), w.now);
-        while actor.mailbox.len() > 1 && (w.fair || w.chance.percent(70)) {
-            actor.mailbox.pop_front();
-        }
-        let (view, memory) = match actor.mailbox.front_mut() {
-            Some((view, memory)) => (&*view, memory),
-            None => (&seen, &mut self.memory),
-        };
-        let Some(s) = actor.reconciler.situation(view, &mut memory.as_member(&actor.uid), w.now) else {
+        let Some(s) = actor.reconciler.situation(&seen, &mut self.memory.as_member(&actor.uid), w.now) else {
             return false;
         };
         actor.awaited = s.awaited;

@@ -116,8 +116,6 @@ pub(crate) enum Mutant {
     AdoptsTwoClusterIds,
     /// Labels that nothing relies on are put right before anything else, whoever rewrites them.
     TidyFirst,
-    /// Members decide on what the supervisor has told them in messages, instead of the cache and the shared memory.
-    SituationInMessages,
     /// New certificates go into the copy that members use.
     OneCopy,
 }

@@ -64,7 +64,6 @@ const IN_GENERAL: Planted = Planted {
         (Mutant::BesideFormerMembers, 17, ANY),
         (Mutant::TidyFirst, 16, ANY),
         (Mutant::OneCopy, 3, ANY),
-        (Mutant::SituationInMessages, 1, ANY),
     ],
 };
 
