@@ -143,7 +143,8 @@ fn failure(s: &ClusterSituation, rollout: &Rollout<'_>) -> Option<Rejection> {
         let fails =
             |pod: &PodView| (pod.started || pod.restarts > 0) && pod.ready == (rollout.port == Port::Client);
         // Each retry of a spec replaces the Pod, so the time in one Pod may never be up.
-        let fails_with_last_good = s.rollback().is_some() && m.has_failed() && !has_left_good(s, m);
+        let went_back = s.rollback().is_some_and(|(_, rollback)| rollback.member == m.member.name);
+        let fails_with_last_good = went_back && m.has_failed() && !has_left_good(s, m);
         m.pod.present().is_some_and(fails)
             && (fails_with_last_good || stalled_for(s, m) >= LONGEST_START + time_to_load(s))
     };

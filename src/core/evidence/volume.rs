@@ -15,12 +15,15 @@ const PROVISIONING: Duration = Duration::from_secs(30);
 
 /// How much longer it is normal that the member's Pod waits for its new volume. None if it does not, or has waited too long.
 pub(crate) fn provisioning_left(m: &MemberFacts, now: Time) -> Option<Duration> {
-    let is_unbound =
-        |why: &str| why.contains("unbound immediate") || why.contains("persistentvolumeclaim \"");
+    // The scheduler's cache may also lack the new PVC or its PersistentVolume.
+    let is_unbound = |why: &str| {
+        why.contains("unbound immediate")
+            || (why.contains("persistentvolume") && why.contains("\" not found"))
+    };
     let waits =
         |pod: &&PodView| matches!(&pod.trouble, Some(PodFailure::Unschedulable(why)) if is_unbound(why));
-    let pod = m.pod.present().filter(waits)?;
-    PROVISIONING.checked_sub(now.since(pod.created)).filter(|left| !left.is_zero())
+    m.pod.present().filter(waits)?;
+    PROVISIONING.checked_sub(now.since(m.member.created)).filter(|left| !left.is_zero())
 }
 
 /// Whether the PVC with a member's data is gone, being deleted, or replaced by another PVC.

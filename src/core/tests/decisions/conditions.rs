@@ -38,15 +38,23 @@ fn an_alarm_comes_first_in_degraded_and_hides_no_member_that_is_down() {
 fn a_pod_that_waits_for_its_new_volume_is_a_problem_only_after_half_a_minute() {
     let unbound = "0/3 nodes are available: pod has unbound immediate PersistentVolumeClaims";
     let not_cached = "0/3 nodes are available: persistentvolumeclaim \"data-m3\" not found";
-    for why in [unbound, not_cached] {
+    let pending = |why: &str| {
         let mut s = cluster(4, vec![voter(0), voter(1), voter(2), joined(3)]);
         let trouble = Some(PodFailure::Unschedulable(why.into()));
         s.members[3].pod = Presence::Present(PodView { trouble, created: s.now, ..idle_pod(3) });
+        s.members[3].member.created = s.now;
+        s
+    };
+    let lost = pending("persistentvolumeclaim \"data-m3\" bound to non-existent persistentvolume \"pvc-1\"");
+    assert_eq!(report(&lost).degraded.reason, Reason::PodUnschedulable);
+    for why in [unbound, not_cached, "0/3 nodes are available: persistentvolume \"pvc-1\" not found"] {
+        let mut s = pending(why);
         assert_ne!(report(&s).degraded.reason, Reason::PodUnschedulable);
         let left = etcd_operator_core::status::stuck_in(&s).unwrap();
         assert_eq!(left.as_secs(), 30);
         s.now = s.now + left;
-        assert_eq!(report(&s).degraded.reason, Reason::PodUnschedulable);
+        pod_of(&mut s.members[3]).created = s.now;
+        assert_eq!(report(&s).degraded.reason, Reason::PodUnschedulable, "a new Pod gets no more time");
     }
 }
 

@@ -166,6 +166,17 @@ fn the_next_member_waits_until_the_last_has_served_for_min_ready_seconds() {
 }
 
 #[test]
+fn a_permit_waits_for_a_voter_that_has_got_new_settings_since_it_was_given() {
+    let mut s = edited(healthy(4));
+    step(&mut s);
+    permit(&mut s, 2);
+    s.members[1].serving_since = Some(s.now);
+    assert_eq!(member_in(&s, 2).restart, RestartMethod::Later);
+    pass(&mut s, 10);
+    assert_eq!(member_in(&s, 2).restart, RestartMethod::Evict);
+}
+
+#[test]
 fn metrics_that_cannot_be_read_delay_a_restart_by_a_minute() {
     let mut s = edited(healthy(3));
     step(&mut s);

@@ -4,7 +4,7 @@ use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait},
     evidence::lost_copy,
     guard::Change,
-    health::unready_sidecar,
+    health::{is_young, unready_sidecar},
     reason::Reason,
     running::{awaits_restarted, is_out, predates_spec, runs_elsewhere},
     situation::{ClusterSituation, LastUp, MemberFacts, MemberSituation, RestartMethod},
@@ -52,7 +52,11 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     };
     // The guard does not know that a member which is down restarts without asking, and during NOSPACE waits for no member.
     let another_goes = s.voters().any(is_released) || awaits_restarted(s);
-    if m.probe.serves() && (could_not_start || another_goes || (s.grows_first() && !cures)) {
+    // Since the permit was given, a stalled learner may have been promoted. It may fail again, and the quorum would need it.
+    let is_unproved =
+        |other: &MemberFacts| other.member.uid != m.member.uid && is_young(s, other, s.cluster.min_ready);
+    let is_early = s.grows_first() || s.voters().any(is_unproved);
+    if m.probe.serves() && (could_not_start || another_goes || (is_early && !cures)) {
         RestartMethod::Later
     } else if pdb::allows_no_restart(s, voters) || unready_sidecar(m).is_some() {
         RestartMethod::Delete
