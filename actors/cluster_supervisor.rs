@@ -1,6 +1,6 @@
 //! The ClusterSupervisor reconciles one EtcdCluster. It runs for as long as the EtcdCluster or an EtcdMember with that owner
 //! UID exists. It supervises the guard and the member actors, and owns the cluster's status, Services, PDB and Secrets, and
-//! the *set* of its EtcdMembers. It never touches a Pod and never changes etcd's membership.
+//! the *set* of its EtcdMembers. It never creates or deletes a member's Pod, and never changes etcd's membership.
 //!
 //! [`SupervisorState::reconcile`] lists its steps. Each step is a part with private state, which starts its own calls and
 //! returns a requeue delay, or none if it waits for nothing.
@@ -339,7 +339,7 @@ impl Actor for ClusterSupervisor {
         myself: ActorRef<SupervisorMsg>,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        // ractor passes the state to the parent, which may be stopping too and then keeps it.
+        // Free the places in the queues now: ractor passes this state to the parent, which keeps it if it is stopping too.
         (state.start, state.turns, state.actions) = Default::default();
         // Exiting now would kill the guard in the middle of a call. Let the guard finish its reconcile first.
         myself.stop_children_and_wait(Some("the supervisor ends".into()), Some(GUARD_STOP)).await;

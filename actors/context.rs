@@ -31,8 +31,8 @@ pub struct Context {
     pub etcd: Arc<dyn EtcdPorts>,
     pub clock: Clock,
     pub metrics: Metrics,
-    /// Whether this process owns the shard for longer than the given time. Checked right before each membership call. The
-    /// Kubernetes writer has its own check.
+    /// Whether this process owns the shard for longer than the given time. Checked right before a change of members, users or
+    /// passwords. The Kubernetes writer has its own check.
     pub owns_for: Arc<dyn Fn(Duration) -> bool + Send + Sync>,
     /// One queue for the process, so that the loss of many nodes does not cause a storm of snapshot transfers.
     pub replacements: Queues,

@@ -7,8 +7,18 @@
 //!     └── MemberActor             one for each EtcdMember: its Pod, its PVC, joining and leaving
 //! ```
 //!
-//! A reconcile reads the cache, lets core decide and starts one action. Only the guard awaits in its handler. Mailboxes hold
-//! wakes, which coalesce, and results.
+//! A reconcile reads the cache, lets core decide and starts one action. Only the guard awaits network calls in its handler.
+//! Mailboxes hold wakes, which coalesce, and results.
+//!
+//! A member becomes a voter in these steps. The first member skips 3 and 5: it starts as the only voter.
+//!
+//! 1. The supervisor creates an EtcdMember (`core::cluster`), and spawns its actor once the cache has it.
+//! 2. The member actor creates its PVC (`core::member`).
+//! 3. It sends the guard a request for `Change::Add`. The guard lists, probes, judges (`core::guard`) and adds a learner.
+//! 4. The member actor records the member list, creates its Pod, and probes it.
+//! 5. Once etcd answers, it requests `Change::Promote`. The guard waits until the learner has caught up, and promotes it.
+//!
+//! The guard puts each new member list into the shared memory and wakes the supervisor, which wakes the members.
 
 mod children;
 mod clock;

@@ -124,6 +124,7 @@ impl MemberActorState {
 
     /// Returns the requeue delay. None if the member is idle: the supervisor wakes it at each of its own resyncs.
     fn reconcile(&mut self) -> Option<Duration> {
+        let loads_view = self.args.shared.with(|memory| memory.is_view_dropped());
         let Some((cached, s)) = self.observe() else {
             // The EtcdMember is gone, and the supervisor will stop this actor.
             return Some(RESYNC_INTERVAL);
@@ -137,6 +138,10 @@ impl MemberActorState {
         let probes_in = self.prober.step(&self.args, self.me.actor(), &cached, &s, every);
         if is_idle && probes_in == every {
             self.tasks.reap();
+            // A late probe has loaded the view of an idle cluster. Only the supervisor frees it, and the connection.
+            if loads_view {
+                self.args.supervisor.wake();
+            }
             return None;
         }
         let delay = acts_in.unwrap_or(RESYNC_INTERVAL).min(probes_in).max(MIN_PROBE_INTERVAL);
@@ -144,18 +149,14 @@ impl MemberActorState {
     }
 
     fn observe(&mut self) -> Option<(Arc<ObservedCluster>, MemberSituation)> {
-        // A probe has outlasted the supervisor's wait, and only the supervisor frees the view and the connection again.
-        if self.args.shared.with(|memory| memory.is_view_dropped()) {
-            self.args.supervisor.wake();
-        }
         let (cached, now) = (self.args.context.reads.cluster(&self.args.key.cluster), self.now());
         self.args.shared.with(|memory| self.reconciler.observe(&cached, memory));
-        self.publish_refusals();
+        self.record_refusals();
         let s = self.args.shared.with(|memory| self.reconciler.situation(&cached, memory, now))?;
         Some((cached, s))
     }
 
-    fn publish_refusals(&self) {
+    fn record_refusals(&self) {
         if self.args.shared.with(|memory| self.reconciler.record_refusals(memory, self.now())) {
             self.args.supervisor.wake();
         }
@@ -214,7 +215,7 @@ impl MemberActorState {
             return None;
         }
         let requeue = self.reconciler.on_status_unchanged();
-        self.publish_refusals();
+        self.record_refusals();
         requeue
     }
 

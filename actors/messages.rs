@@ -39,7 +39,7 @@ pub(crate) enum SupervisorMsg {
     StatusWritten(ActionResult),
     /// Few enough other clusters are starting.
     Admitted(Admission),
-    /// The probe of the member that is to be monitored until the first reconcile.
+    /// The first probe after the operator's start, of the member that gets the standing connection.
     ProbedOne(Box<(Uid, Probe, Endpoint)>),
     /// A heartbeat or a link has shown a change in etcd.
     Signal,

@@ -129,8 +129,13 @@ impl Actor for Operator {
         myself: ActorRef<OperatorMsg>,
         state: &mut OperatorState,
     ) -> Result<(), ActorProcessingErr> {
-        // No timeout: when the root actor has exited, the manager releases the Lease. The manager has `ACTORS_STOP`.
-        myself.stop_children_and_wait(Some("the operator ends".into()), None).await;
+        // The manager releases the Lease once this actor has exited, and limits the wait to `ACTORS_STOP`. ractor's
+        // `stop_children_and_wait` would not wait for a supervisor that is already stopping.
+        let supervisors = myself.get_children();
+        myself.stop_children(Some("the operator ends".into()));
+        for supervisor in supervisors {
+            supervisor.wait(None).await?;
+        }
         state.supervisors.values().for_each(|slot| state.context.metrics.cluster_removed(&slot.key));
         Ok(())
     }

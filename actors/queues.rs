@@ -102,7 +102,12 @@ pub(crate) struct Turn {
 
 impl Turn {
     /// Takes or frees a place as the phase needs it. Returns whether the cluster must wait.
-    pub(crate) fn is_held(&mut self, phase: Option<Phase>, now: Time, join: impl FnOnce() -> Place) -> bool {
+    pub(crate) fn must_wait(
+        &mut self,
+        phase: Option<Phase>,
+        now: Time,
+        join: impl FnOnce() -> Place,
+    ) -> bool {
         match (phase, self.until) {
             (None, _) => *self = Self::default(),
             (Some(_), Some(until)) => drop(self.place.take_if(|_| now >= until)),
@@ -155,7 +160,7 @@ mod tests {
             let wake = move || {
                 wakes.fetch_add(1, Relaxed);
             };
-            self.turn.is_held(phase, Time(ms), || limit.join(namespace, wake))
+            self.turn.must_wait(phase, Time(ms), || limit.join(namespace, wake))
         }
     }
 

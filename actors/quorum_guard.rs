@@ -1,7 +1,7 @@
 //! The QuorumGuard: one for each cluster, and the only writer of its membership. It carries out the commands of core's
 //! [`Guard`], which lists, probes, judges and makes at most one call in each reconcile.
 //!
-//! The guard is the only actor that awaits in its handler. Handling one message at a time *is* the mutual exclusion. The
+//! Only the guard awaits network calls in its handler. Handling one message at a time *is* the mutual exclusion. The
 //! guard never waits for another actor, so it cannot deadlock.
 //!
 //! A defragmentation can take minutes, so it runs as a task. No other change is allowed until it has finished.

@@ -15,7 +15,7 @@ use etcd_operator_kubernetes::ports::ActionFuture;
 
 use super::{maintenance, scope::Scope};
 
-// Released: users filter by them.
+// Users filter logs by these targets: do not rename them.
 const USERS_LOG: &str = "etcd_operator_actors::cluster_supervisor::users";
 const DOWNGRADE_LOG: &str = "etcd_operator_actors::cluster_supervisor::downgrade";
 

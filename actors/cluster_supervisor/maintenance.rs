@@ -28,7 +28,7 @@ use crate::{
     messages::{GuardMsg, MaintenanceMsg, SupervisorMsg},
 };
 
-// Released: users filter by it.
+// Users filter logs by this target: do not rename it.
 pub(super) const LOG_TARGET: &str = "etcd_operator_actors::cluster_supervisor::upkeep";
 
 /// Shorter than the interval between comparisons, so that two comparisons never overlap.

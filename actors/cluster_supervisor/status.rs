@@ -16,7 +16,7 @@ use etcd_operator_core::{
 use super::scope::Scope;
 use crate::messages::SupervisorMsg;
 
-// Released: users filter by it.
+// Users filter logs by this target: do not rename it.
 pub(super) const LOG_TARGET: &str = "etcd_operator_actors::cluster_supervisor::telling";
 
 #[derive(Default)]

@@ -24,8 +24,8 @@ struct TurnInBoth {
 }
 
 impl TurnInBoth {
-    /// See [`Turn::is_held`].
-    fn is_held(
+    /// See [`Turn::must_wait`].
+    fn must_wait(
         &mut self,
         phase: Option<Phase>,
         now: Time,
@@ -36,7 +36,8 @@ impl TurnInBoth {
         if !self.process.is_admitted() {
             self.namespace.renew(now);
         }
-        self.namespace.is_held(phase, now, join_namespace) || self.process.is_held(phase, now, join_process)
+        self.namespace.must_wait(phase, now, join_namespace)
+            || self.process.must_wait(phase, now, join_process)
     }
 }
 
@@ -74,10 +75,10 @@ impl Turns {
         };
         let phase = s.as_deref().and_then(|s| creation(s, self.creation.process.is_admitted()));
         let join = || context.creations_in_namespace.join(&key.namespace, waker());
-        let creation = self.creation.is_held(phase, now, join, || context.creations.join("", waker()));
+        let creation = self.creation.must_wait(phase, now, join, || context.creations.join("", waker()));
         let phase = s.as_deref().and_then(rollout);
         let join = || context.rollouts_in_namespace.join(&key.namespace, waker());
-        let rollout = self.rollout.is_held(phase, now, join, || context.rollouts.join("", waker()));
+        let rollout = self.rollout.must_wait(phase, now, join, || context.rollouts.join("", waker()));
         s?;
         shared.with(|memory| {
             memory.hold_in_queues(creation, rollout);

@@ -56,13 +56,13 @@ pub(super) async fn compute(
     let member = || &objects.members[0].member.uid;
     match case {
         "pod_security_refuses_root" => {
-            drop(memory.as_member(member()).set_refusals(Some("violates PodSecurity"), None))
+            memory.as_member(member()).set_refusals(Some("violates PodSecurity"), None);
         }
         "priority_class_missing" => {
-            drop(memory.as_member(member()).set_refusals(Some("no PriorityClass was found"), None))
+            memory.as_member(member()).set_refusals(Some("no PriorityClass was found"), None);
         }
         "resource_quota_used_up" => {
-            drop(memory.as_member(member()).set_refusals(Some("exceeded quota"), None))
+            memory.as_member(member()).set_refusals(Some("exceeded quota"), None);
         }
         "volume_cannot_grow" => {
             memory.as_member(member()).growth_refused(Some("forbidden".to_owned()), recorded)

@@ -38,3 +38,22 @@ async fn an_hourly_probe_that_outlasts_the_view_is_neither_aborted_nor_repeated(
     world.run_for(secs(60)).await;
     assert_eq!(world.at(|s| s.journal.looks.len()), before + 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_member_whose_pod_never_ends_is_not_probed_in_a_loop() {
+    let mut world = World::new(1);
+    world.lost_node_after = Some(secs(600));
+    world.create_cluster("c", 3);
+    world.start_operator().await;
+    world.until_settled("c", 3, secs(120)).await;
+    let victim = world.members("c")[1].clone();
+    world.at(|s| s.knobs.terminate = secs(86_400));
+    world.hold(&victim);
+    world.delete_pod(&victim);
+    world.run_for(secs(1_500)).await;
+    assert_eq!((world.standing("c").voters, world.members("c").len()), (3, 4));
+    let probes = || world.at(|s| s.journal.looks.len());
+    let before = probes();
+    world.run_for(secs(300)).await;
+    assert!(probes() - before <= 40, "{} probes", probes() - before);
+}
