@@ -31,28 +31,28 @@ const IN_GENERAL: Planted = Planted {
     first: GENERAL,
     within: 20_000,
     faults: &[
-        (Mutant::QuorumOffByOne, 7_660, ANY),
-        (Mutant::StaleList, 11, ANY),
-        (Mutant::SecondAdd, 37, ANY),
-        (Mutant::NoSecondLook, 112, ANY),
+        (Mutant::QuorumOffByOne, 1_969, ANY),
+        (Mutant::StaleList, 1_364, ANY),
+        (Mutant::SecondAdd, 164, ANY),
+        (Mutant::NoSecondLook, 57, ANY),
         (Mutant::RemoveWithoutQuorum, 6_862, ANY),
         (Mutant::PvcBeforeRemoval, 1, ANY),
-        (Mutant::NewForEver, 341, ANY),
+        (Mutant::NewForEver, 2_249, ANY),
         (Mutant::AnyVolume, 4_702, ANY),
-        (Mutant::AmbiguousCallIgnored, 2, ANY),
-        (Mutant::AmbiguityEndsWithSuccess, 37, ANY),
-        (Mutant::AmbiguousCallForgotten, 10, ANY),
-        (Mutant::GrantLost, 17, ANY),
-        (Mutant::ReadSkipped, 10_078, ANY),
-        (Mutant::PreviousProcessIgnored, 2, ANY),
-        (Mutant::AnyoneAnswers, 1_647, ANY),
+        (Mutant::AmbiguousCallIgnored, 3, ANY),
+        (Mutant::AmbiguityEndsWithSuccess, 61, ANY),
+        (Mutant::AmbiguousCallForgotten, 14, ANY),
+        (Mutant::GrantLost, 44, ANY),
+        (Mutant::ReadSkipped, 2_009, ANY),
+        (Mutant::PreviousProcessIgnored, 8, ANY),
+        (Mutant::AnyoneAnswers, 1_182, ANY),
         (Mutant::SeedAgain, 67, ANY),
         (Mutant::LastVoterRemoved, 21, ANY),
         (Mutant::LabelTooEarly, 1, ANY),
         (Mutant::FrozenJoinList, 24_363, ANY),
         (Mutant::NeverPromoted, 2, ANY),
-        (Mutant::FloorOfTheTarget, 41, ANY),
-        (Mutant::ClockOfTheCall, 11_971, ANY),
+        (Mutant::FloorOfTheTarget, 45, ANY),
+        (Mutant::ClockOfTheCall, 8_416, ANY),
         (Mutant::RestartAnyTime, 6_613, ANY),
         (Mutant::ParkTooEarly, 1, ANY),
         (Mutant::FlagBesideOthers, 741, ANY),
@@ -60,7 +60,7 @@ const IN_GENERAL: Planted = Planted {
         (Mutant::SilenceIsDeath, 741, ANY),
         (Mutant::ForceBeatsReady, 652, ANY),
         (Mutant::VolumesGoAtOnce, 741, ANY),
-        (Mutant::WholeLifeCounted, 10, ANY),
+        (Mutant::WholeLifeCounted, 127, ANY),
         (Mutant::BesideFormerMembers, 17, ANY),
         (Mutant::TidyFirst, 16, ANY),
         (Mutant::OneCopy, 3, ANY),
@@ -73,9 +73,9 @@ const IN_EDITS: Planted = Planted {
     faults: &[
         (Mutant::QuotaBelowData, 6, "gets a quota"),
         (Mutant::OutdatedSizes, 22, "gets a quota"),
-        (Mutant::OneReadProves, 8, "takes no writes"),
-        (Mutant::CureWaitsForAll, 47, "not back after NOSPACE"),
-        (Mutant::NoDryRun, 35, "next Pod would be refused"),
+        (Mutant::OneReadProves, 64, "takes no writes"),
+        (Mutant::CureWaitsForAll, 25, "not back after NOSPACE"),
+        (Mutant::NoDryRun, 107, "next Pod would be refused"),
     ],
 };
 
@@ -84,8 +84,8 @@ const IN_SLOW: Planted = Planted {
     within: 500,
     faults: &[
         (Mutant::SlowMeansFailed, 0, "convergence"),
-        (Mutant::NeverTriedAgain, 7, "convergence"),
-        (Mutant::AllGoBack, 294, "goes back"),
+        (Mutant::NeverTriedAgain, 4, "convergence"),
+        (Mutant::AllGoBack, 6, "goes back"),
     ],
 };
 
@@ -94,7 +94,7 @@ const IN_RESTORES: Planted = Planted {
     within: 1_000,
     faults: &[
         (Mutant::RestoredSeedIsNew, 6, "instead of its snapshot"),
-        (Mutant::StopsBeforeSaved, 0, "before their data is saved"),
+        (Mutant::StopsBeforeSaved, 2, "before their data is saved"),
     ],
 };
 
@@ -102,7 +102,7 @@ const IN_DEFRAGS: Planted = Planted {
     first: DEFRAGS.start,
     within: 1_000,
     faults: &[
-        (Mutant::DefragAnyTime, 1, "is defragmented while"),
+        (Mutant::DefragAnyTime, 16, "is defragmented while"),
         (Mutant::DefragLeader, 1, "while it is the leader"),
     ],
 };
@@ -114,7 +114,7 @@ const IN_TLS: Planted = Planted {
 };
 
 const IN_ROTATIONS: Planted =
-    Planted { first: ROTATIONS.start, within: 500, faults: &[(Mutant::ServingIsProof, 6, "have SANs")] };
+    Planted { first: ROTATIONS.start, within: 500, faults: &[(Mutant::ServingIsProof, 10, "have SANs")] };
 
 const IN_DISASTERS: Planted = Planted {
     first: DISASTERS.start,

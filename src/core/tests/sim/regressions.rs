@@ -236,7 +236,7 @@ fn a_learner_gets_wrong_sans_after_the_canary_has_passed() {
 fn members_mount_both_copies_and_both_have_wrong_sans() {
     converges(
         ROTATIONS.start,
-        5_501,
+        1,
         &[|at| {
             !at.has_quorum()
                 && at
@@ -386,7 +386,7 @@ fn more_memory_ends_the_failures_of_a_defragmentation() {
 fn a_minor_is_reverted_after_etcd_has_migrated_the_data() {
     converges(
         EDITS.start,
-        8,
+        433,
         &[|at| {
             let is_migrated = at.w.load.as_ref().is_some_and(|load| load.cluster_version == 7);
             let is_reverted =
