@@ -66,7 +66,12 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
         member.metadata.deletion_timestamp.is_some()
             && !member.finalizers().iter().any(|f| f == labels::MEMBER_FINALIZER)
     };
-    if pod.is_none() && pvc.is_none() && member.is_none_or(released) {
+    // Such as that of a first member that was replaced before it ran. It cannot be adopted, and no former cluster left it.
+    let is_discarded = |pvc: &PersistentVolumeClaim| {
+        pvc.metadata.deletion_timestamp.is_some()
+            && pvc.metadata.creation_timestamp >= cluster.metadata.creation_timestamp
+    };
+    if pod.is_none() && pvc.as_deref().is_none_or(is_discarded) && member.is_none_or(released) {
         return None;
     }
     let of = |meta: &ObjectMeta, owner: Option<&str>| {

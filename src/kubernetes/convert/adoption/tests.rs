@@ -102,6 +102,20 @@ fn another_namespace_and_another_snapshot_are_obstacles_and_the_same_snapshot_is
 }
 
 #[test]
+fn a_pvc_that_is_being_deleted_is_of_a_former_cluster_only_if_it_is_older_than_this_one() {
+    let at = |second: u8| json!(format!("2026-01-01T00:00:0{second}Z"));
+    let time = |second| serde_json::from_value(at(second)).unwrap();
+    let new = cluster("new", json!({"metadata": {"creationTimestamp": at(5)}}));
+    let seen = |creation_timestamp, deletion_timestamp| {
+        let meta = pvc_of(&member_of(&new, true), &new);
+        view(&restored(&ObjectMeta { creation_timestamp, deletion_timestamp, ..meta }), &new).map(|f| f.pvc)
+    };
+    assert_eq!(seen(time(5), time(9)), None);
+    assert_eq!(seen(time(4), time(9)), Some(Ownership::Taken));
+    assert_eq!(seen(time(5), None), Some(Ownership::Orphan));
+}
+
+#[test]
 fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
     let (deletes, retaining) = (formed("c", json!({})), formed("c", retains()));
     let member = member_of(&deletes, false);
