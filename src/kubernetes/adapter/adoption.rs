@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, labels, names};
-use etcd_operator_core::{ids::MemberName, reason::Reason};
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    ids::MemberName,
+    reason::Reason,
+};
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
@@ -15,7 +19,7 @@ use crate::{
     cache::{CacheEntry, Stored},
     client::{error::ApiFailure, owner_refs::controller_uid},
     convert::adoption::{self, Leftovers},
-    ports::{ActionResult, ClusterKey, KubeWrites as _, Outcome},
+    ports::{ClusterKey, KubeWrites as _},
     resources::metadata::changed,
 };
 

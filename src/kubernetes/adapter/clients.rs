@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
 use etcd_operator_api::{labels, names};
-use etcd_operator_core::clients::{ClientContent, NewCertificate};
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    clients::{ClientContent, NewCertificate},
+};
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::ByteString;
 use serde_json::json;
@@ -12,7 +15,7 @@ use super::{Kubernetes, build_failure};
 use crate::{
     access::writer::Target,
     convert::{clients, self_signed::BACKDATED, x509},
-    ports::{ActionResult, ClusterKey, Outcome},
+    ports::ClusterKey,
     resources::{certificate::Certificate, owners, secret},
 };
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use etcd_operator_api::{EtcdCluster, EtcdDefrag, EtcdMember, labels, names};
 use etcd_operator_core::{
     action::{ClusterAction, MemberAction, Part},
+    api::{ActionResult, Outcome},
     ids::{MemberName, Uid},
     kinds::defrag::{Phase, Progress},
     login::{Password, StoredPasswords},
@@ -30,7 +31,7 @@ use crate::{
     cache::Stored,
     client::{error::ApiFailure, patch},
     convert::{self, defrag, observed, status, time::to_api},
-    ports::{ActionFuture, ActionResult, ClusterKey, KubeWrites, MemberKey, Outcome},
+    ports::{ActionFuture, ClusterKey, KubeWrites, MemberKey},
     resources::{self, NewMember, owners, spec_diff::mounts},
 };
 

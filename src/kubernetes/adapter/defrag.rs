@@ -1,7 +1,12 @@
 //! Reads a cluster's EtcdDefrags from the cache, and moves clients and snapshots out of the way of a defragmentation.
 
 use etcd_operator_api::{EtcdDefrag, EtcdSnapshot, SnapshotPhase, labels, names};
-use etcd_operator_core::{ids::MemberName, kinds::defrag::DefragQueue, reason::Reason};
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    ids::MemberName,
+    kinds::defrag::DefragQueue,
+    reason::Reason,
+};
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kube::ResourceExt as _;
@@ -11,7 +16,7 @@ use super::Kubernetes;
 use crate::{
     access::writer::Target,
     convert::{defrag, helper_pod::agent},
-    ports::{ActionResult, ClusterKey, Outcome},
+    ports::ClusterKey,
 };
 
 impl Kubernetes {

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::ids::{MemberName, Uid};
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    ids::{MemberName, Uid},
+};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{LimitRange, Pod, PodSpec, ResourceQuota};
 use tokio::time::Instant;
@@ -15,7 +18,7 @@ use super::{Kubernetes, has_uid};
 use crate::{
     client::error::ApiFailure,
     convert::resource_quota::{self, Restart},
-    ports::{ActionResult, MemberKey, Outcome},
+    ports::MemberKey,
     resources::pre_stop,
     util::lock,
 };

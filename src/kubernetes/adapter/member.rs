@@ -4,8 +4,13 @@ use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, bytes, labels, names};
 use etcd_operator_core::{
-    action::MemberAction, ids::Uid, reason::Reason, termination_message::OLDER_USERS,
-    topics::recovery::fencing, view::JoinInstruction,
+    action::MemberAction,
+    api::{ActionResult, Outcome},
+    ids::Uid,
+    reason::Reason,
+    termination_message::OLDER_USERS,
+    topics::recovery::fencing,
+    view::JoinInstruction,
 };
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::{
@@ -21,7 +26,7 @@ use crate::{
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
     convert::{adoption, helper_pod::last_termination, jwt, observed, tls::with_versions, volume_record},
-    ports::{ActionResult, KubeWrites as _, MemberKey, Outcome},
+    ports::{KubeWrites as _, MemberKey},
     resources::{self, metadata::changed, owners, pre_stop},
 };
 

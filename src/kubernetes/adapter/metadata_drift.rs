@@ -4,7 +4,10 @@
 use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, names};
-use etcd_operator_core::view::{MetadataDrift, Owned};
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    view::{MetadataDrift, Owned},
+};
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
@@ -19,7 +22,7 @@ use crate::{
     cache::Stored,
     client::{error::ApiFailure, patch},
     convert::{secret_names, tls::with_versions, volume_record},
-    ports::{ActionResult, ClusterKey, MemberKey, Outcome},
+    ports::{ClusterKey, MemberKey},
     resources::{
         self, metadata,
         owned::{Built, OwnedKind},

@@ -31,7 +31,10 @@ mod uncached;
 use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember};
-use etcd_operator_core::ids::Uid;
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    ids::Uid,
+};
 use etcd_operator_failpoints::Failpoint;
 use serde_json::Value;
 
@@ -43,7 +46,7 @@ use crate::{
     },
     cache::{Stored, Stores},
     client::{error::ApiFailure, events::Events},
-    ports::{ActionResult, ClusterKey, MemberKey, Outcome},
+    ports::{ClusterKey, MemberKey},
     resources::{BuildError, PodSettings},
 };
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use etcd_operator_api::{AdditionalMetadata, EtcdCluster, names};
 use etcd_operator_core::{
+    api::{ActionResult, Outcome},
     certificates::CertificateKind,
     reason::Reason,
     view::{MetadataDrift, ObjectState, Owned, PdbState, ServiceKind},
@@ -21,7 +22,7 @@ use crate::{
     },
     cache::{CacheEntry, Stored},
     client::error::ApiFailure,
-    ports::{ActionResult, ClusterKey, KubeWrites as _, Outcome},
+    ports::{ClusterKey, KubeWrites as _},
     resources::{
         BuildError,
         certificate::{self as certificates, Certificate, certificate},

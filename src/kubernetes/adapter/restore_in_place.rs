@@ -4,7 +4,10 @@ use etcd_operator_api::{
     EtcdCluster, EtcdMember,
     conditions::{self, AVAILABLE},
 };
-use etcd_operator_core::topics::recovery::fencing;
+use etcd_operator_core::{
+    api::{ActionResult, Outcome},
+    topics::recovery::fencing,
+};
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota};
 
@@ -13,7 +16,7 @@ use crate::{
     access::writer::Created,
     client::error::ApiFailure,
     convert::{observed, resource_quota, restore_in_place},
-    ports::{ActionResult, ClusterKey, MemberKey, Outcome},
+    ports::{ClusterKey, MemberKey},
 };
 
 // Released: users filter by it.

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use etcd_operator_core::{
+    api::{ActionResult, Outcome},
     certificates::{Copy, IssuanceStep, Port},
     login::{Password, PasswordId, StoredPasswords},
 };
@@ -21,7 +22,7 @@ use crate::{
         self_signed::{self, BACKDATED},
         tls::copy,
     },
-    ports::{ActionResult, ClusterKey, Outcome},
+    ports::ClusterKey,
     resources::owners,
 };
 

@@ -2,10 +2,11 @@
 //! finished object current.
 
 use etcd_operator_api::{conditions, readiness::Readiness};
-use etcd_operator_core::{ids::Uid, reason::Reason, reconcile::Refusal};
+use etcd_operator_core::{ids::Uid, reason::Reason, reconcile::Refusal, time::Time};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::ControllerContext;
 use crate::{
@@ -43,6 +44,7 @@ pub(super) struct Reporter<'a> {
     context: &'a ControllerContext,
     uid: &'a Uid,
     refusal: Refusal,
+    began: Instant,
 }
 
 impl Drop for Reporter<'_> {
@@ -58,7 +60,7 @@ fn has_actor<K: Stored>() -> bool {
 
 impl<'a> Reporter<'a> {
     pub(super) fn new(context: &'a ControllerContext, uid: &'a Uid) -> Self {
-        Self { context, uid, refusal: Refusal::default() }
+        Self { context, uid, refusal: Refusal::default(), began: Instant::now() }
     }
 
     pub(super) fn succeeded(&mut self) {
@@ -66,15 +68,20 @@ impl<'a> Reporter<'a> {
         self.context.stores.set_refusal(self.uid, None);
     }
 
+    /// A monotonic time, so that a step of the wall clock reports nothing.
+    fn now(&self) -> Time {
+        Time(0) + self.began.elapsed()
+    }
+
     pub(super) fn failed(&mut self, failure: &ApiFailure) {
-        self.refusal.failed(failure, self.context.now());
+        self.refusal.failed(failure, self.now());
     }
 
     /// Reports the failures once they have lasted.
     pub(super) async fn report<K: Stored>(&mut self, object: &K) {
-        let Some(message) = self.refusal.message(self.context.now()).map(str::to_owned) else { return };
+        let Some(message) = self.refusal.message(self.now()).map(str::to_owned) else { return };
         // An Event too, because the refused write may be the status write.
-        if let Some(message) = self.refusal.take_unpublished(self.context.now()) {
+        if let Some(message) = self.refusal.take_unpublished(self.now()) {
             self.context.events.publish(object, Reason::ObjectRefused, message);
         }
         if has_actor::<K>() {
