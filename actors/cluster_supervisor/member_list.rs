@@ -9,7 +9,7 @@ use etcd_operator_core::{
     topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
 };
 
-use crate::{children::Children, messages::GuardMsg};
+use crate::{children::Children, clock::Clock, messages::GuardMsg};
 
 const SOON: Duration = Duration::from_secs(1);
 
@@ -32,8 +32,7 @@ impl ListRefresh {
     /// idle, the heartbeats read the list.
     pub(super) fn step(&mut self, children: &Children, s: &ClusterSituation, is_idle: bool) {
         let every = if s.list.list().is_none() || is_fencing(s) { SOON } else { RESYNC_INTERVAL };
-        // A timer may fire up to 20% early: see `Clock::jittered`.
-        let is_due = self.requested_at.is_none_or(|at| !is_idle && s.now.since(at) >= every.mul_f64(0.75));
+        let is_due = self.requested_at.is_none_or(|at| !is_idle && s.now.since(at) >= Clock::earliest(every));
         if is_due && has_members(s) {
             self.requested_at = Some(s.now);
             children.send_to_guard(GuardMsg::RefreshList);

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::MemberArgs;
 use crate::{
+    clock::Clock,
     messages::{MemberMsg, SupervisorMsg},
     tasks::Tasks,
 };
@@ -95,8 +96,7 @@ impl Prober {
         let triggers = probe_triggers(observed, uid, signals);
         if let Some(last) = self.last.as_ref().filter(|last| last.pod == pod.uid) {
             let every = if last.triggers == triggers { every } else { MIN_PROBE_INTERVAL };
-            // A timer may fire up to 20% early: see `Clock::jittered`.
-            if now.since(last.at) < every.mul_f64(0.75).max(MIN_PROBE_INTERVAL) {
+            if now.since(last.at) < Clock::earliest(every).max(MIN_PROBE_INTERVAL) {
                 return every;
             }
         }

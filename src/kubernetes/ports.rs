@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use etcd_operator_core::{
     action::{Basis, ClusterAction, MemberAction},
+    api::ActionResult,
     ids::{MemberName, Uid},
     kinds::defrag::{DefragQueue, Progress},
     login::{Password, StoredPasswords},
@@ -19,8 +20,6 @@ use etcd_operator_core::{
     window::MaintenanceWindow,
 };
 use futures::future::BoxFuture;
-
-pub use etcd_operator_core::api::{ActionResult, Outcome};
 
 use crate::client::error::ApiFailure;
 pub use crate::client::keys::{ClusterKey, MemberKey};

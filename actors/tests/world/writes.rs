@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     action::{ClusterAction, MemberAction},
+    api::Outcome,
     condition::Condition,
     ids::{MemberName, PeerUrl, Uid},
     kinds::defrag::Progress,
@@ -18,7 +19,7 @@ use etcd_operator_core::{
 };
 use etcd_operator_kubernetes::{
     client::error::ApiFailure,
-    ports::{ActionFuture, ClusterKey, KubeWrites, MemberKey, Outcome},
+    ports::{ActionFuture, ClusterKey, KubeWrites, MemberKey},
 };
 use futures::future::BoxFuture;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::ClusterAction,
+    api::Outcome,
     certificates::{IssuanceStep, Source},
     view::ObjectState,
 };
@@ -16,7 +17,7 @@ use super::{
 use crate::{
     convert::tls::tests::secret,
     fake_api::{FakeApi, Fault},
-    ports::{KubeWrites as _, Outcome},
+    ports::KubeWrites as _,
 };
 
 const CLUSTERS: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns/etcdclusters";

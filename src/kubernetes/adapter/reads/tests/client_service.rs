@@ -3,6 +3,7 @@
 use etcd_operator_api::labels;
 use etcd_operator_core::{
     action::ClusterAction,
+    api::Outcome,
     view::{ObjectState, ServiceKind},
 };
 use serde_json::json;
@@ -11,11 +12,7 @@ use super::{
     uncached::{object, over},
     *,
 };
-use crate::{
-    fake_api::FakeApi,
-    ports::{KubeWrites as _, Outcome},
-    resources::service::client_service,
-};
+use crate::{fake_api::FakeApi, ports::KubeWrites as _, resources::service::client_service};
 
 const SERVICE: &str = "/api/v1/namespaces/ns/services/c-client";
 

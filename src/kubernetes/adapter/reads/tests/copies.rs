@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, MemberAction},
+    api::Outcome,
     certificates::{Copy, Source},
     view::JoinInstruction,
 };
@@ -16,7 +17,7 @@ use super::{
 use crate::{
     convert::tls::tests::secret,
     fake_api::FakeApi,
-    ports::{KubeWrites as _, MemberKey, Outcome},
+    ports::{KubeWrites as _, MemberKey},
 };
 
 const GROUP: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns";

@@ -2,6 +2,7 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, Part},
+    api::Outcome,
     memory::ClusterMemory,
     situation::ClusterSituation,
     status::report,
@@ -13,10 +14,7 @@ use super::{
     uncached::{object, over},
     *,
 };
-use crate::{
-    fake_api::FakeApi,
-    ports::{KubeWrites as _, Outcome},
-};
+use crate::{fake_api::FakeApi, ports::KubeWrites as _};
 
 const GROUP: &str = "/apis/etcd-operator.cozystack.io/v1alpha2/namespaces/ns";
 
