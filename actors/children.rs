@@ -7,6 +7,7 @@ use etcd_operator_core::{
     backoff::Backoff,
     guard::Guard,
     ids::Uid,
+    memory::ClusterMemory,
     observed::{ObservedCluster, ObservedMember},
     time::Time,
     view::Presence,
@@ -16,11 +17,9 @@ use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::{
     context::Context,
-    member::{MemberActor, MemberArgs},
+    member::{MemberActor, MemberArgs, MemberRef},
     messages::{GuardMsg, MemberMsg, SupervisorMsg},
     quorum_guard::{GuardArgs, QuorumGuard},
-    shared_memory::SupervisorHandle,
-    wake::{Waker, WakerSlot},
 };
 
 /// How a child exited.
@@ -47,11 +46,12 @@ impl Exit {
 pub(crate) struct Children {
     key: ClusterKey,
     context: Arc<Context>,
-    shared: SupervisorHandle,
-    supervisor: Waker<SupervisorMsg>,
+    supervisor: ActorRef<SupervisorMsg>,
     guard: Slot<ActorRef<GuardMsg>>,
+    /// What the guard knows of the members on unschedulable nodes.
+    unschedulable: Vec<Uid>,
     /// Boxed, because a B-tree allocates eleven values at once.
-    members: BTreeMap<Uid, Box<Slot<Waker<MemberMsg>>>>,
+    members: BTreeMap<Uid, Box<Slot<MemberRef>>>,
     guards_started: u64,
     fault: Option<(String, Time)>,
 }
@@ -88,18 +88,13 @@ impl<T> Slot<T> {
 }
 
 impl Children {
-    pub(crate) fn new(
-        key: ClusterKey,
-        context: Arc<Context>,
-        shared: SupervisorHandle,
-        supervisor: Waker<SupervisorMsg>,
-    ) -> Self {
+    pub(crate) fn new(key: ClusterKey, context: Arc<Context>, supervisor: ActorRef<SupervisorMsg>) -> Self {
         Self {
             key,
             context,
-            shared,
             supervisor,
             guard: Slot::new(),
+            unschedulable: Vec::new(),
             members: BTreeMap::new(),
             guards_started: 0,
             fault: None,
@@ -121,37 +116,38 @@ impl Children {
     pub(crate) async fn reconcile(
         &mut self,
         observed: &ObservedCluster,
+        memory: &ClusterMemory,
         now: Time,
     ) -> Result<(), ActorProcessingErr> {
-        let myself = &self.supervisor.actor().clone();
         if self.guard.is_due(now) {
-            Box::pin(self.start_guard(myself, observed)).await?;
+            Box::pin(self.start_guard(observed)).await?;
         }
         let Some(guard) = self.guard.child.as_ref().map(|(_, guard)| guard.clone()) else { return Ok(()) };
+        if std::mem::replace(&mut self.unschedulable, memory.unschedulable()) != self.unschedulable {
+            self.send_to_guard(GuardMsg::Unschedulable(self.unschedulable.clone()));
+        }
         for member in &observed.members {
             let uid = &member.member.uid;
             if self.members.get(uid).is_none_or(|slot| slot.is_due(now)) {
                 // Boxed, like the guard's start, so that an idle supervisor needs no memory for the future.
-                let waker = Box::pin(start_member(myself, self.args(member, &guard))).await?;
+                let args = (self.args(member, &guard), memory.member_memory(uid));
+                let spawn = MemberActor::spawn_linked(None, MemberActor, args, self.supervisor.get_cell());
+                let (actor, _) = Box::pin(spawn).await?;
                 let slot = self.members.entry(uid.clone()).or_insert_with(|| Box::new(Slot::new()));
-                slot.child = Some((waker.actor().get_id(), waker));
+                slot.child = Some((actor.get_id(), MemberRef::new(actor, uid.clone())));
             }
         }
         self.members.retain(|uid, slot| {
             let stays = observed.members.iter().any(|m| m.member.uid == *uid);
-            if let (false, Some((_, waker))) = (stays, &slot.child) {
-                waker.actor().stop(Some("its EtcdMember is gone".into()));
+            if let (false, Some((_, member))) = (stays, &slot.child) {
+                member.actor.stop(Some("its EtcdMember is gone".into()));
             }
             stays
         });
         Ok(())
     }
 
-    async fn start_guard(
-        &mut self,
-        myself: &ActorRef<SupervisorMsg>,
-        observed: &ObservedCluster,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn start_guard(&mut self, observed: &ObservedCluster) -> Result<(), ActorProcessingErr> {
         let (reader, writer) = self.context.etcd.ports(&self.key);
         let formed = match &observed.cluster {
             Presence::Present(cluster) => cluster.recorded.cluster_id.is_some(),
@@ -163,7 +159,6 @@ impl Children {
             writer,
             maintenance: self.context.etcd.maintenance(&self.key),
             context: self.context.clone(),
-            shared: self.shared.for_guard(),
             supervisor: self.supervisor.clone(),
         };
         // No membership call is made for a cluster without a recorded ID, unless it adopts the members of another cluster.
@@ -171,12 +166,12 @@ impl Children {
         let machine = Guard::new(self.context.clock.now(), fresh);
         self.guards_started += 1;
         let (guard, _) =
-            QuorumGuard::spawn_linked(None, QuorumGuard, (args, machine), myself.get_cell()).await?;
-        self.guard.child = Some((guard.get_id(), guard));
+            QuorumGuard::spawn_linked(None, QuorumGuard, (args, machine), self.supervisor.get_cell()).await?;
+        (self.guard.child, self.unschedulable) = (Some((guard.get_id(), guard)), Vec::new());
         // The member actors still hold the previous guard. They get the new guard when they restart.
         for slot in self.members.values() {
-            if let Some((_, waker)) = &slot.child {
-                waker.actor().stop(Some("the guard was replaced".into()));
+            if let Some((_, member)) = &slot.child {
+                member.actor.stop(Some("the guard was replaced".into()));
             }
         }
         Ok(())
@@ -191,7 +186,6 @@ impl Children {
             },
             context: self.context.clone(),
             reader: self.context.etcd.reader(&self.key),
-            shared: self.shared.for_member(member.member.uid.clone()),
             guard: guard.clone(),
             supervisor: self.supervisor.clone(),
         }
@@ -225,15 +219,25 @@ impl Children {
     }
 
     pub(crate) fn member(&self, uid: &Uid) -> Option<&ActorRef<MemberMsg>> {
-        self.members.get(uid)?.child.as_ref().map(|(_, waker)| waker.actor())
+        self.members.get(uid)?.child.as_ref().map(|(_, member)| &member.actor)
     }
 
-    pub(crate) fn wake_members(&self) {
-        for slot in self.members.values() {
-            if let Some((_, waker)) = &slot.child {
-                waker.wake();
-            }
-        }
+    /// None if that actor has exited.
+    pub(crate) fn member_by_actor(&mut self, actor: ActorId) -> Option<&mut MemberRef> {
+        self.running_members().find(|member| member.actor.get_id() == actor)
+    }
+
+    pub(crate) fn send_inputs(
+        &mut self,
+        memory: &mut ClusterMemory,
+        cached: &Arc<ObservedCluster>,
+        now: Time,
+    ) {
+        self.running_members().for_each(|member| member.send_input(memory, cached, now));
+    }
+
+    fn running_members(&mut self) -> impl Iterator<Item = &mut MemberRef> {
+        self.members.values_mut().filter_map(|slot| Some(&mut slot.child.as_mut()?.1))
     }
 
     /// The message is lost if no guard is running.
@@ -242,13 +246,4 @@ impl Children {
             let _ = guard.cast(message);
         }
     }
-}
-
-async fn start_member(
-    myself: &ActorRef<SupervisorMsg>,
-    args: MemberArgs,
-) -> Result<Waker<MemberMsg>, ActorProcessingErr> {
-    let slot = WakerSlot::default();
-    MemberActor::spawn_linked(None, MemberActor, (args, slot.clone()), myself.get_cell()).await?;
-    slot.get().ok_or_else(|| "a member actor started without its waker".into())
 }

@@ -68,11 +68,6 @@ impl Clock {
         let beyond = Duration::from_millis((self.now() + wait).0 % 1_000);
         wait.saturating_sub(beyond).max(d.mul_f64(0.8))
     }
-
-    /// From when work that repeats every `d` counts as due, since a [jittered](Self::jittered) timer may fire early.
-    pub(crate) fn earliest(d: Duration) -> Duration {
-        d.mul_f64(0.75)
-    }
 }
 
 impl fmt::Debug for Clock {

@@ -1,6 +1,7 @@
 //! The ClusterSupervisor reconciles one EtcdCluster. It runs for as long as the EtcdCluster or an EtcdMember with that owner
 //! UID exists. It supervises the guard and the member actors, and owns the cluster's status, Services, PDB and Secrets, and
-//! the *set* of its EtcdMembers. It never creates or deletes a member's Pod, and never changes etcd's membership.
+//! the *set* of its EtcdMembers. It never creates or deletes a member's Pod, and never changes etcd's membership. It joins the
+//! cache and its children's reports into the situation, on which it and the member actors decide.
 //!
 //! [`SupervisorState::reconcile`] lists its steps. Each step is a part with private state, which starts its own calls and
 //! returns a requeue delay, or none if it waits for nothing.
@@ -24,7 +25,7 @@ use etcd_operator_core::{
     cluster::RESYNC_INTERVAL,
     endpoint::endpoints,
     memory::{ClusterMemory, idle},
-    reconcile::REQUEUE_WHILE_FAILING,
+    reconcile::{MemberReport, REQUEUE_WHILE_FAILING},
     situation::ClusterSituation,
     status::{Report, report_and_metrics},
     time::timeouts::GUARD_STOP,
@@ -32,14 +33,13 @@ use etcd_operator_core::{
     view::Presence,
 };
 use etcd_operator_kubernetes::ports::ClusterKey;
-use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tracing::Instrument;
 
 use crate::{
     children::{Children, Exit},
     context::Context,
     messages::SupervisorMsg,
-    shared_memory::SupervisorHandle,
     tasks::Tasks,
     timer::Timer,
     wake::{Waker, WakerSlot},
@@ -109,7 +109,7 @@ impl SupervisorState {
         view: &View,
     ) -> Result<Option<Duration>, ActorProcessingErr> {
         let scope = &mut self.scope;
-        self.children.reconcile(&view.cached, s.now).await?;
+        self.children.reconcile(&view.cached, &scope.memory, s.now).await?;
         let (report, gauges) = report_and_metrics(s);
         let delays = [
             self.monitor.step(scope, s, &view.cached),
@@ -124,7 +124,7 @@ impl SupervisorState {
         self.record_errors(view.defrags.refused.as_deref());
         self.set_idle(is_idle.then_some(s), view);
         self.member_list.step(&self.children, s, is_idle);
-        self.children.wake_members();
+        self.children.send_inputs(&mut self.scope.memory, &view.cached, s.now);
         Ok(Some(if is_idle { KEEP_VIEW } else { delay.unwrap_or(RESYNC_INTERVAL).min(RESYNC_INTERVAL) }))
     }
 
@@ -140,9 +140,10 @@ impl SupervisorState {
             self.scope.me.actor().stop(Some("nothing is left of this cluster".into()));
             return Ok(None);
         }
-        self.children.reconcile(&view.cached, self.scope.now()).await?;
+        let now = self.scope.now();
+        self.children.reconcile(&view.cached, &self.scope.memory, now).await?;
         let delay = self.actions.check_deletion(&mut self.scope);
-        self.children.wake_members();
+        self.children.send_inputs(&mut self.scope.memory, &view.cached, now);
         Ok(delay)
     }
 
@@ -155,14 +156,13 @@ impl SupervisorState {
         let (login, window) = (root.login(), context.reads.maintenance_window(key, now));
         self.actions.reconciler().observe(&cached);
         self.record_errors(defrags.refused.as_deref());
-        let situation = self.scope.shared.with(|memory| {
-            memory.logged_in(login);
-            memory.set_queue(&defrags);
-            memory.set_nodes(nodes, now);
-            memory.set_window(window);
-            memory.situation(&cached, now)
-        });
-        let situation = self.turns.step(&self.scope, situation, &cached, now);
+        let memory = &mut self.scope.memory;
+        memory.logged_in(login);
+        memory.set_queue(&defrags);
+        memory.set_nodes(nodes, now);
+        memory.set_window(window);
+        let situation = memory.situation(&cached, now);
+        let situation = self.turns.step(&mut self.scope, situation, &cached, now);
         if situation.as_deref().is_some_and(is_fencing) {
             self.scope.root.forget_token();
         }
@@ -180,13 +180,13 @@ impl SupervisorState {
             self.maintenance.refusal(now),
         ];
         let refusal = refusals.into_iter().flatten().next().map(str::to_owned);
-        self.scope.shared.with(|memory| memory.set_faults(fault, refusal));
+        self.scope.memory.set_faults(fault, refusal);
     }
 
     /// `idle` is the situation, if the cluster is idle.
     fn set_idle(&mut self, idle: Option<&ClusterSituation>, view: &View) {
         self.drops_view = idle.is_some();
-        self.scope.shared.with(|memory| memory.set_idle(idle.is_some()));
+        self.scope.memory.set_idle(idle.is_some());
         match idle {
             Some(s) => self.monitor.watch_links(&self.scope, &self.children, s, &view.cached),
             None => self.monitor.stop_links(),
@@ -195,8 +195,8 @@ impl SupervisorState {
 
     /// Frees what the next reconcile of an idle cluster can get again, and requeues it.
     fn drop_view(&mut self) {
-        let Scope { key, context, shared, reader, tasks, .. } = &mut self.scope;
-        let cached = shared.with(|memory| memory.drop_view());
+        let Scope { key, context, memory, reader, tasks, .. } = &mut self.scope;
+        let cached = memory.drop_view();
         cached.iter().flat_map(|cached| endpoints(cached)).for_each(|m| reader.disconnect(&m));
         context.reads.release(key);
         tasks.reap();
@@ -212,10 +212,23 @@ impl SupervisorState {
     /// etcd may have changed. Every member is then probed, and the guard reads the member list.
     fn on_signal(&mut self) {
         self.start.finish();
-        self.scope.shared.with(|memory| memory.signal());
+        self.scope.memory.signal();
         self.monitor.stop_links();
         self.member_list.expire();
         self.actions.reconciler().changed();
+    }
+
+    /// News wakes the supervisor, and its reconcile answers the member. Otherwise only the member's input is built.
+    fn on_member_report(&mut self, actor: ActorId, report: MemberReport) {
+        let (now, Scope { key, context, memory, me, .. }) = (self.scope.now(), &mut self.scope);
+        let Some(member) = self.children.member_by_actor(actor) else { return };
+        let is_news = member.on_report(report, memory, now);
+        // Only a reconcile frees the view of an idle cluster again, and the connection of a late probe.
+        if is_news || (member.awaits_input() && memory.is_view_dropped()) {
+            me.wake();
+        } else if member.awaits_input() {
+            member.send_input(memory, &context.reads.cluster(key), now);
+        }
     }
 
     fn requeue(&mut self, delay: Option<Duration>) {
@@ -241,7 +254,26 @@ impl SupervisorState {
             SupervisorMsg::Tick(_) | SupervisorMsg::Respawn => {}
             SupervisorMsg::Admitted(admission) => self.start.on_admitted(scope, admission),
             SupervisorMsg::ProbedOne(result) => self.start.on_probed_one(scope, &mut self.monitor, *result),
-            SupervisorMsg::Signal => self.on_signal(),
+            SupervisorMsg::MemberReported(actor, report) => {
+                self.on_member_report(actor, *report);
+                return Ok(false);
+            }
+            SupervisorMsg::MemberRead(actor, live) => {
+                if let Some(member) = self.children.member_by_actor(actor) {
+                    member.send_live_situation(&mut scope.memory, &live, now);
+                }
+                return Ok(false);
+            }
+            SupervisorMsg::GuardReported(report) => {
+                if scope.memory.on_guard_report(report) {
+                    scope.me.wake();
+                }
+                return Ok(false);
+            }
+            SupervisorMsg::Heartbeat(member, it) if !self.monitor.shows_change(scope, &member, &it) => {
+                return Ok(false);
+            }
+            SupervisorMsg::Heartbeat(..) | SupervisorMsg::LinkChanged => self.on_signal(),
             SupervisorMsg::MonitorEnded(failure) => {
                 self.monitor.on_ended(&failure, now);
                 self.on_signal();
@@ -272,12 +304,12 @@ impl Actor for ClusterSupervisor {
         slot.set(me.clone());
         me.wake();
         let now = context.clock.now();
-        let shared = SupervisorHandle::new(ClusterMemory::new(now, context.lost_node_after));
-        let children = Children::new(key.clone(), context.clone(), shared.clone(), me.clone());
+        let memory = ClusterMemory::new(now, context.lost_node_after);
+        let children = Children::new(key.clone(), context.clone(), me.actor().clone());
         let (root, reader) = (context.etcd.root(&key), context.etcd.reader(&key));
         Ok(Box::new(SupervisorState {
             span: tracing::info_span!("cluster", namespace = %key.namespace, cluster = %key.name),
-            scope: Scope { key, context, shared, root, reader, me, tasks: Tasks::default() },
+            scope: Scope { key, context, memory, root, reader, me, tasks: Tasks::default() },
             timer: Timer::default(),
             drops_view: false,
             start: Start::default(),

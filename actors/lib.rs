@@ -7,8 +7,13 @@
 //!     └── MemberActor             one for each EtcdMember: its Pod, its PVC, joining and leaving
 //! ```
 //!
-//! A reconcile reads the cache, lets core decide and starts one action. Only the guard awaits network calls in its handler.
-//! Mailboxes hold wakes, which coalesce, and results.
+//! Each actor owns its state, and tells the others in `messages.rs`:
+//!
+//! - A member actor owns what it has learned from its probes and writes, and reports that to the supervisor.
+//! - The guard owns the changes in flight, and reports each member list to the supervisor.
+//! - The supervisor joins these reports with the cache into one situation, and sends each member actor its part.
+//!
+//! A reconcile lets core decide, and starts one action. Only the guard awaits network calls in its handler.
 //!
 //! A member becomes a voter in these steps. The first member skips 3 and 5: it starts as the only voter.
 //!
@@ -18,7 +23,7 @@
 //! 4. The member actor records the member list, creates its Pod, and probes it.
 //! 5. Once etcd answers, it requests `Change::Promote`. The guard waits until the learner has caught up, and promotes it.
 //!
-//! The guard puts each new member list into the shared memory and wakes the supervisor, which wakes the members.
+//! The member actor learns of its new role from its next input, because the guard reports the list before it answers.
 
 mod children;
 mod clock;
@@ -31,7 +36,6 @@ mod metrics;
 mod operator;
 mod queues;
 mod quorum_guard;
-mod shared_memory;
 mod start_limit;
 mod tasks;
 mod timer;

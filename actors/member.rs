@@ -1,6 +1,9 @@
 //! The MemberActor: one for each EtcdMember. It owns the member's Pod, PVC and status, and probes its etcd. It carries out
 //! the commands of core's [`MemberReconciler`], one at a time, and asks the guard for every membership change.
+//!
+//! After each result or timer it reports to the supervisor, which answers with the input of the next reconcile.
 
+mod member_ref;
 mod probe;
 
 use std::{sync::Arc, time::Duration};
@@ -10,12 +13,14 @@ use etcd_operator_core::{
     api::{ActionResult, ApiFailure, Call},
     cluster::RESYNC_INTERVAL,
     condition::ReasonMessage,
+    etcd::Probe,
     guard::{Answer, Change, Request},
+    ids::Uid,
+    links::PeerMetrics,
     member::decide,
-    memory::idle,
-    observed::ObservedCluster,
+    memory::MemberMemory,
     reason::Reason,
-    reconcile::{MemberCommand, MemberReconciler},
+    reconcile::{MemberCommand, MemberInput, MemberReconciler, MemberReport},
     record::MemberRecord,
     situation::MemberSituation,
     time::Time,
@@ -27,11 +32,10 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use crate::{
     context::Context,
     messages::{GuardMsg, MemberMsg, SupervisorMsg},
-    shared_memory::MemberHandle,
     tasks::{Tasks, bounded},
     timer::Timer,
-    wake::{Waker, WakerSlot},
 };
+pub(crate) use member_ref::MemberRef;
 use probe::{MIN_PROBE_INTERVAL, Prober};
 
 /// Probe interval while a decision waits for the result. Otherwise a serving member is probed at each
@@ -44,16 +48,14 @@ pub(crate) struct MemberArgs {
     pub key: MemberKey,
     pub context: Arc<Context>,
     pub reader: MemberReader,
-    pub shared: MemberHandle,
     pub guard: ActorRef<GuardMsg>,
-    /// Woken when the cluster's next decision may depend on something that this actor has learned.
-    pub supervisor: Waker<SupervisorMsg>,
+    pub supervisor: ActorRef<SupervisorMsg>,
 }
 
 /// Dropping it aborts the calls in flight.
 pub(crate) struct MemberActorState {
     args: MemberArgs,
-    me: Waker<MemberMsg>,
+    me: ActorRef<MemberMsg>,
     reconciler: MemberReconciler,
     prober: Prober,
     tasks: Tasks,
@@ -64,17 +66,14 @@ impl Actor for MemberActor {
     type Msg = MemberMsg;
     // Boxed, because ractor keeps two copies of the state's size in its task.
     type State = Box<MemberActorState>;
-    type Arguments = (MemberArgs, WakerSlot<MemberMsg>);
+    type Arguments = (MemberArgs, MemberMemory);
 
     async fn pre_start(
         &self,
-        myself: ActorRef<MemberMsg>,
-        (args, slot): Self::Arguments,
+        me: ActorRef<MemberMsg>,
+        (args, memory): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let me = Waker::new(myself, || MemberMsg::Wake);
-        slot.set(me.clone());
-        me.wake();
-        let reconciler = MemberReconciler::new(args.key.uid.clone(), args.key.name.clone());
+        let reconciler = MemberReconciler::new(args.key.name.clone(), memory);
         let (prober, tasks, timer) = Default::default();
         Ok(Box::new(MemberActorState { args, me, reconciler, prober, tasks, timer }))
     }
@@ -90,28 +89,17 @@ impl Actor for MemberActor {
         let span = tracing::info_span!("member", namespace = %cluster.namespace, cluster = %cluster.name, member = %name);
         let _inside = span.enter();
         match message {
-            MemberMsg::Wake => {
-                state.args.context.metrics.observe_queue_time("member", state.me.acknowledge())
-            }
-            MemberMsg::Tick(generation) if !state.timer.is_current(generation) => return Ok(()),
-            MemberMsg::Tick(_) => {}
-            MemberMsg::Read(result) => state.on_read(&result),
+            MemberMsg::Input(input) => state.on_input(input),
+            MemberMsg::Tick(generation) if !state.timer.is_current(generation) => {}
+            MemberMsg::Tick(_) => state.report(),
+            MemberMsg::Read(Ok(live)) => state.tell(SupervisorMsg::MemberRead(state.me.get_id(), live)),
+            MemberMsg::Read(Err(failure)) => state.confirm(Err(failure)),
+            MemberMsg::Confirm(live) => state.confirm(Ok(*live)),
             MemberMsg::Written(result) => state.on_written(&result),
-            MemberMsg::Probed(pod_uid, probe, peers) => {
-                if state.prober.on_probed(&state.args, pod_uid, probe, peers) {
-                    state.reconciler.changed();
-                }
-            }
-            MemberMsg::Peers(pod_uid, peers) => {
-                probe::on_peers(&state.args, pod_uid, &peers);
-                return Ok(());
-            }
+            MemberMsg::Probed(pod_uid, probe, peers) => state.on_probed(pod_uid, probe, peers.as_deref()),
+            MemberMsg::Peers(pod_uid, peers) => state.on_peers(pod_uid, &peers),
             MemberMsg::Answered(change, answer) => state.on_answer(&change, &answer),
             MemberMsg::Panicked(message) => return Err(message.into()),
-        }
-        match state.reconcile() {
-            Some(delay) => state.timer.set(state.me.actor(), delay, MemberMsg::Tick),
-            None => state.timer.cancel(),
         }
         Ok(())
     }
@@ -122,50 +110,57 @@ impl MemberActorState {
         self.args.context.clock.now()
     }
 
-    /// Returns the requeue delay. None if the member is idle: the supervisor wakes it at each of its own resyncs.
-    fn reconcile(&mut self) -> Option<Duration> {
-        let loads_view = self.args.shared.with(|memory| memory.is_view_dropped());
-        let Some((cached, s)) = self.observe() else {
-            // The EtcdMember is gone, and the supervisor will stop this actor.
-            return Some(RESYNC_INTERVAL);
-        };
-        let acts_in = self.act(&s);
-        let is_idle = acts_in.is_none() && self.may_rest(&cached, &s);
-        let every = match cached.cluster.present() {
-            Some(cluster) if is_idle => idle::intervals(cluster).1,
-            _ => self.probe_interval(&s),
-        };
-        let probes_in = self.prober.step(&self.args, self.me.actor(), &cached, &s, every);
-        if is_idle && probes_in == every {
-            self.tasks.reap();
-            // A late probe has loaded the view of an idle cluster. Only the supervisor frees it, and the connection.
-            if loads_view {
-                self.args.supervisor.wake();
+    fn tell(&self, message: SupervisorMsg) {
+        // If the supervisor has exited, this actor is stopped too.
+        let _ = self.args.supervisor.cast(message);
+    }
+
+    fn send_report(&self, report: MemberReport) {
+        self.tell(SupervisorMsg::MemberReported(self.me.get_id(), Box::new(report)));
+    }
+
+    /// Reports to the supervisor, and asks for the next input.
+    fn report(&mut self) {
+        let report = self.reconciler.report(self.now());
+        self.send_report(report);
+    }
+
+    fn on_input(&mut self, mut input: Box<MemberInput>) {
+        if !self.reconciler.is_current(&input) {
+            return;
+        }
+        let now = self.now();
+        self.args.context.metrics.observe_queue_time("member", now.since(input.situation.now));
+        self.reconciler.observe(&mut input, now);
+        // A write is conditional on the cached EtcdMember, so the decision must be about that very version.
+        let is_outdated =
+            !self.args.context.reads.has_member_version(&self.args.key, &input.resource_version);
+        if !is_outdated && !self.reconciler.has_news() {
+            match self.reconcile(&input) {
+                Some(delay) => self.timer.set(&self.me, delay, MemberMsg::Tick),
+                None => self.timer.cancel(),
             }
+        }
+        if is_outdated || self.reconciler.has_news() {
+            self.report();
+        }
+    }
+
+    /// Decides, starts one call, and probes if that is due. Returns the requeue delay. None if the member is idle.
+    fn reconcile(&mut self, input: &MemberInput) -> Option<Duration> {
+        let s = &input.situation;
+        let step = self.reconciler.step(s, traced_decide);
+        let acts_in = step.command.and_then(|command| self.start(command, s)).or(step.requeue);
+        let every = self.probe_interval(s);
+        let is_settled = acts_in.is_none() && every == RESYNC_INTERVAL && !self.reconciler.is_retrying(s.now);
+        let idle_interval = input.idle_interval.filter(|_| is_settled);
+        let probes_in = self.prober.step(&self.args.reader, &self.me, input, idle_interval.unwrap_or(every));
+        if idle_interval == Some(probes_in) {
+            self.tasks.reap();
             return None;
         }
         let delay = acts_in.unwrap_or(RESYNC_INTERVAL).min(probes_in).max(MIN_PROBE_INTERVAL);
         Some(self.args.context.clock.jittered(delay))
-    }
-
-    fn observe(&mut self) -> Option<(Arc<ObservedCluster>, MemberSituation)> {
-        let (cached, now) = (self.args.context.reads.cluster(&self.args.key.cluster), self.now());
-        self.args.shared.with(|memory| self.reconciler.observe(&cached, memory));
-        self.record_refusals();
-        let s = self.args.shared.with(|memory| self.reconciler.situation(&cached, memory, now))?;
-        Some((cached, s))
-    }
-
-    fn record_refusals(&self) {
-        if self.args.shared.with(|memory| self.reconciler.record_refusals(memory, self.now())) {
-            self.args.supervisor.wake();
-        }
-    }
-
-    /// Decides, and starts one call. Returns the requeue delay, or None if the member is settled.
-    fn act(&mut self, s: &MemberSituation) -> Option<Duration> {
-        let step = self.reconciler.step(s, traced_decide);
-        step.command.and_then(|command| self.start(command, s)).or(step.requeue)
     }
 
     /// Returns a requeue delay that replaces the step's.
@@ -174,11 +169,11 @@ impl MemberActorState {
         match command {
             MemberCommand::Read(basis) => {
                 let read = bounded(Call::Read, context.reads.live(&key.cluster, basis));
-                self.tasks.run(self.me.actor(), read, MemberMsg::Read, MemberMsg::Panicked);
+                self.tasks.run(&self.me, read, MemberMsg::Read, MemberMsg::Panicked);
             }
             MemberCommand::Act(action) => self.run(action),
             MemberCommand::Ask(change) => {
-                let me = self.me.actor().clone();
+                let me = self.me.clone();
                 let reply =
                     Box::new(move |change, answer| drop(me.cast(MemberMsg::Answered(change, answer))));
                 let (requester, name, sent_at) = (key.uid.clone(), key.name.clone(), self.now());
@@ -214,18 +209,11 @@ impl MemberActorState {
             self.write(effect);
             return None;
         }
-        let requeue = self.reconciler.on_status_unchanged();
-        self.record_refusals();
-        requeue
+        self.reconciler.on_status_unchanged(s.now)
     }
 
     fn write(&mut self, effect: ActionFuture) {
-        self.tasks.run(
-            self.me.actor(),
-            bounded(Call::Write, effect),
-            MemberMsg::Written,
-            MemberMsg::Panicked,
-        );
+        self.tasks.run(&self.me, bounded(Call::Write, effect), MemberMsg::Written, MemberMsg::Panicked);
     }
 
     fn probe_interval(&self, s: &MemberSituation) -> Duration {
@@ -233,20 +221,11 @@ impl MemberActorState {
         if s.facts.probe.serves() { steady } else { self.reconciler.probe_interval().min(steady) }
     }
 
-    /// Whether a settled member needs no timer. Refused expansions and metadata repairs are retried without an event.
-    fn may_rest(&self, cached: &ObservedCluster, s: &MemberSituation) -> bool {
-        !self.reconciler.is_writing(s.now)
-            && self.probe_interval(s) == RESYNC_INTERVAL
-            && cached.members.iter().all(|m| m.metadata_drift.is_empty())
-            && self.args.shared.with(|memory| memory.is_idle() && !memory.retries_growth())
-    }
-
-    fn on_read(&mut self, result: &Result<Arc<ObservedCluster>, ApiFailure>) {
-        let now = self.now();
-        if let Some(action) =
-            self.args.shared.with(|memory| self.reconciler.on_read(result, memory, decide, now))
-        {
-            self.run(action);
+    /// Ends a live read, and runs the action if the decision stands.
+    fn confirm(&mut self, live: Result<Option<MemberSituation>, ApiFailure>) {
+        match self.reconciler.on_read(live, traced_decide, self.now()) {
+            Some(action) => self.run(action),
+            None => self.report(),
         }
     }
 
@@ -254,15 +233,27 @@ impl MemberActorState {
         if let Err(failure) = result {
             tracing::debug!(%failure, "an action failed");
         }
-        let (MemberArgs { key, context, shared, supervisor, .. }, now) = (&self.args, self.now());
-        let written = shared.with(|memory| self.reconciler.on_written(result, memory, now));
-        if written.concerns_cluster {
-            supervisor.wake();
-        }
-        if let Some(drift) = written.contested {
+        if let Some(drift) = self.reconciler.on_written(result, self.now()) {
+            let MemberArgs { key, context, .. } = &self.args;
             let message = drift.contested(key.name.as_str());
             tracing::warn!(words = message, "another controller or a webhook keeps changing metadata");
             context.writes.publish_event(&key.cluster, Reason::DriftRepaired, Some(&key.name), message);
+        }
+        self.report();
+    }
+
+    fn on_probed(&mut self, pod_uid: Uid, probe: Probe, peers: Option<&PeerMetrics>) {
+        let (signals, now) = (self.prober.on_ended(), self.now());
+        self.reconciler.on_probed(pod_uid, signals, probe, peers, now);
+        self.report();
+    }
+
+    /// Records the metrics of an idle cluster's member. A change ends that state.
+    fn on_peers(&mut self, pod_uid: Uid, peers: &PeerMetrics) {
+        let (report, differs) = self.reconciler.on_peers(pod_uid, peers, self.now());
+        self.send_report(report);
+        if differs {
+            self.tell(SupervisorMsg::LinkChanged);
         }
     }
 
@@ -273,6 +264,7 @@ impl MemberActorState {
             Answer::Wait { .. } | Answer::Defragmented(_) => {}
         }
         self.reconciler.on_answer(change, answer, self.now());
+        self.report();
     }
 }
 

@@ -1,17 +1,19 @@
-//! Messages between the actors. A message is a hint or a result, never the only record of a fact: a lost message costs time,
-//! never correctness.
+//! Messages between the actors. None is the only record of a fact: what a crash loses is read again from Kubernetes or etcd.
 
 use std::sync::Arc;
 
 use etcd_operator_core::{
     accounts::EtcdAccounts,
     api::{ActionResult, ApiFailure},
-    etcd::{EtcdFailure, KvHash, Probe},
-    guard::{Answer, Change, Defragmentation, Request},
+    etcd::{EtcdFailure, Heartbeat, KvHash, Probe},
+    guard::{Answer, Change, Defragmentation, GuardReport, Request},
     ids::{MemberName, Uid},
     links::PeerMetrics,
     observed::{Endpoint, ObservedCluster},
+    reconcile::{MemberInput, MemberReport},
+    situation::MemberSituation,
 };
+use ractor::ActorId;
 
 use crate::start_limit::Admission;
 
@@ -41,8 +43,16 @@ pub(crate) enum SupervisorMsg {
     Admitted(Admission),
     /// The first probe after the operator's start, of the member that gets the standing connection.
     ProbedOne(Box<(Uid, Probe, Endpoint)>),
-    /// A heartbeat or a link has shown a change in etcd.
-    Signal,
+    /// A member actor's report. Most ask for a [`MemberMsg::Input`].
+    MemberReported(ActorId, Box<MemberReport>),
+    /// A member actor has read objects live, and asks for [`MemberMsg::Confirm`].
+    MemberRead(ActorId, Arc<ObservedCluster>),
+    /// The guard's report.
+    GuardReported(GuardReport),
+    /// A heartbeat from the member with this UID, over the standing connection.
+    Heartbeat(Uid, Box<Heartbeat>),
+    /// A link of an idle cluster has changed.
+    LinkChanged,
     /// The standing connection has ended.
     MonitorEnded(EtcdFailure),
     /// A child's restart backoff is over.
@@ -75,12 +85,14 @@ pub(crate) enum MaintenanceMsg {
 /// Messages to a member's actor.
 #[derive(Debug)]
 pub(crate) enum MemberMsg {
-    /// Something about this member may have changed.
-    Wake,
+    /// The input of a reconcile. The supervisor sends it when it has changed, and in answer to a report.
+    Input(Box<MemberInput>),
     /// The requeue timer fired.
     Tick(u64),
     /// Result of the live read that the next action depends on.
     Read(Result<Arc<ObservedCluster>, ApiFailure>),
+    /// The member's situation by that read. None if its EtcdMember is gone.
+    Confirm(Box<Option<MemberSituation>>),
     /// Result of an action's write.
     Written(ActionResult),
     /// Result of a probe: the UID of the probed Pod, the probe, and the member's peers if they were read.
@@ -97,8 +109,10 @@ pub(crate) enum MemberMsg {
 pub(crate) enum GuardMsg {
     /// A request for a change. The requester does not block: the answer is a message too.
     Request(Request<Reply>),
-    /// The supervisor wants a fresh member list in the shared memory.
+    /// The supervisor wants a report of a fresh member list.
     RefreshList,
+    /// The members on unschedulable nodes have changed.
+    Unschedulable(Vec<Uid>),
     /// Handle the pending requests.
     Reconcile,
     /// The result of a defragmentation, and a probe taken afterwards.

@@ -10,9 +10,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_core::{
     etcd::{EtcdFailure, MemberList, Probe},
-    guard::{Call, Change, Command, Defragmentation, Event, Guard, judge},
+    guard::{Call, Change, Command, Defragmentation, Event, Guard, GuardReport, judge},
     ids::MemberId,
-    memory::GuardWriter,
     observed::Endpoint,
     time::{Time, timeouts},
 };
@@ -25,9 +24,7 @@ use tracing::Instrument;
 use crate::{
     context::Context,
     messages::{GuardMsg, Reply, SupervisorMsg},
-    shared_memory::GuardHandle,
     tasks::Tasks,
-    wake::Waker,
 };
 
 pub(crate) struct QuorumGuard;
@@ -39,10 +36,7 @@ pub(crate) struct GuardArgs {
     /// Moved in, so that no other actor can change the membership.
     pub writer: MembershipWriter,
     pub maintenance: Arc<dyn EtcdMaintenance>,
-    /// Receives the member list.
-    pub shared: GuardHandle,
-    /// Woken when the list has changed.
-    pub supervisor: Waker<SupervisorMsg>,
+    pub supervisor: ActorRef<SupervisorMsg>,
 }
 
 pub(crate) struct GuardState {
@@ -64,9 +58,10 @@ impl Actor for QuorumGuard {
         _: ActorRef<GuardMsg>,
         (args, machine): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
+        let state = GuardState { args, machine, tasks: Tasks::default(), is_reconcile_queued: false };
         // A previous guard may have crashed during a defragmentation.
-        args.shared.with(|memory| memory.defragments(None));
-        Ok(Box::new(GuardState { args, machine, tasks: Tasks::default(), is_reconcile_queued: false }))
+        state.report(GuardReport::Defragmenting(None));
+        Ok(Box::new(state))
     }
 
     async fn handle(
@@ -79,6 +74,7 @@ impl Actor for QuorumGuard {
         match message {
             GuardMsg::Request(request) => state.machine.request(request),
             GuardMsg::RefreshList => {}
+            GuardMsg::Unschedulable(members) => state.machine.memory.unschedulable = members,
             GuardMsg::Reconcile => {
                 state.is_reconcile_queued = false;
                 let span = state.span();
@@ -108,9 +104,7 @@ impl GuardState {
 
     /// Passes events and commands back and forth until no command awaits an event.
     async fn reconcile(&mut self, myself: &ActorRef<GuardMsg>) {
-        let cached = self.args.context.reads.cluster(&self.args.key);
-        let unschedulable = self.args.shared.with(|memory| memory.unschedulable());
-        let mut next = Some(Event::Reconcile { cached, unschedulable });
+        let mut next = Some(Event::Reconcile(self.args.context.reads.cluster(&self.args.key)));
         while let Some(event) = next.take() {
             for command in self.machine.on(event, judge, self.now()) {
                 next = self.run(myself, command).await;
@@ -126,8 +120,7 @@ impl GuardState {
             Command::Probe(targets, not_before) => return Some(self.probe(&targets, not_before).await),
             Command::Call(change, call, voters) => return Some(self.call(&change, &call, &voters).await),
             Command::Defragment(defragmentation) => self.defragment(myself, defragmentation),
-            Command::PublishList(list) => self.publish(|memory| memory.listed(list)),
-            Command::PublishListError(why) => self.publish(|memory| memory.set_list_failure(why)),
+            Command::Report(report) => self.report(report),
             Command::PublishEvent(reason, member, message) => {
                 context.writes.publish_event(key, reason, Some(&member), message);
             }
@@ -182,10 +175,6 @@ impl GuardState {
     fn defragment(&mut self, myself: &ActorRef<GuardMsg>, defragmentation: Defragmentation<Reply>) {
         let Defragmentation { target, before, .. } = &defragmentation;
         tracing::info!(member = %target.member, before, "starting a defragmentation");
-        let cached = self.args.context.reads.cluster(&self.args.key);
-        let member = cached.members.iter().find(|m| m.member.name == target.member);
-        self.args.shared.with(|memory| memory.defragments(member.map(|m| m.member.uid.clone())));
-        self.args.supervisor.wake();
         let (maintenance, reader) = (self.args.maintenance.clone(), self.args.reader.clone());
         let task = async move {
             let result = maintenance.defragment(&defragmentation.target, timeouts::DEFRAGMENT).await;
@@ -202,14 +191,12 @@ impl GuardState {
         let target = defragmentation.target.clone();
         let (request, answer) = self.machine.defragmented(defragmentation, result, &probe, self.now());
         tracing::info!(member = %target.member, ?answer, "a defragmentation finished");
-        self.args.shared.with(|memory| memory.defragmented(target.pod_uid, probe));
+        self.report(GuardReport::Defragmented(target.pod_uid, Box::new(probe)));
         (request.reply)(request.change, answer);
     }
 
-    /// Writes to the shared memory, and wakes the supervisor if `write` returns that something has changed.
-    fn publish(&self, write: impl FnOnce(&mut GuardWriter<'_>) -> bool) {
-        if self.args.shared.with(write) {
-            self.args.supervisor.wake();
-        }
+    fn report(&self, report: GuardReport) {
+        // If the supervisor has exited, this actor is stopped too.
+        let _ = self.args.supervisor.cast(SupervisorMsg::GuardReported(report));
     }
 }

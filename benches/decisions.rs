@@ -12,6 +12,7 @@ use etcd_operator_core::{
     action::{ClusterDecision, MemberDecision},
     cluster,
     etcd::{ListedMember, MemberList, MemberStatus, Probe, quorum},
+    guard::GuardReport,
     guard::{Change, GuardMemory, MIN_PROBE_GAP, Observation, Verdict, judge},
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     member,
@@ -357,6 +358,7 @@ fn seen(voters: u64) -> ObservedCluster {
     let ClusterSituation { cluster, objects, pdb, metadata_drift, members, former, .. } = cluster_of(voters);
     let member = |MemberFacts { member, pod, pvc, metadata_drift, .. }| ObservedMember {
         member,
+        resource_version: String::new(),
         pod,
         pvc,
         metadata_drift,
@@ -377,10 +379,10 @@ fn seen(voters: u64) -> ObservedCluster {
 fn is_settled(memory: &mut ClusterMemory, seen: &ObservedCluster) -> bool {
     // A new view, so that nothing is taken from the last round.
     let seen = Arc::new(seen.clone());
-    memory.as_guard().listed(ObservedList::Known { at: NOW, list: list(3, false) });
-    memory.as_supervisor().members_read(NOW);
+    memory.on_guard_report(GuardReport::List(ObservedList::Known { at: NOW, list: list(3, false) }));
+    memory.members_read(NOW);
     for (n, of) in (1..).zip(&seen.members) {
-        memory.as_member(&of.member.uid).probed(Uid(format!("pod-{n}")), probe(n, false, NOW));
+        memory.member_mut(&of.member.uid).probed(Uid(format!("pod-{n}")), probe(n, false, NOW));
     }
     memory.situation(&seen, NOW).is_some_and(|s| cluster::decide(&s) == ClusterDecision::Settled)
         && seen.members.iter().all(|of| {

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use etcd_operator_core::{
-    action::{Basis, ClusterAction},
+    action::{Basis, ClusterAction, ClusterDecision},
     api::{ActionResult, ApiFailure, Call},
     cluster::{RESYNC_INTERVAL, decide},
     observed::ObservedCluster,
@@ -35,13 +35,8 @@ impl Actions {
         s: &ClusterSituation,
         cached: &ObservedCluster,
     ) -> Option<Duration> {
-        let Scope { context, shared, .. } = &*scope;
+        let Scope { context, memory, .. } = scope;
         let counts_for = self.replacement.observe(&context.replacements, s);
-        let decide = |s: &ClusterSituation| {
-            let decision = decide(s);
-            tracing::trace!(?decision, "decided");
-            decision
-        };
         let may_replace = || {
             let is_admitted = self.replacement.enter(&context.replacements, s.now);
             if !is_admitted {
@@ -49,7 +44,7 @@ impl Actions {
             }
             is_admitted
         };
-        let step = shared.with(|memory| self.reconciler.step(s, memory, decide, may_replace));
+        let step = self.reconciler.step(s, memory, traced_decide, may_replace);
         match step.command {
             Some(Command::Write(action)) => self.run(scope, action, s),
             Some(Command::Read(basis)) => read(scope, basis),
@@ -64,7 +59,7 @@ impl Actions {
     pub(super) fn check_deletion(&mut self, scope: &mut Scope) -> Option<Duration> {
         self.replacement = Replacement::default();
         let now = scope.now();
-        let step = scope.shared.with(|memory| self.reconciler.check_deletion(memory, now));
+        let step = self.reconciler.check_deletion(&scope.memory, now);
         if let Some(Command::Read(basis)) = step.command {
             read(scope, basis);
         }
@@ -73,9 +68,7 @@ impl Actions {
 
     pub(super) fn on_read(&mut self, scope: &mut Scope, result: &Result<Arc<ObservedCluster>, ApiFailure>) {
         let now = scope.now();
-        if let Some((action, live)) =
-            scope.shared.with(|memory| self.reconciler.on_read(result, memory, decide, now))
-        {
+        if let Some((action, live)) = self.reconciler.on_read(result, &mut scope.memory, traced_decide, now) {
             self.run(scope, action, &live);
         }
     }
@@ -99,11 +92,9 @@ impl Actions {
         scope.write(Box::pin(logged), SupervisorMsg::Written);
     }
 
-    pub(super) fn on_written(&mut self, scope: &Scope, result: &ActionResult) {
+    pub(super) fn on_written(&mut self, scope: &mut Scope, result: &ActionResult) {
         let (cached, now) = (scope.context.reads.cluster(&scope.key), scope.now());
-        if let Some(drift) =
-            scope.shared.with(|memory| self.reconciler.on_written(result, &cached, memory, now))
-        {
+        if let Some(drift) = self.reconciler.on_written(result, &cached, &mut scope.memory, now) {
             let message = drift.contested(&scope.key.name);
             tracing::warn!(target: status::LOG_TARGET, words = message, "another controller or a webhook keeps changing metadata");
             scope.publish(Reason::DriftRepaired, None, message);
@@ -114,4 +105,10 @@ impl Actions {
 fn read(scope: &mut Scope, basis: Basis) {
     let read = bounded(Call::Read, scope.context.reads.live(&scope.key, basis));
     scope.spawn(read, SupervisorMsg::Read);
+}
+
+fn traced_decide(s: &ClusterSituation) -> ClusterDecision {
+    let decision = decide(s);
+    tracing::trace!(?decision, "decided");
+    decision
 }

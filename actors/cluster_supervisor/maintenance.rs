@@ -110,7 +110,7 @@ impl Maintenance {
     /// While the CORRUPT alarm is raised, compares the voters' hashes to find the member that differs.
     fn compare_hashes(&mut self, scope: &mut Scope, s: &ClusterSituation, cached: &ObservedCluster) {
         if !corruption::is_raised(s) {
-            return scope.shared.with(|memory| memory.compared(Vec::new()));
+            return scope.memory.compared(Vec::new());
         }
         if s.now < self.compare_not_before {
             return;
@@ -123,7 +123,7 @@ impl Maintenance {
         scope.spawn(task, SupervisorMsg::Maintenance);
     }
 
-    pub(super) fn handle(&mut self, scope: &Scope, message: MaintenanceMsg) {
+    pub(super) fn handle(&mut self, scope: &mut Scope, message: MaintenanceMsg) {
         let now = scope.now();
         match message {
             MaintenanceMsg::Answered(about, change, answer) => {
@@ -155,7 +155,7 @@ impl Maintenance {
                 }
                 self.reconciler.on_snapshot_interrupted(compacted, &result, now);
             }
-            MaintenanceMsg::Compared(hashes) => scope.shared.with(|memory| memory.compared(hashes)),
+            MaintenanceMsg::Compared(hashes) => scope.memory.compared(hashes),
         }
     }
 

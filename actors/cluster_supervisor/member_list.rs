@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     cluster::RESYNC_INTERVAL,
+    reconcile::earliest,
     situation::ClusterSituation,
     time::Time,
     topics::{membership::pause::is_paused, recovery::restore_in_place::is_fencing},
 };
 
-use crate::{children::Children, clock::Clock, messages::GuardMsg};
+use crate::{children::Children, messages::GuardMsg};
 
 const SOON: Duration = Duration::from_secs(1);
 
@@ -32,7 +33,7 @@ impl ListRefresh {
     /// idle, the heartbeats read the list.
     pub(super) fn step(&mut self, children: &Children, s: &ClusterSituation, is_idle: bool) {
         let every = if s.list.list().is_none() || is_fencing(s) { SOON } else { RESYNC_INTERVAL };
-        let is_due = self.requested_at.is_none_or(|at| !is_idle && s.now.since(at) >= Clock::earliest(every));
+        let is_due = self.requested_at.is_none_or(|at| !is_idle && s.now.since(at) >= earliest(every));
         if is_due && has_members(s) {
             self.requested_at = Some(s.now);
             children.send_to_guard(GuardMsg::RefreshList);

@@ -29,6 +29,8 @@ use crate::{
 pub(super) struct Monitor {
     /// The monitored member, and the task with the connection.
     running: Option<(Endpoint, Tasks)>,
+    /// That member's status when the connection was opened, if its actor had not probed it yet.
+    first: Option<Box<MemberStatus>>,
     /// The followers whose links are read while the cluster is idle, and the task that reads them.
     links: Option<(Vec<(ActorId, Endpoint)>, Tasks)>,
     backoff: Backoff,
@@ -38,7 +40,7 @@ pub(super) struct Monitor {
 impl Default for Monitor {
     fn default() -> Self {
         let backoff = Backoff::new(Duration::from_millis(500), RESYNC_INTERVAL);
-        Self { running: None, links: None, backoff, not_before: Time(0) }
+        Self { running: None, first: None, links: None, backoff, not_before: Time(0) }
     }
 }
 
@@ -71,16 +73,19 @@ impl Monitor {
         target: Endpoint,
         first: Option<Box<MemberStatus>>,
     ) {
-        let (me, shared) = (scope.me.actor().clone(), scope.shared.clone());
-        let on_heartbeat = move |heartbeat: Heartbeat| {
-            if shared.with(|memory| memory.is_outdated_by(&uid, first.as_deref(), &heartbeat)) {
-                let _ = me.cast(SupervisorMsg::Signal);
-            }
-        };
+        self.first = first;
+        let me = scope.me.actor().clone();
+        let on_heartbeat =
+            move |heartbeat| drop(me.cast(SupervisorMsg::Heartbeat(uid.clone(), Box::new(heartbeat))));
         let (reader, monitored, mut task) = (scope.reader.clone(), target.clone(), Tasks::default());
         let monitor = async move { reader.monitor(&monitored, &on_heartbeat).await };
         task.run(scope.me.actor(), monitor, SupervisorMsg::MonitorEnded, SupervisorMsg::Panicked);
         self.running = Some((target, task));
+    }
+
+    /// Whether this member's heartbeat shows a change in etcd.
+    pub(super) fn shows_change(&self, scope: &Scope, member: &Uid, heartbeat: &Heartbeat) -> bool {
+        scope.memory.is_outdated_by(member, self.first.as_deref(), heartbeat)
     }
 
     /// Reads the links of an idle cluster, and passes them to the members' actors. etcd sends no event for a link between followers.
@@ -114,7 +119,7 @@ impl Monitor {
             }
         };
         if !targets.is_empty() {
-            task.run(scope.me.actor(), read, |()| SupervisorMsg::Signal, SupervisorMsg::Panicked);
+            task.run(scope.me.actor(), read, |()| SupervisorMsg::LinkChanged, SupervisorMsg::Panicked);
         }
         self.links = Some((targets, task));
     }

@@ -6,6 +6,7 @@ use etcd_operator_core::{
     api::{ActionResult, Call},
     ids::MemberName,
     kinds::defrag::DefragQueue,
+    memory::ClusterMemory,
     observed::ObservedCluster,
     reason::Reason,
     situation::ClusterSituation,
@@ -17,16 +18,15 @@ use etcd_operator_kubernetes::ports::{ActionFuture, ClusterKey};
 use crate::{
     context::Context,
     messages::SupervisorMsg,
-    shared_memory::SupervisorHandle,
     tasks::{Tasks, bounded},
     wake::Waker,
 };
 
-/// The cluster's identity and ports, and the supervisor's tasks. Dropping it aborts the calls in flight.
+/// The cluster's identity, ports and memory, and the supervisor's tasks. Dropping it aborts the calls in flight.
 pub(super) struct Scope {
     pub key: ClusterKey,
     pub context: Arc<Context>,
-    pub shared: SupervisorHandle,
+    pub memory: ClusterMemory,
     pub root: Arc<dyn RootAccess>,
     pub reader: MemberReader,
     pub me: Waker<SupervisorMsg>,

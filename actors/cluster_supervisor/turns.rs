@@ -60,7 +60,7 @@ impl Turns {
     /// Takes and frees the cluster's turns. Returns the situation that results.
     pub(super) fn step(
         &mut self,
-        Scope { context, key, me, shared, .. }: &Scope,
+        Scope { context, key, me, memory, .. }: &mut Scope,
         s: Option<Arc<ClusterSituation>>,
         observed: &Arc<ObservedCluster>,
         now: Time,
@@ -80,9 +80,7 @@ impl Turns {
         let join = || context.rollouts_in_namespace.join(&key.namespace, waker());
         let rollout = self.rollout.must_wait(phase, now, join, || context.rollouts.join("", waker()));
         s?;
-        shared.with(|memory| {
-            memory.hold_in_queues(creation, rollout);
-            memory.situation(observed, now)
-        })
+        memory.hold_in_queues(creation, rollout);
+        memory.situation(observed, now)
     }
 }

@@ -48,6 +48,9 @@ pub trait KubeReads: Send + Sync {
     /// stale.
     fn cluster(&self, key: &ClusterKey) -> Arc<ObservedCluster>;
 
+    /// Whether the cached EtcdMember still has this resourceVersion.
+    fn has_member_version(&self, key: &MemberKey, resource_version: &str) -> bool;
+
     /// Frees the state that [`KubeReads::cluster`] keeps. Its next call builds that again.
     fn release(&self, _key: &ClusterKey) {}
 

@@ -9,6 +9,7 @@ use etcd_operator_api::EtcdClusterStatus;
 use etcd_operator_core::{
     action::ClusterAction,
     etcd::Probe,
+    guard::GuardReport,
     login::Login,
     memory::ClusterMemory,
     observed::ObservedCluster,
@@ -56,18 +57,18 @@ pub(super) async fn compute(
     let member = || &objects.members[0].member.uid;
     match case {
         "pod_security_refuses_root" => {
-            memory.as_member(member()).set_refusals(Some("violates PodSecurity"), None);
+            memory.member_mut(member()).set_refusals(Some("violates PodSecurity"), None);
         }
         "priority_class_missing" => {
-            memory.as_member(member()).set_refusals(Some("no PriorityClass was found"), None);
+            memory.member_mut(member()).set_refusals(Some("no PriorityClass was found"), None);
         }
         "resource_quota_used_up" => {
-            memory.as_member(member()).set_refusals(Some("exceeded quota"), None);
+            memory.member_mut(member()).set_refusals(Some("exceeded quota"), None);
         }
         "volume_cannot_grow" => {
-            memory.as_member(member()).growth_refused(Some("forbidden".to_owned()), recorded)
+            memory.member_mut(member()).growth_refused(Some("forbidden".to_owned()), recorded)
         }
-        "root_password_changed_by_hand" => memory.as_supervisor().logged_in(Login::Refused),
+        "root_password_changed_by_hand" => memory.logged_in(Login::Refused),
         _ => {}
     }
     memory.situation(&objects, recorded);
@@ -145,9 +146,9 @@ fn secret(case: &str, namespace: &str) -> Option<Secret> {
 fn memory(observed: &Observation, objects: &ObservedCluster, at: Time) -> ClusterMemory {
     let mut memory = ClusterMemory::new(at, None);
     if let Ok(list) = observed.list.clone() {
-        memory.as_guard().listed(ObservedList::Known { at, list });
+        memory.on_guard_report(GuardReport::List(ObservedList::Known { at, list }));
     }
-    memory.as_supervisor().members_read(at);
+    memory.members_read(at);
     for m in &objects.members {
         let Some(pod) = m.pod.present() else { continue };
         let answer = observed.probes.get(m.member.name.as_str()).and_then(|probe| {
@@ -157,7 +158,7 @@ fn memory(observed: &Observation, objects: &ObservedCluster, at: Time) -> Cluste
                 linearizable: probe.serves.is_ok(),
             })
         });
-        memory.as_member(&m.member.uid).probed(pod.uid.clone(), answer.unwrap_or(Probe::Silent { at }));
+        memory.member_mut(&m.member.uid).probed(pod.uid.clone(), answer.unwrap_or(Probe::Silent { at }));
     }
     memory
 }

@@ -13,7 +13,7 @@ use etcd_operator_core::{
 };
 use etcd_operator_kubernetes::{
     client::error::ApiFailure,
-    ports::{ClusterKey, KubeReads},
+    ports::{ClusterKey, KubeReads, MemberKey},
 };
 use futures::future::BoxFuture;
 
@@ -48,6 +48,7 @@ fn seen(
         let pvc = stores.objects.pvcs.get(name).map(|p| &p.view);
         ObservedMember {
             member: m.view.clone(),
+            resource_version: m.rv.to_string(),
             pod: shown(stores.is_filled(Kind::Pod), pod),
             pvc: shown(stores.is_filled(Kind::Pvc), pvc),
             metadata_drift: metadata_drift(state, name),
@@ -178,6 +179,16 @@ impl KubeReads for FakeApi {
             *last = Arc::new(now);
         }
         last.clone()
+    }
+
+    fn has_member_version(&self, key: &MemberKey, resource_version: &str) -> bool {
+        self.0
+            .lock()
+            .stores
+            .objects
+            .members
+            .get(&key.uid)
+            .is_some_and(|m| m.rv.to_string() == resource_version)
     }
 
     fn defrag_queue(&self, _: &ClusterKey) -> DefragQueue {

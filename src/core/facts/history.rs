@@ -26,7 +26,7 @@ pub struct StoreMetrics {
 const RECENT: Duration = Duration::from_secs(3_600);
 
 /// The readings since the last compaction.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct History {
     since: Time,
     /// The base of the rate, the next base, and the latest reading.

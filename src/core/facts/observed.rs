@@ -45,6 +45,8 @@ impl ObservedCluster {
 pub struct ObservedMember {
     /// The EtcdMember.
     pub member: MemberView,
+    /// The EtcdMember's resourceVersion.
+    pub resource_version: String,
     /// Its Pod.
     pub pod: Presence<PodView>,
     /// Its PVC.

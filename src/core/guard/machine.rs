@@ -11,13 +11,13 @@ use std::{
 };
 
 use super::{
-    AmbiguousCall, Answer, Call, Change, Evidence, GuardMemory, MIN_PROBE_GAP, MemberOutcome, Observation,
-    Request, Verdict, calls::Calls, judge::SOON, rank, request::wait, weigh,
+    AmbiguousCall, Answer, Call, Change, Evidence, GuardMemory, GuardReport, MIN_PROBE_GAP, MemberOutcome,
+    Observation, Request, Verdict, calls::Calls, judge::SOON, rank, request::wait, weigh,
 };
 use crate::{
     endpoint::{endpoints, listed},
     etcd::{EtcdFailure, MemberList, Probe, Refusal},
-    ids::{MemberId, MemberName, Uid},
+    ids::{MemberId, MemberName},
     observed::{Endpoint, ObservedCluster},
     reason::Reason,
     situation::ObservedList,
@@ -30,13 +30,8 @@ const LATER: Duration = Duration::from_secs(1);
 /// What the driver tells the guard.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// A reconcile begins.
-    Reconcile {
-        /// The cluster's objects.
-        cached: Arc<ObservedCluster>,
-        /// The members on unschedulable nodes.
-        unschedulable: Vec<Uid>,
-    },
+    /// A reconcile begins, with the cluster's cached objects.
+    Reconcile(Arc<ObservedCluster>),
     /// The result of [`Command::List`].
     Listed(Result<MemberList, EtcdFailure>),
     /// The result of [`Command::Probe`].
@@ -61,10 +56,8 @@ pub enum Command<R> {
     Call(Change, Call, Vec<Endpoint>),
     /// Start this in the background, and return it to [`Guard::defragmented`]. No other change is allowed until then.
     Defragment(Defragmentation<R>),
-    /// Make this the list on which the other actors decide.
-    PublishList(ObservedList),
-    /// Report why the list cannot be read until a user intervenes, or that this is over.
-    PublishListError(Option<String>),
+    /// Send this to the supervisor.
+    Report(GuardReport),
     /// Publish a Kubernetes Event about this member.
     PublishEvent(Reason, MemberName, String),
     /// Count this verdict.
@@ -132,14 +125,13 @@ impl<R> Guard<R> {
         judge: impl Fn(&Change, &Evidence<'_>) -> Verdict,
         now: Time,
     ) -> Vec<Command<R>> {
-        if let Event::Reconcile { cached, unschedulable } = &event {
-            self.memory.unschedulable.clone_from(unschedulable);
+        if let Event::Reconcile(cached) = &event {
             let requests = std::mem::take(&mut self.requests);
             self.reconcile = Some(Box::new(Reconcile::new(cached.clone(), requests, now)));
         }
         let Some(mut r) = self.reconcile.take() else { return Vec::new() };
         match event {
-            Event::Reconcile { .. } => r.list(),
+            Event::Reconcile(_) => r.list(),
             Event::Listed(result) => self.on_listed(&mut r, result, now),
             Event::Probed { probes, holds_lease } => self.on_probed(&mut r, probes, holds_lease, judge, now),
             Event::CallEnded(result) => self.on_call_ended(&mut r, result, now),
@@ -159,15 +151,18 @@ impl<R> Guard<R> {
         let list = match result {
             Ok(list) => list,
             Err(failure) => {
-                r.commands.push(Command::PublishList(ObservedList::Unknown { since: r.began }));
+                r.commands.push(Command::Report(GuardReport::List(ObservedList::Unknown { since: r.began })));
                 if let EtcdFailure::Refused(Refusal::Other(message)) = failure {
-                    r.commands.push(Command::PublishListError(Some(message)));
+                    r.commands.push(Command::Report(GuardReport::ListError(Some(message))));
                 }
                 return r.answer_all(&wait(Reason::AwaitingQuorum, LATER));
             }
         };
-        r.commands.push(Command::PublishList(ObservedList::Known { at: r.began, list: list.clone() }));
-        r.commands.push(Command::PublishListError(None));
+        r.commands.push(Command::Report(GuardReport::List(ObservedList::Known {
+            at: r.began,
+            list: list.clone(),
+        })));
+        r.commands.push(Command::Report(GuardReport::ListError(None)));
         if self.memory.waits_for_previous_restart(&r.cached, r.began) {
             r.answer_all(&wait(Reason::MembershipInDoubt, SOON));
         }
@@ -230,6 +225,8 @@ impl<R> Guard<R> {
         let Some(target) = recipients.pop() else { return r.answer(wait(Reason::VoterNotServing, LATER)) };
         let before = r.size(&change);
         self.memory.defragments(change, now);
+        let member = r.cached.members.iter().find(|m| m.member.name == target.member);
+        r.commands.push(Command::Report(GuardReport::Defragmenting(member.map(|m| m.member.uid.clone()))));
         let start = |request| Command::Defragment(Defragmentation { target, before, request });
         r.commands.extend(r.requests.pop_front().map(start));
     }
@@ -260,7 +257,7 @@ impl<R> Guard<R> {
         }
         // The list in the response is as good as a linearizable read, because etcd applied the change first.
         if let Ok(Some(list)) = result {
-            r.commands.push(Command::PublishList(ObservedList::Known { at: now, list }));
+            r.commands.push(Command::Report(GuardReport::List(ObservedList::Known { at: now, list })));
         }
         r.commands.extend(event);
         r.answer(answer);

@@ -11,4 +11,4 @@ pub use judge::{
 };
 pub use machine::{Command, Defragmentation, Event, Guard};
 pub use memory::{GRANT_TTL, Grant, GuardMemory, Observation, rank, weigh};
-pub use request::{Answer, MemberOutcome, Request};
+pub use request::{Answer, GuardReport, MemberOutcome, Request};

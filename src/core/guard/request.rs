@@ -1,11 +1,13 @@
-//! What the guard is asked, and what it answers.
+//! What the guard is asked, what it answers, and what it reports.
 
 use std::time::Duration;
 
 use super::Change;
 use crate::{
+    etcd::Probe,
     ids::{MemberName, Uid},
     reason::Reason,
+    situation::ObservedList,
     time::Time,
 };
 
@@ -27,7 +29,7 @@ pub struct Request<R> {
 /// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The member list that the guard has just published shows the change, or the restart is granted.
+    /// The member list that the guard has just reported shows the change, or the restart is granted.
     Done,
     /// Not now.
     Wait {
@@ -40,6 +42,19 @@ pub enum Answer {
     Refused(Reason),
     /// A defragmentation has ended or was skipped.
     Defragmented(MemberOutcome),
+}
+
+/// What the guard tells the supervisor.
+#[derive(Debug, Clone)]
+pub enum GuardReport {
+    /// The result of reading or changing the member list.
+    List(ObservedList),
+    /// Why the list cannot be read until a user intervenes. None once it was read.
+    ListError(Option<String>),
+    /// The EtcdMember that is being defragmented, if any.
+    Defragmenting(Option<Uid>),
+    /// That defragmentation has ended. With the member's Pod, and a probe that was taken afterwards.
+    Defragmented(Uid, Box<Probe>),
 }
 
 pub(super) fn wait(reason: Reason, again: Duration) -> Answer {

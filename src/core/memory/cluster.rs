@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{
     guard::GuardPart,
     idle,
-    member::MemberPart,
+    member::MemberMemory,
     member_timers::{MemberTimers, Reports},
     sizes::Sizes,
     supervisor::SupervisorPart,
@@ -46,14 +46,14 @@ use crate::{
 /// The delay before a refused PVC expansion is retried. A user may have edited the StorageClass meanwhile.
 const GROW_AGAIN: Duration = Duration::from_secs(60);
 
-/// The memory of one cluster. Each actor has a part that only it writes, through its [writer](super::SupervisorWriter). The
-/// private fields follow from those parts and the cached objects, and are brought up to date when a situation is built.
+/// The supervisor's memory of one cluster: what it has recorded, and what the guard and the members have reported. The other
+/// fields follow from those and the cached objects, and are brought up to date when a situation is built.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterMemory {
     pub(super) supervisor: SupervisorPart,
     pub(super) guard: GuardPart,
     /// Boxed, because a B-tree allocates eleven values at once.
-    pub(super) members: BTreeMap<Uid, Box<MemberPart>>,
+    members: BTreeMap<Uid, Box<MemberMemory>>,
     /// How long a node may be gone before its member is replaced. None means never.
     lost_node_after: Option<Duration>,
     timers: BTreeMap<Uid, Box<MemberTimers>>,
@@ -69,7 +69,7 @@ pub struct ClusterMemory {
     observed: Option<Arc<ObservedCluster>>,
     /// The situation built from `observed`, until any of its inputs changes.
     last: Option<Arc<ClusterSituation>>,
-    version: u64,
+    pub(super) version: u64,
 }
 
 impl ClusterMemory {
@@ -184,7 +184,7 @@ impl ClusterMemory {
     }
 
     fn facts(&mut self, cluster: &ObservedCluster, observed: &ObservedMember, now: Time) -> MemberFacts {
-        let (uid, unprobed) = (&observed.member.uid, MemberPart::default());
+        let (uid, unprobed) = (&observed.member.uid, MemberMemory::default());
         let own = self.members.get(uid).map_or(&unprobed, |own| own);
         let id = self.guard.list.at(&observed.member.peer_url).map(|listed| listed.id);
         let sends =
@@ -295,28 +295,57 @@ impl ClusterMemory {
         self.supervisor.unschedulable_since.keys().cloned().collect()
     }
 
-    /// Whether no situation was built since the supervisor has dropped the view.
+    /// Whether no situation was built since [`Self::drop_view`].
     pub fn is_view_dropped(&self) -> bool {
         self.observed.is_none()
     }
 
-    pub(super) fn drop_view(&mut self) -> Option<Arc<ObservedCluster>> {
-        self.last = None;
+    /// Drops the last situation, and gives up the observed state that it was built from.
+    pub fn drop_view(&mut self) -> Option<Arc<ObservedCluster>> {
+        (self.supervisor.held, self.last) = Default::default();
         self.observed.take()
     }
 
-    /// A part has changed, so the next situation is built anew.
+    /// Records the memory that a member's actor has reported. Returns whether a decision has waited for its probe.
+    pub fn on_member_report(&mut self, member: &Uid, memory: MemberMemory) -> bool {
+        let before = self.members.get(member);
+        let signals = before.map_or(0, |before| before.signals);
+        let was_awaited = signals < memory.signals && self.awaits_probe(member, signals);
+        if before.is_none_or(|before| **before != memory) {
+            *self.member_mut(member) = memory;
+        }
+        was_awaited
+    }
+
+    /// What a member's actor has reported last. An actor that is restarted goes on from there.
+    pub fn member_memory(&self, member: &Uid) -> MemberMemory {
+        self.members.get(member).map(|memory| MemberMemory::clone(memory)).unwrap_or_default()
+    }
+
+    /// The same, for an observer that has no actors.
+    pub fn member_mut(&mut self, member: &Uid) -> &mut MemberMemory {
+        self.invalidate();
+        self.members.entry(member.clone()).or_default()
+    }
+
+    /// Sets a field, and returns whether it changed.
+    pub(super) fn set<T: PartialEq>(&mut self, field: impl FnOnce(&mut Self) -> &mut T, value: T) -> bool {
+        let field = field(self);
+        let changed = *field != value;
+        if changed {
+            *field = value;
+            self.invalidate();
+        }
+        changed
+    }
+
+    /// An input has changed, so the next situation is built anew.
     pub(super) fn invalidate(&mut self) {
         self.last = None;
     }
 
-    pub(super) fn list_changed(&mut self) {
-        self.version += 1;
-        self.last = None;
-    }
-
     /// Whether the situation depends on a newer probe of this member than one that began after so many signals.
-    pub(super) fn awaits_probe(&self, member: &Uid, signals: u64) -> bool {
+    fn awaits_probe(&self, member: &Uid, signals: u64) -> bool {
         let is_defragmented = self
             .guard
             .last_defragmented

@@ -11,6 +11,7 @@ use crate::{
     observed::ObservedMember,
     situation::{DryRun, FailedPods},
     time::Time,
+    view::{MemberView, PodView},
 };
 
 /// How long the first linearizable reads of this process may fail before that counts against a member that seems well. If
@@ -27,27 +28,27 @@ enum FirstReads {
     Over,
 }
 
-/// Written through [`super::MemberWriter`].
-#[derive(Debug, Clone, Default)]
-pub(super) struct MemberPart {
+/// What one member's actor knows. Only that actor changes it, and it reports a copy to the supervisor.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct MemberMemory {
     /// The last probe, and the Pod that was probed.
     probed: Option<(Uid, Probe)>,
     /// The number of signals when that probe began.
-    pub signals: u64,
+    pub(super) signals: u64,
     first_reads: FirstReads,
-    pub serving_since: Option<Time>,
+    pub(super) serving_since: Option<Time>,
     /// The last reading of the peer connections, and its Pod.
     peers: Option<(Uid, Peers)>,
-    pub history: Option<History>,
-    pub attempts: Attempts,
+    pub(super) history: Option<History>,
+    pub(super) attempts: Attempts,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
-    pub failing_write: Option<String>,
+    pub(super) failing_write: Option<String>,
     /// The API server's error for the PVC expansion, and its time.
-    pub cannot_grow: Option<(String, Time)>,
+    pub(super) cannot_grow: Option<(String, Time)>,
 }
 
 /// The attempts to give the member a Pod with one spec.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Attempts {
     /// The generation of that spec, and whether the member was waiting. A waiting Pod may have an init container that the next
     /// Pod lacks.
@@ -60,44 +61,75 @@ pub(super) struct Attempts {
     pub dry_run: Option<(Uid, u64, DryRun)>,
 }
 
-fn spec(observed: &ObservedMember) -> (u64, bool) {
-    (observed.member.pod_generation.max(observed.member.metadata_generation), observed.member.waiting)
+fn spec(member: &MemberView) -> (u64, bool) {
+    (member.pod_generation.max(member.metadata_generation), member.waiting)
 }
 
 impl Attempts {
     /// Whether the member has been edited or admitted since.
-    pub(super) fn are_outdated(&self, observed: &ObservedMember) -> bool {
-        let (generation, is_waiting) = spec(observed);
+    pub(super) fn are_outdated(&self, member: &MemberView) -> bool {
+        let (generation, is_waiting) = spec(member);
         self.spec.is_some_and(|(before, was_waiting)| before < generation || (was_waiting && !is_waiting))
     }
 
     /// The last dry run, if it is about the present Pod and spec.
-    pub(super) fn dry_run(&self, observed: &ObservedMember) -> Option<&DryRun> {
-        let (pod, generation, result) = self.dry_run.as_ref()?;
-        (*pod == observed.pod.present()?.uid && *generation == observed.member.pod_generation)
-            .then_some(result)
-    }
-
-    pub(super) fn pod_created(&mut self, now: Time) {
-        let backoff = self.pods.get_or_insert_with(Backoff::for_pods);
-        let until = now + backoff.failed(now);
-        self.failed_pods = FailedPods { pods: backoff.failures(), until };
+    pub(super) fn dry_run(&self, member: &MemberView, pod: Option<&PodView>) -> Option<&DryRun> {
+        let (beside, generation, result) = self.dry_run.as_ref()?;
+        (*beside == pod?.uid && *generation == member.pod_generation).then_some(result)
     }
 }
 
-impl MemberPart {
+impl MemberMemory {
     /// Drops what no longer applies. Returns whether the member has been edited or admitted.
-    pub(super) fn observe(&mut self, observed: &ObservedMember) -> bool {
-        let (is_new, (generation, is_waiting)) = (self.attempts.are_outdated(observed), spec(observed));
+    pub fn observe(&mut self, member: &MemberView, pod: Option<&PodView>) -> bool {
+        let (is_new, (generation, is_waiting)) = (self.attempts.are_outdated(member), spec(member));
         let generation = self.attempts.spec.map_or(generation, |(before, _)| before.max(generation));
         if is_new {
             self.attempts = Attempts::default();
         }
         self.attempts.spec = Some((generation, is_waiting));
-        if self.attempts.dry_run(observed).is_none() {
+        if self.attempts.dry_run(member, pod).is_none() {
             self.attempts.dry_run = None;
         }
         is_new
+    }
+
+    /// Records that a Pod was created.
+    pub(crate) fn pod_created(&mut self, now: Time) {
+        let backoff = self.attempts.pods.get_or_insert_with(Backoff::for_pods);
+        let until = now + backoff.failed(now);
+        self.attempts.failed_pods = FailedPods { pods: backoff.failures(), until };
+    }
+
+    /// Records the result of a dry run that was made beside this Pod, with this generation of the member's spec.
+    pub(crate) fn dry_run_ended(&mut self, pod: Uid, generation: u64, result: DryRun) {
+        let last = &mut self.attempts.dry_run;
+        let same = last.take().filter(|(_, _, last)| last.refusal.is_some() == result.refusal.is_some());
+        let since = same.map_or(result.since, |(_, _, last)| last.since);
+        *last = Some((pod, generation, DryRun { since, ..result }));
+    }
+
+    /// Records the API server's error while it keeps refusing an object of the member, and any other lasting failure of a write,
+    /// which is only reported. Returns whether either changed.
+    pub fn set_refusals(&mut self, refused: Option<&str>, failing_write: Option<String>) -> bool {
+        let changed = self.attempts.refused.as_deref() != refused || self.failing_write != failing_write;
+        (self.attempts.refused, self.failing_write) = (refused.map(str::to_owned), failing_write);
+        changed
+    }
+
+    /// Records the API server's error for the expansion of the PVC, or None if that is over.
+    pub fn growth_refused(&mut self, message: Option<String>, now: Time) {
+        self.cannot_grow = message.map(|message| (message, now));
+    }
+
+    /// Whether the expansion of the PVC was refused, and is therefore retried.
+    pub(crate) fn retries_growth(&self) -> bool {
+        self.cannot_grow.is_some()
+    }
+
+    /// Records that the last probe began after so many [signals](super::ClusterMemory::signals).
+    pub fn probed_after(&mut self, signals: u64) {
+        self.signals = signals;
     }
 
     /// The last probe of this Pod.
@@ -137,7 +169,7 @@ impl MemberPart {
     }
 
     /// Whether the last probe of this Pod had exactly the same result.
-    pub(super) fn knows(&self, pod: &Uid, probe: &Probe) -> bool {
+    fn knows(&self, pod: &Uid, probe: &Probe) -> bool {
         let same = |before: &Probe| match (before, probe) {
             (
                 Probe::Answered { status: a, linearizable: la, .. },
@@ -151,7 +183,11 @@ impl MemberPart {
         !failing && self.probed.as_ref().is_some_and(|(uid, before)| uid == pod && same(before))
     }
 
-    pub(super) fn probed(&mut self, pod: Uid, probe: Probe) -> bool {
+    /// Records a probe of the member in this Pod. Returns whether it differs in a way that matters for decisions.
+    pub fn probed(&mut self, pod: Uid, probe: Probe) -> bool {
+        if self.knows(&pod, &probe) {
+            return false;
+        }
         if probe.status().is_some() {
             (self.attempts.pods, self.attempts.failed_pods) = (None, FailedPods::default());
         }
@@ -179,7 +215,8 @@ impl MemberPart {
         changed || (was_failing && self.first_reads == FirstReads::Over)
     }
 
-    pub(super) fn read_peers(&mut self, pod: Uid, metrics: &PeerMetrics, now: Time) -> bool {
+    /// Records the metrics of the member in this Pod. Returns whether a link or a transfer has changed.
+    pub(crate) fn read_peers(&mut self, pod: Uid, metrics: &PeerMetrics, now: Time) -> bool {
         let before = self.peers.take().filter(|(uid, _)| *uid == pod).map(|(_, peers)| peers);
         let peers = Peers::read(before.as_ref(), metrics, now);
         let changed =

@@ -1,7 +1,7 @@
 //! For how long a member has been in its present state. These follow from the cached objects and the probes, and advance whenever
 //! a situation is built.
 
-use super::{guard::Defragmented, member::MemberPart};
+use super::{guard::Defragmented, member::MemberMemory};
 use crate::{
     etcd::Probe,
     facts::crash_loop::CrashLoop,
@@ -38,7 +38,7 @@ pub(super) struct MemberTimers {
 
 /// What the actors have recorded about one member.
 pub(super) struct Reports<'a> {
-    pub own: &'a MemberPart,
+    pub own: &'a MemberMemory,
     pub node: Option<&'a NodeView>,
     pub defragmenting: bool,
     /// The guard's probe, if that is newer than the member's own.
@@ -82,11 +82,11 @@ impl MemberTimers {
         self.crash_loop = pod.map(|pod| CrashLoop::after(self.crash_loop.take(), pod, now));
         let (probe, serving_since) = reports.probe(observed);
         self.track_progress(observed, probe.as_ref(), reports.receiving, now);
-        let attempts = Some(&own.attempts).filter(|attempts| !attempts.are_outdated(observed));
+        let attempts = Some(&own.attempts).filter(|attempts| !attempts.are_outdated(&observed.member));
         let refused = attempts.and_then(|attempts| attempts.refused.clone());
         self.refused_since = (pod.is_none() && refused.is_some()).then(|| self.refused_since.unwrap_or(now));
         let mut facts = MemberFacts {
-            dry_run: attempts.and_then(|attempts| attempts.dry_run(observed)).cloned(),
+            dry_run: attempts.and_then(|attempts| attempts.dry_run(&observed.member, pod)).cloned(),
             peers: own.peers(observed).cloned(),
             serving_since: serving_since.map(|since| since.max(self.restarted)),
             receiving: reports.receiving,

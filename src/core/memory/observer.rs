@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::ClusterMemory;
 use crate::{
     etcd::{MemberList, Probe},
+    guard::GuardReport,
     ids::MemberName,
     observed::ObservedCluster,
     situation::{ClusterSituation, ObservedList},
@@ -20,12 +21,12 @@ pub fn observe_once(
 ) -> Option<Arc<ClusterSituation>> {
     let mut memory = ClusterMemory::new(now, None);
     if let Some(list) = list {
-        memory.as_guard().listed(ObservedList::Known { at: now, list });
+        memory.on_guard_report(GuardReport::List(ObservedList::Known { at: now, list }));
     }
-    memory.as_supervisor().members_read(now);
+    memory.members_read(now);
     for m in &observed.members {
         if let Some((pod, probe)) = m.pod.present().zip(probe(&m.member.name)) {
-            memory.as_member(&m.member.uid).probed(pod.uid.clone(), probe);
+            memory.member_mut(&m.member.uid).probed(pod.uid.clone(), probe);
         }
     }
     memory.situation(&Arc::new(observed), now)

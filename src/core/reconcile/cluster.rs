@@ -3,14 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Command, Pace, REQUEUE_WHILE_FAILING, Refusal, Step, WriteLoop, non_blocking::NonBlockingActions,
+    Command, Pace, REQUEUE_WHILE_FAILING, Refusal, Step, WriteLoop, earliest,
+    non_blocking::NonBlockingActions,
 };
 use crate::{
     action::{Basis, ClusterAction, ClusterDecision, Wait},
     api::{ActionResult, ApiFailure, Outcome},
     cluster::RESYNC_INTERVAL,
     ids::MemberName,
-    memory::{ClusterMemory, SupervisorWriter},
+    memory::ClusterMemory,
     observed::ObservedCluster,
     situation::ClusterSituation,
     time::Time,
@@ -56,7 +57,7 @@ impl ClusterReconciler {
     pub fn step(
         &mut self,
         s: &ClusterSituation,
-        memory: &mut SupervisorWriter<'_>,
+        memory: &mut ClusterMemory,
         decide: impl FnOnce(&ClusterSituation) -> ClusterDecision,
         may_replace: impl FnOnce() -> bool,
     ) -> Step<Command<ClusterAction>> {
@@ -72,7 +73,7 @@ impl ClusterReconciler {
         &mut self,
         decision: ClusterDecision,
         s: &ClusterSituation,
-        memory: &mut SupervisorWriter<'_>,
+        memory: &mut ClusterMemory,
         may_replace: impl FnOnce() -> bool,
     ) -> Step<Command<ClusterAction>> {
         if !matches!(&decision, ClusterDecision::Act(action) if action.is_non_blocking()) {
@@ -95,7 +96,7 @@ impl ClusterReconciler {
         &mut self,
         action: ClusterAction,
         s: &ClusterSituation,
-        memory: &mut SupervisorWriter<'_>,
+        memory: &mut ClusterMemory,
         may_replace: impl FnOnce() -> bool,
     ) -> Step<Command<ClusterAction>> {
         if let Some(delay) = self.writes.repeat_delay(&action, s.now) {
@@ -122,8 +123,7 @@ impl ClusterReconciler {
 
     /// The step for an EtcdCluster that is missing from the cache. Only the API server can tell that it is deleted.
     pub fn check_deletion(&mut self, memory: &ClusterMemory, now: Time) -> Step<Command<ClusterAction>> {
-        // A timer may fire up to 20% early.
-        let is_recent = self.checks_deletion && now.since(self.read_at) < DELETION_CHECK.mul_f64(0.75);
+        let is_recent = self.checks_deletion && now.since(self.read_at) < earliest(DELETION_CHECK);
         let is_due = self.writes.delay(now).is_none() && !memory.is_gone() && !is_recent;
         Step { command: is_due.then(|| self.read(Basis::Cluster, now)), requeue: Some(DELETION_CHECK) }
     }
@@ -132,7 +132,7 @@ impl ClusterReconciler {
     pub fn on_read(
         &mut self,
         result: &Result<Arc<ObservedCluster>, ApiFailure>,
-        memory: &mut SupervisorWriter<'_>,
+        memory: &mut ClusterMemory,
         decide: impl FnOnce(&ClusterSituation) -> ClusterDecision,
         now: Time,
     ) -> Option<(ClusterAction, Arc<ClusterSituation>)> {
@@ -174,7 +174,7 @@ impl ClusterReconciler {
         &mut self,
         result: &ActionResult,
         cached: &ObservedCluster,
-        memory: &mut SupervisorWriter<'_>,
+        memory: &mut ClusterMemory,
         now: Time,
     ) -> Option<MetadataDrift> {
         let action = self.writes.take()?;

@@ -1,16 +1,17 @@
 //! The actions of one EtcdMember and its requests to the guard, one at a time.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use super::{Command, Pace, Refusal, Step, WriteLoop};
+use super::{Command, MemberInput, MemberReport, Pace, Refusal, Step, WriteLoop};
 use crate::{
     action::{Basis, MemberAction, MemberDecision},
     api::{ActionResult, ApiFailure, Outcome},
     condition::ReasonMessage,
+    etcd::Probe,
     guard::{Answer, Change, GRANT_TTL},
     ids::{MemberName, Uid},
-    memory::MemberWriter,
-    observed::ObservedCluster,
+    links::PeerMetrics,
+    memory::MemberMemory,
     reason::Reason,
     record::MemberRecord,
     situation::{DryRun, MemberSituation},
@@ -46,15 +47,6 @@ pub enum MemberCommand {
     Ask(Change),
 }
 
-/// What others are to learn from the result of a write.
-#[derive(Debug, Default)]
-pub struct Written {
-    /// Whether the cluster's next decision may depend on it.
-    pub concerns_cluster: bool,
-    /// A label or an annotation that something else keeps changing. It is returned once.
-    pub contested: Option<MetadataDrift>,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Write {
     Action(MemberAction),
@@ -69,8 +61,14 @@ enum Write {
 /// Runs what [`crate::member::decide`] returns. The methods take that function, so that tests can plant a fault in it.
 #[derive(Debug, Clone)]
 pub struct MemberReconciler {
-    uid: Uid,
     name: MemberName,
+    memory: MemberMemory,
+    /// How many inputs it has asked for.
+    reports: u64,
+    /// Whether the cluster's next decision may depend on something that is not reported yet.
+    has_news: bool,
+    /// See [`MemberSituation::awaited`].
+    is_awaited: bool,
     writes: WriteLoop<Write>,
     /// The member's record when the action that is being confirmed was decided.
     decided_on: Option<Box<MemberRecord>>,
@@ -94,11 +92,14 @@ pub struct MemberReconciler {
 }
 
 impl MemberReconciler {
-    /// The reconciler of this EtcdMember.
-    pub fn new(uid: Uid, name: MemberName) -> Self {
+    /// The reconciler of this EtcdMember, which goes on from this memory.
+    pub fn new(name: MemberName, memory: MemberMemory) -> Self {
         Self {
-            uid,
             name,
+            memory,
+            reports: 0,
+            has_news: false,
+            is_awaited: false,
             writes: WriteLoop::default(),
             decided_on: None,
             is_refusal_reported: false,
@@ -114,9 +115,50 @@ impl MemberReconciler {
         }
     }
 
-    /// The member's probe has changed.
-    pub fn changed(&mut self) {
-        self.pace.changed();
+    /// Records a probe of this Pod that began after so many signals, and the metrics if they were read. Returns whether either
+    /// differs from the last.
+    pub fn on_probed(
+        &mut self,
+        pod: Uid,
+        signals: u64,
+        probe: Probe,
+        peers: Option<&PeerMetrics>,
+        now: Time,
+    ) -> bool {
+        let differs = self.memory.probed(pod.clone(), probe);
+        if differs {
+            self.pace.changed();
+        }
+        self.memory.probed_after(signals);
+        let differs = differs | peers.is_some_and(|peers| self.memory.read_peers(pod, peers, now));
+        // A decision that waits may depend on the age of an unchanged result.
+        self.has_news |= differs || self.is_awaited;
+        differs
+    }
+
+    /// Records metrics that were read while the cluster is idle. Returns a report that asks for no input, and whether a link or a
+    /// transfer has changed.
+    pub fn on_peers(&mut self, pod: Uid, peers: &PeerMetrics, now: Time) -> (MemberReport, bool) {
+        let differs = self.memory.read_peers(pod, peers, now);
+        (MemberReport { number: self.reports, memory: self.memory.clone(), is_news: false }, differs)
+    }
+
+    /// A report that asks for an input. Until that arrives, nothing is decided.
+    pub fn report(&mut self, now: Time) -> MemberReport {
+        self.record_refusals(now);
+        self.reports += 1;
+        let is_news = std::mem::take(&mut self.has_news);
+        MemberReport { number: self.reports, memory: self.memory.clone(), is_news }
+    }
+
+    /// Whether this input includes the last report. Otherwise a newer one is on its way.
+    pub fn is_current(&self, input: &MemberInput) -> bool {
+        input.report == self.reports
+    }
+
+    /// Whether a report is due, because the supervisor's inputs lack something.
+    pub fn has_news(&self) -> bool {
+        self.has_news
     }
 
     /// The probe interval while the member does not serve.
@@ -124,53 +166,46 @@ impl MemberReconciler {
         self.pace.probe_interval()
     }
 
-    /// Whether a write or its live read is in flight or delayed.
-    pub fn is_writing(&self, now: Time) -> bool {
-        self.writes.delay(now).is_some()
+    /// Whether something is retried without an event: a write, its live read, or a refused expansion.
+    pub fn is_retrying(&self, now: Time) -> bool {
+        self.writes.delay(now).is_some() || self.memory.retries_growth()
     }
 
-    /// Drops the errors that no longer apply to these objects.
-    pub fn observe(&mut self, cached: &ObservedCluster, memory: &mut MemberWriter<'_>) {
-        let Some(own) = cached.members.iter().find(|m| m.member.uid == self.uid) else { return };
-        if own.metadata_drift.is_empty() {
+    /// Drops the errors that no longer apply to this input, and completes its situation for a decision at this time.
+    pub fn observe(&mut self, input: &mut MemberInput, now: Time) {
+        let s = &mut input.situation;
+        if s.facts.metadata_drift.is_empty() {
             self.metadata_refusal.clear();
         }
-        if memory.observe(own) {
+        if self.memory.observe(&s.facts.member, s.facts.pod.present()) {
             self.writes.backoff.start_over();
         }
-    }
-
-    /// Records the API server's lasting refusals. Returns whether they have changed.
-    pub fn record_refusals(&self, memory: &mut MemberWriter<'_>, now: Time) -> bool {
-        let refused = self.writes.backoff.refused();
-        let other = self.writes.backoff.message(now).filter(|_| refused.is_none());
-        let other = other.or(self.metadata_refusal.message(now));
-        let other = other.map(|message| format!("member {}: {message}", self.name));
-        memory.set_refusals(refused, other)
-    }
-
-    /// The input of the next decision. None if the EtcdMember is gone.
-    pub fn situation(
-        &mut self,
-        cached: &Arc<ObservedCluster>,
-        memory: &mut MemberWriter<'_>,
-        now: Time,
-    ) -> Option<MemberSituation> {
-        let mut s = memory.situation(cached, now)?;
-        if std::mem::replace(&mut self.version, memory.version()) != self.version {
+        self.record_refusals(now);
+        if std::mem::replace(&mut self.version, input.version) != self.version {
             self.pace.changed();
         }
         let is_large =
             s.facts.pvc.present().is_some_and(|pvc| pvc.requested >= s.facts.member.blueprint.size);
-        if is_large && memory.retries_growth() {
-            memory.growth_refused(None, now);
+        if is_large && self.memory.retries_growth() {
+            self.memory.growth_refused(None, now);
+            self.has_news = true;
         }
-        self.complete(&mut s);
-        Some(s)
+        self.is_awaited = s.awaited;
+        self.complete(s, now);
+    }
+
+    /// Records the API server's lasting refusals.
+    fn record_refusals(&mut self, now: Time) {
+        let refused = self.writes.backoff.refused();
+        let other = self.writes.backoff.message(now).filter(|_| refused.is_none());
+        let other = other.or(self.metadata_refusal.message(now));
+        let other = other.map(|message| format!("member {}: {message}", self.name));
+        self.has_news |= self.memory.set_refusals(refused, other);
     }
 
     /// Adds what only this reconciler knows.
-    fn complete(&self, s: &mut MemberSituation) {
+    fn complete(&self, s: &mut MemberSituation, now: Time) {
+        s.now = now;
         s.removed |= self.is_removed && s.facts.member.deleting.is_some();
         s.granted = self.granted.as_ref().is_some_and(|(uid, at)| {
             s.now.since(*at) < GRANT_TTL && s.facts.pod.present().is_some_and(|pod| pod.uid == *uid)
@@ -243,78 +278,80 @@ impl MemberReconciler {
         Step { command: Some(MemberCommand::Ask(change)), requeue: Some(timeouts::GUARD_REQUEST) }
     }
 
-    /// Ends a live read. Returns the action that it confirms: the decision is the same, and so is the member's record.
+    /// Ends a live read, with the situation that it shows. Returns the action that it confirms: the decision is the same, and so is the member's record.
     pub fn on_read(
         &mut self,
-        result: &Result<Arc<ObservedCluster>, ApiFailure>,
-        memory: &mut MemberWriter<'_>,
+        result: Result<Option<MemberSituation>, ApiFailure>,
         decide: impl FnOnce(&MemberSituation) -> MemberDecision,
         now: Time,
     ) -> Option<MemberAction> {
-        let mut live = result.as_ref().ok().and_then(|live| memory.situation(live, now));
-        live.iter_mut().for_each(|s| self.complete(s));
+        let (mut live, failure) = result.map_or_else(|failure| (None, Some(failure)), |live| (live, None));
+        live.iter_mut().for_each(|s| self.complete(s, now));
         let decided_on = self.decided_on.take();
         let live = live.filter(|s| Some(&s.facts.member.recorded) == decided_on.as_deref());
         let stands = |write: &Write| match (write, live.as_ref().map(decide)) {
             (Write::Action(action), Some(MemberDecision::Act(again))) => *action == again,
             _ => false,
         };
-        match self.writes.confirm(result.as_ref().err(), stands, now)? {
+        match self.writes.confirm(failure.as_ref(), stands, now)? {
             Write::Action(action) => Some(action),
             Write::Record | Write::Conditions | Write::Refusal => None,
         }
     }
 
     /// Ends a status write that would change nothing. Returns a requeue delay that replaces that of its step.
-    pub fn on_status_unchanged(&mut self) -> Option<Duration> {
+    pub fn on_status_unchanged(&mut self, now: Time) -> Option<Duration> {
         match self.writes.take()? {
             Write::Record => return Some(self.pace.stretched(Duration::from_secs(1))),
             Write::Conditions => self.writes.backoff.idle(),
             Write::Action(_) | Write::Refusal => {}
         }
+        self.record_refusals(now);
         None
     }
 
-    /// Ends a write.
-    pub fn on_written(&mut self, result: &ActionResult, memory: &mut MemberWriter<'_>, now: Time) -> Written {
-        let mut written = Written::default();
-        let Some(write) = self.writes.take().filter(|write| *write != Write::Refusal) else { return written };
+    /// Ends a write. Returns a label or an annotation that something else keeps changing, once.
+    pub fn on_written(&mut self, result: &ActionResult, now: Time) -> Option<MetadataDrift> {
+        let write = self.writes.take().filter(|write| *write != Write::Refusal)?;
         let is_done = *result == Ok(Outcome::Done);
         let refusal = match result {
             Err(failure @ (ApiFailure::Forbidden(_) | ApiFailure::Invalid(_))) => Some(failure.to_string()),
             _ => None,
         };
         // A refused PVC expansion, dry run or repair blocks nothing else, and is retried now and then.
+        let mut contested = None;
         match &write {
             Write::Action(MemberAction::GrowPvc { .. }) => {
-                written.concerns_cluster = refusal.is_some();
-                memory.growth_refused(refusal, now);
+                self.memory.growth_refused(refusal, now);
+                if self.memory.retries_growth() {
+                    self.has_news = true;
+                    return None;
+                }
             }
             Write::Action(MemberAction::DryRunPod { pod_uid, generation, .. })
                 if is_done || refusal.is_some() =>
             {
-                written.concerns_cluster = true;
-                memory.dry_run_ended(pod_uid.clone(), *generation, DryRun::new(now, refusal));
+                self.memory.dry_run_ended(pod_uid.clone(), *generation, DryRun::new(now, refusal));
                 self.writes.backoff.succeeded();
+                self.has_news = true;
+                return None;
             }
             Write::Action(MemberAction::RepairMetadata(_)) => {
-                written.contested = self.metadata_refusal.repair_ended(result, &mut self.drift_repairs, now);
+                contested = self.metadata_refusal.repair_ended(result, &mut self.drift_repairs, now);
                 if result.is_err() {
-                    return written;
+                    return None;
                 }
             }
             Write::Action(MemberAction::CreatePod { .. } | MemberAction::CreateRecoveryPod { .. })
                 if is_done =>
             {
-                memory.pod_created(now);
+                self.memory.pod_created(now);
             }
             _ => {}
         }
-        if !written.concerns_cluster {
-            self.is_refusal_reported &= result.is_ok();
-            self.writes.record(write, result, now);
-        }
-        written
+        self.is_refusal_reported &= result.is_ok();
+        self.writes.record(write, result, now);
+        contested
     }
 
     /// Records the guard's answer.

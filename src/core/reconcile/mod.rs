@@ -4,6 +4,7 @@
 mod cluster;
 mod defrag;
 mod member;
+mod member_input;
 mod non_blocking;
 mod pace;
 mod refusal;
@@ -13,8 +14,9 @@ mod write_loop;
 
 pub use cluster::ClusterReconciler;
 pub use defrag::{DefragReconciler, DefragStep};
-pub use member::{MemberCommand, MemberReconciler, Written};
-pub use pace::Pace;
+pub use member::{MemberCommand, MemberReconciler};
+pub use member_input::{MemberFeed, MemberInput, MemberReport};
+pub use pace::{Pace, earliest};
 pub use refusal::{REPORT_AFTER, Refusal};
 pub use status::{StatusEvents, StatusSchedule, Transitions};
 pub use write_backoff::WriteBackoff;

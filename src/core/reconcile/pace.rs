@@ -5,6 +5,11 @@ use std::time::Duration;
 /// Longest interval between reconciles of an object that is not settled.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 
+/// From when work that repeats at this interval counts as due. Timers have jitter, so they may fire up to 20% early.
+pub fn earliest(interval: Duration) -> Duration {
+    interval.mul_f64(0.75)
+}
+
 /// How long an object has waited without a change.
 #[derive(Debug, Clone, Default)]
 pub struct Pace {

@@ -146,7 +146,8 @@ pub(super) fn view_of_member(
         of_pvc.unwrap_or_default().metadata_drift(Owned::Pvc),
         of_pod.unwrap_or_default().metadata_drift(Owned::Pod),
     ];
-    ObservedMember { pvc, pod, metadata_drift: metadata_drift.concat(), member }
+    let resource_version = object.metadata.resource_version.clone().unwrap_or_default();
+    ObservedMember { resource_version, pvc, pod, metadata_drift: metadata_drift.concat(), member }
 }
 
 pub(super) fn present<T>(object: Option<T>) -> Presence<T> {

@@ -41,7 +41,7 @@ use crate::{
         adoption, clients, diagnosis, helper_pod, jwt, observed, restore_in_place, root_password,
         secret_names, self_signed, tls, upgrade, users,
     },
-    ports::{ClusterKey, KubeReads},
+    ports::{ClusterKey, KubeReads, MemberKey},
     resources::{
         PodSettings, certificate, client_service, owners,
         service::{excluded, keeps_selector},
@@ -98,6 +98,11 @@ impl KubeReads for Kubernetes {
         }
         let view = |cached: &_| view_of(cached, &self.0.parts.of(&key.uid, cached), &self.0.settings);
         self.0.views.of(&key.uid, cached, view)
+    }
+
+    fn has_member_version(&self, key: &MemberKey, resource_version: &str) -> bool {
+        self.stored_member(key)
+            .is_some_and(|it| it.resource_version().unwrap_or_default() == resource_version)
     }
 
     fn release(&self, key: &ClusterKey) {

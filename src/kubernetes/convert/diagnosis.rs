@@ -79,6 +79,7 @@ pub fn observed_cluster(
         let name = object.name_any();
         ObservedMember {
             member: observed::member(object),
+            resource_version: object.resource_version().unwrap_or_default(),
             pod: find(Some(pods), &name, |pod| observed::pod(pod, object)),
             pvc: find(pvcs, &names::pvc(&name), |pvc| observed::pvc(pvc, object)),
             metadata_drift: Vec::new(),

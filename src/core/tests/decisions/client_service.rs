@@ -131,11 +131,7 @@ fn a_service_that_is_deleted_while_clients_move_to_tls_comes_back_open() {
 fn an_edit_does_not_wait_for_the_backoff_of_the_settings_before_it() {
     let mut s = crate::steps::healthy(3);
     let mut memory = remembered(&s);
-    memory.as_supervisor().hold(
-        "the client Service".into(),
-        s.cluster.generation,
-        NOW + std::time::Duration::from_secs(60),
-    );
+    memory.hold("the client Service".into(), s.cluster.generation, NOW + std::time::Duration::from_secs(60));
     assert_eq!(memory.situation(&observed(&s), NOW).unwrap().held.len(), 1);
     s.cluster.generation += 1;
     assert!(memory.situation(&observed(&s), NOW).unwrap().held.is_empty());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     etcd::{ListedMember, MemberList, MemberStatus, Probe, quorum},
+    guard::GuardReport,
     ids::{ClusterId, MemberId, PeerUrl},
     links::{PeerMetrics, Peers},
     memory::ClusterMemory,
@@ -456,6 +457,7 @@ pub(crate) fn connected(to: &[u64], since: Time, at: Time) -> Option<Peers> {
 pub(crate) fn observed(s: &ClusterSituation) -> std::sync::Arc<ObservedCluster> {
     let member = |m: &MemberFacts| ObservedMember {
         member: m.member.clone(),
+        resource_version: String::new(),
         pod: m.pod.clone(),
         pvc: m.pvc.clone(),
         metadata_drift: vec![],
@@ -485,9 +487,9 @@ pub(crate) fn hold_all(s: &mut ClusterSituation) {
 /// A memory with the list and the probes of `s`.
 pub(crate) fn remembered(s: &ClusterSituation) -> ClusterMemory {
     let mut memory = ClusterMemory::new(NOW, None);
-    memory.as_guard().listed(s.list.clone());
+    memory.on_guard_report(GuardReport::List(s.list.clone()));
     for m in &s.members {
-        memory.as_member(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), m.probe.clone());
+        memory.member_mut(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), m.probe.clone());
     }
     memory
 }

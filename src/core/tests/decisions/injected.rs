@@ -26,9 +26,9 @@ fn the_refusal_of_a_waiting_pod_is_forgotten_at_admission() {
     let mut memory = remembered(&s);
     s.members.push(newcomer(3));
     s.members[3].member.waiting = true;
-    memory.as_member(&s.members[3].member.uid).observe(&observed(&s).members[3]);
+    memory.member_mut(&s.members[3].member.uid).observe(&s.members[3].member, None);
     memory
-        .as_member(&s.members[3].member.uid)
+        .member_mut(&s.members[3].member.uid)
         .set_refusals(Some("the operator's image is not allowed"), None);
     assert!(memory.situation(&observed(&s), NOW).unwrap().waiting[0].refused.is_some());
     s.members[3].member.waiting = false;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
     condition::ConditionStatus,
+    guard::GuardReport,
     lost_node::is_stranded,
     memory::ClusterMemory,
     nodes::{NodeView, NodesView},
@@ -139,14 +140,14 @@ fn recorded(mut m: MemberFacts) -> MemberFacts {
 fn is_replaced(m: &MemberFacts, states: &[Seen]) -> bool {
     let s = cluster(3, vec![voter(0), voter(1), m.clone()]);
     let (mut memory, mut now, mut last) = (ClusterMemory::new(NOW, Some(AFTER)), NOW, None);
-    memory.as_guard().listed(s.list.clone());
+    memory.on_guard_report(GuardReport::List(s.list.clone()));
     for m in &s.members {
-        memory.as_member(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), m.probe.clone());
+        memory.member_mut(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), m.probe.clone());
     }
     for state in states {
         let node = state.map(|down| NodeView { name: "n".into(), zone: None, unschedulable: true, down });
         let of_members = node.map(|node| (m.member.uid.clone(), node)).into_iter().collect();
-        memory.as_supervisor().set_nodes(NodesView { of_members, ..NodesView::default() }, now);
+        memory.set_nodes(NodesView { of_members, ..NodesView::default() }, now);
         last = memory.situation(&observed(&s), now);
         now = now + AFTER / 2;
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
+    guard::GuardReport,
     memory::ClusterMemory,
     nodes::{NodeView, Successor},
     reason::Reason,
@@ -92,7 +93,7 @@ fn an_evacuation_begins_with_a_pending_pod_that_needs_its_own_node_and_blocks_no
         assert!(!matches!(decide(&s), ClusterDecision::Act(_)), "{:?}", decide(&s));
 
         let mut memory = remembered(&s);
-        memory.as_supervisor().set_nodes(s.nodes.clone(), NOW);
+        memory.set_nodes(s.nodes.clone(), NOW);
         let all = ClusterSituation { members: [s.members.clone(), vec![pending]].concat(), ..s.clone() };
         let rules = memory.member(&observed(&all), &"uid9".into(), s.now).unwrap().successor.unwrap();
         let (staying, leaving) = (vec!["m0".into(), "m2".into()], vec!["m1".into()]);
@@ -280,7 +281,7 @@ fn a_removed_member_on_a_lost_node_holds_back_no_rollout() {
     pod_of(&mut left).deleting = true;
     s.members.push(left);
     let mut memory = ClusterMemory::new(NOW, None);
-    memory.as_guard().listed(s.list.clone());
+    memory.on_guard_report(GuardReport::List(s.list.clone()));
     let mut s = ClusterSituation::clone(&memory.situation(&observed(&s), NOW).unwrap());
     (0..3).for_each(|n| serve(&mut s, n));
     assert_eq!(settle(&mut s), 3);

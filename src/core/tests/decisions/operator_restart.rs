@@ -57,7 +57,7 @@ fn turns_unready(pod: PodView, probes: &[Probe]) -> bool {
     let (mut s, mut memory) = (three(), ClusterMemory::new(NOW, None));
     s.members[1].pod = Presence::Present(pod);
     for probe in probes {
-        memory.as_member(&"uid1".into()).probed("pod1".into(), probe.clone());
+        memory.member_mut(&"uid1".into()).probed("pod1".into(), probe.clone());
     }
     let decision = member::decide(&memory.member(&observed(&s), &"uid1".into(), NOW).unwrap());
     matches!(decision, MemberDecision::Record(record) if !record.ready)

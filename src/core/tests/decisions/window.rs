@@ -108,19 +108,24 @@ fn nospace_lifts_the_window_for_any_edit_and_a_broken_link_does_not() {
 fn a_lower_quota_waits_for_probes_that_began_after_the_window_opened() {
     let s = edited(|b| b.quota /= 2);
     let (mut memory, objects) = (remembered(&s), observed(&s));
-    memory.as_supervisor().set_window(s.window.clone());
+    memory.set_window(s.window.clone());
     memory.situation(&objects, NOW);
     let before = memory.signals();
-    assert!(s.members.iter().all(|m| memory.as_member(&m.member.uid).probed_after(before)));
-    memory.as_supervisor().set_window(MaintenanceWindow::Open);
+    let probed_after = |memory: &mut etcd_operator_core::memory::ClusterMemory, member, signals| {
+        let mut own = memory.member_memory(member);
+        own.probed_after(signals);
+        memory.on_member_report(member, own)
+    };
+    assert!(s.members.iter().all(|m| probed_after(&mut memory, &m.member.uid, before)));
+    memory.set_window(MaintenanceWindow::Open);
     for m in &s.members {
-        memory.as_member(&m.member.uid).probed_after(before);
+        probed_after(&mut memory, &m.member.uid, before);
         assert_eq!(
             decide(&memory.situation(&objects, NOW).unwrap()),
             ClusterDecision::Wait(Wait::InProgress)
         );
         let signals = memory.signals();
-        assert!(memory.as_member(&m.member.uid).probed_after(signals));
+        assert!(probed_after(&mut memory, &m.member.uid, signals));
     }
     assert!(!memory.situation(&objects, NOW).unwrap().sizes_outdated);
 }

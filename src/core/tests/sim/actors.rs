@@ -2,7 +2,7 @@
 //! loses all memory.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
@@ -17,7 +17,7 @@ use etcd_operator_core::{
     links::IDLE_INTERVAL,
     memory::ClusterMemory,
     observed::ObservedCluster,
-    reconcile::{ClusterReconciler, Command, MemberCommand, MemberReconciler},
+    reconcile::{ClusterReconciler, Command, MemberCommand, MemberFeed, MemberInput, MemberReconciler},
     situation::{ClusterSituation, MemberSituation, RemovalCheck},
     spec::Blueprint,
     status::Report,
@@ -33,6 +33,7 @@ use super::{
     guard::Guard,
     kube::{M, Server, member_of, name_of},
     load::LARGEST_VOLUME,
+    messages::{self, ToMember},
     mutants::{self, Mutant},
     restores::is_staged,
     story,
@@ -53,8 +54,13 @@ type Effect = Result<ApiCall, ActionResult>;
 const OUTDATED: ActionResult = Ok(Outcome::Outdated);
 
 #[derive(Clone, Debug)]
-struct MemberActor {
-    uid: Uid,
+pub(crate) struct MemberActor {
+    pub(crate) uid: Uid,
+    pub(crate) mailbox: VecDeque<ToMember>,
+    /// The supervisor's end.
+    pub(crate) feed: MemberFeed,
+    /// The number of signals in its last input.
+    signals: u64,
     reconciler: MemberReconciler,
     pending: Option<Pending>,
     /// Whether the last decision waited for the metrics, and when they were last read.
@@ -71,7 +77,9 @@ pub(crate) struct Operator {
     pub(crate) maintenance: Maintenance,
     reconciler: ClusterReconciler,
     pending: Option<Pending>,
-    actors: BTreeMap<M, MemberActor>,
+    pub(crate) actors: BTreeMap<M, MemberActor>,
+    /// The messages to the supervisor.
+    pub(crate) mailbox: VecDeque<messages::Report>,
     /// What the stores show, until they show something else.
     seen: Option<Arc<ObservedCluster>>,
 }
@@ -97,6 +105,7 @@ impl Operator {
             reconciler: ClusterReconciler::default(),
             pending: None,
             actors: BTreeMap::new(),
+            mailbox: VecDeque::new(),
             seen: None,
         }
     }
@@ -144,7 +153,7 @@ impl Operator {
         }
     }
 
-    /// Each change of a Pod wakes its member's actor.
+    /// Each change of a Pod wakes the supervisor.
     fn shows_pods(&mut self, w: &mut World) {
         let seen = self.seen();
         self.memory.situation(&seen, w.now);
@@ -222,6 +231,18 @@ impl Operator {
 
     /// One step of the supervisor. Returns whether it did anything, or is about to.
     pub(crate) fn supervise(&mut self, w: &mut World) -> bool {
+        let moved = self.receive(w) | self.reconcile(w);
+        self.guard
+            .iter_mut()
+            .for_each(|guard| guard.machine.memory.unschedulable = self.memory.unschedulable());
+        // A member that is prompt asks for a newer input anyway.
+        if !w.is_prompt() {
+            Vec::from_iter(self.actors.keys().copied()).into_iter().for_each(|m| self.send_input(w, m));
+        }
+        moved
+    }
+
+    fn reconcile(&mut self, w: &mut World) -> bool {
         match self.pending.take() {
             Some(Pending::Write(call @ ApiCall::Status { .. })) => return self.write(w, &call).is_ok(),
             Some(Pending::Write(call)) => {
@@ -232,8 +253,7 @@ impl Operator {
             Some(Pending::Read(basis)) => {
                 let (live, mutant) = (Ok(self.live(w, &basis)), w.mutant);
                 let decide = |s: &ClusterSituation| mutants::decide_cluster(mutant, s);
-                let confirmed =
-                    self.reconciler.on_read(&live, &mut self.memory.as_supervisor(), decide, w.now);
+                let confirmed = self.reconciler.on_read(&live, &mut self.memory, decide, w.now);
                 w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
                 confirmed.into_iter().for_each(|(action, _)| self.start(w, Command::Write(action)));
                 return true;
@@ -266,9 +286,7 @@ impl Operator {
             acts = matches!(decision, ClusterDecision::Act(_) | ClusterDecision::ReadMembers);
             decision
         };
-        if let Some(command) =
-            self.reconciler.step(&s, &mut self.memory.as_supervisor(), decide, || true).command
-        {
+        if let Some(command) = self.reconciler.step(&s, &mut self.memory, decide, || true).command {
             self.start(w, command);
         }
         acts
@@ -288,7 +306,7 @@ impl Operator {
 
     fn written(&mut self, w: &World, result: &ActionResult) {
         let seen = self.seen();
-        self.reconciler.on_written(result, &seen, &mut self.memory.as_supervisor(), w.now);
+        self.reconciler.on_written(result, &seen, &mut self.memory, w.now);
     }
 
     fn status_write(&self, w: &mut World, s: &ClusterSituation) -> Option<ApiCall> {
@@ -401,7 +419,13 @@ impl Operator {
         for o in all {
             self.actors.entry(o.m).or_insert_with(|| MemberActor {
                 uid: o.view.uid.clone(),
-                reconciler: MemberReconciler::new(o.view.uid.clone(), o.view.name.clone()),
+                mailbox: VecDeque::new(),
+                feed: MemberFeed::default(),
+                signals: 0,
+                reconciler: MemberReconciler::new(
+                    o.view.name.clone(),
+                    self.memory.member_memory(&o.view.uid),
+                ),
                 pending: None,
                 awaited: false,
                 read: Time(0),
@@ -418,70 +442,115 @@ impl Operator {
         let seen = self.seen();
         let Some(shown) = seen.members.iter().find(|s| s.member.name == name_of(m)) else { return false };
         let Some(endpoint) = endpoint(shown, None) else { return false };
+        let is_prompt = w.is_prompt();
         let process = w.answers_at(endpoint.address.ip());
         let probe = w.probe_at(&endpoint);
-        let uid = &shown.member.uid;
-        let news = self.memory.as_member(uid).probed(endpoint.pod_uid.clone(), probe);
-        let signals = self.memory.signals();
-        self.memory.as_member(uid).probed_after(signals);
-        let is_due =
-            |actor: &&mut MemberActor| news || actor.awaited || w.now.since(actor.read) >= IDLE_INTERVAL;
-        let Some((p, actor)) = process.zip(self.actors.get_mut(&m).filter(is_due)) else { return news };
-        actor.read = w.now;
-        let mut metrics = w.metrics(p);
-        if w.mutant == Some(Mutant::ServingIsProof) {
-            metrics.active = w.etcd.processes.iter().map(|p| p.id).collect();
+        let Some(actor) = self.actors.get_mut(&m) else { return false };
+        // A signal makes the supervisor send an input, which starts a probe.
+        if is_prompt {
+            actor.signals = self.memory.signals();
         }
-        self.memory.as_member(uid).read_peers(endpoint.pod_uid, &metrics, w.now) || news
+        let pod = endpoint.pod_uid;
+        let mut news = actor.reconciler.on_probed(pod.clone(), actor.signals, probe, None, w.now);
+        if let Some(p) = process.filter(|_| news || actor.awaited || w.now.since(actor.read) >= IDLE_INTERVAL)
+        {
+            actor.read = w.now;
+            let mut metrics = w.metrics(p);
+            if w.mutant == Some(Mutant::ServingIsProof) {
+                metrics.active = w.etcd.processes.iter().map(|p| p.id).collect();
+            }
+            news |= actor.reconciler.on_peers(pod, &metrics, w.now).1;
+        }
+        self.report(w, m);
+        news
+    }
+
+    /// A member's actor reports to the supervisor, and asks for an input.
+    fn report(&mut self, w: &mut World, m: M) {
+        let Some(actor) = self.actors.get_mut(&m) else { return };
+        let report = messages::Report::Member(m, actor.uid.clone(), Box::new(actor.reconciler.report(w.now)));
+        self.send(w, report);
     }
 
     /// One step of a member's actor. Returns whether it did anything, or is about to.
     pub(crate) fn act_member(&mut self, w: &mut World, m: M) -> bool {
-        let Some(mut actor) = self.actors.remove(&m) else { return false };
-        let moved = match actor.pending.take() {
+        let Some(actor) = self.actors.get_mut(&m) else { return false };
+        match actor.pending.take() {
             Some(Pending::Write(call)) => {
                 let result = self.write(w, &call);
-                actor.reconciler.on_written(&result, &mut self.memory.as_member(&actor.uid), w.now);
-                result.is_ok()
+                self.actors.entry(m).and_modify(|actor| _ = actor.reconciler.on_written(&result, w.now));
+                self.report(w, m);
+                return result.is_ok();
             }
             Some(Pending::Read(basis)) => {
-                let (live, mutant) = (self.live(w, &basis), w.mutant);
-                let whole = mutant.and_then(|_| self.memory.situation(&live, w.now));
-                let decide = |s: &MemberSituation| mutants::decide_member(mutant, whole.as_deref(), s);
-                let confirmed = actor.reconciler.on_read(
-                    &Ok(live),
-                    &mut self.memory.as_member(&actor.uid),
-                    decide,
-                    w.now,
-                );
-                w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
-                confirmed.into_iter().for_each(|action| self.run(w, m, &mut actor, action));
-                true
+                let read = messages::Report::MemberRead(m, actor.uid.clone(), self.live(w, &basis));
+                self.send(w, read);
             }
-            None => self.reconcile_member(w, m, &mut actor),
-        };
-        actor.reconciler.record_refusals(&mut self.memory.as_member(&actor.uid), w.now);
-        self.actors.insert(m, actor);
+            // It reads an input that has waited.
+            None if !actor.mailbox.is_empty() && !w.is_prompt() => {}
+            None => {
+                // Its timer has fired, unless it has asked already.
+                if !actor.feed.is_asked() {
+                    self.report(w, m);
+                }
+                self.receive(w);
+                self.send_input(w, m);
+            }
+        }
+        let mut moved = false;
+        while !moved && let Some(message) = self.actors.get_mut(&m).and_then(|it| it.mailbox.pop_front()) {
+            moved = self.handle(w, m, message);
+        }
         moved
     }
 
-    fn reconcile_member(&mut self, w: &mut World, m: M, actor: &mut MemberActor) -> bool {
-        let seen = self.seen();
-        actor.reconciler.observe(&seen, &mut self.memory.as_member(&actor.uid));
-        actor.reconciler.record_refusals(&mut self.memory.as_member(&actor.uid), w.now);
-        let Some(s) = actor.reconciler.situation(&seen, &mut self.memory.as_member(&actor.uid), w.now) else {
-            return false;
+    /// Returns whether the member's actor did anything, or is about to.
+    fn handle(&mut self, w: &mut World, m: M, message: ToMember) -> bool {
+        let Some(mut actor) = self.actors.remove(&m) else { return false };
+        let (mutant, ToMember::Input(_, seen) | ToMember::Confirm(_, seen)) = (w.mutant, &message);
+        let whole = mutant.and_then(|_| self.memory.clone().situation(seen, w.now));
+        let (moved, reports) = match message {
+            ToMember::Confirm(live, _) => {
+                let decide = |s: &MemberSituation| mutants::decide_member(mutant, whole.as_deref(), s);
+                let confirmed = actor.reconciler.on_read(Ok(*live), decide, w.now);
+                w.coverage.hit("confirm", if confirmed.is_some() { "still stands" } else { "outdated" });
+                confirmed.into_iter().for_each(|action| self.run(w, m, &mut actor, action));
+                (true, actor.pending.is_none())
+            }
+            ToMember::Input(input, _) if !actor.reconciler.is_current(&input) => (false, false),
+            ToMember::Input(mut input, _) => {
+                actor.reconciler.observe(&mut input, w.now);
+                let is_outdated =
+                    self.cache.member(m).is_none_or(|o| o.rv.to_string() != input.resource_version);
+                let waits = is_outdated || actor.reconciler.has_news();
+                let moved = waits || self.reconcile_member(w, m, &mut actor, &input, whole.as_deref());
+                (moved, is_outdated || actor.reconciler.has_news() || (moved && actor.pending.is_none()))
+            }
         };
-        actor.awaited = s.awaited;
-        let whole = w.mutant.and_then(|_| self.memory.situation(&seen, w.now));
+        self.actors.insert(m, actor);
+        if reports {
+            self.report(w, m);
+        }
+        moved
+    }
+
+    fn reconcile_member(
+        &mut self,
+        w: &mut World,
+        m: M,
+        actor: &mut MemberActor,
+        MemberInput { situation: s, signals, .. }: &MemberInput,
+        whole: Option<&ClusterSituation>,
+    ) -> bool {
+        (actor.awaited, actor.signals) = (s.awaited, *signals);
         // Without a decision, a backoff runs.
         let mut acts = true;
         let decide = |s: &MemberSituation| {
-            let decision = decide_member(w, m, whole.as_deref(), s);
+            let decision = decide_member(w, m, whole, s);
             acts = matches!(decision, MemberDecision::Act(_) | MemberDecision::Record(_));
             decision
         };
-        match actor.reconciler.step(&s, decide).command {
+        match actor.reconciler.step(s, decide).command {
             Some(MemberCommand::Read(basis)) => actor.pending = Some(Pending::Read(basis)),
             Some(MemberCommand::Act(action)) => self.run(w, m, actor, action),
             Some(MemberCommand::WriteStatus { record: Some(record), .. }) => {
@@ -490,7 +559,7 @@ impl Operator {
             }
             // An EtcdMember has no conditions here.
             Some(MemberCommand::WriteStatus { record: None, .. }) => {
-                _ = actor.reconciler.on_status_unchanged()
+                _ = actor.reconciler.on_status_unchanged(w.now)
             }
             Some(MemberCommand::Ask(change)) => {
                 let guard = self.guard.as_mut().expect("it starts before the members");
@@ -501,20 +570,19 @@ impl Operator {
         acts
     }
 
-    pub(crate) fn answer_member(&mut self, request: &Request<M>, answer: &Answer, now: Time) {
+    pub(crate) fn answer_member(&mut self, w: &mut World, request: &Request<M>, answer: &Answer) {
         if let Some(actor) =
             self.actors.get_mut(&request.reply).filter(|actor| actor.uid == request.requester)
         {
-            actor.reconciler.on_answer(&request.change, answer, now);
+            actor.reconciler.on_answer(&request.change, answer, w.now);
+            self.report(w, request.reply);
         }
     }
 
     fn run(&mut self, w: &mut World, m: M, actor: &mut MemberActor, action: MemberAction) {
         match self.member_call(w, m, action) {
             Ok(call) => actor.pending = Some(Pending::Write(call)),
-            Err(result) => {
-                _ = actor.reconciler.on_written(&result, &mut self.memory.as_member(&actor.uid), w.now)
-            }
+            Err(result) => _ = actor.reconciler.on_written(&result, w.now),
         }
     }
 

@@ -257,6 +257,7 @@ impl Cache {
             metadata_drift.into_iter().filter(|(_, is)| *is).map(|(object, _)| rewritten(object));
         ObservedMember {
             member: member.clone(),
+            resource_version: o.rv.to_string(),
             pod: view(pod, pod_view),
             pvc: view(pvc, pvc_view),
             metadata_drift: marked.into_iter().chain(metadata_drift).collect(),

@@ -11,7 +11,7 @@ use std::{ops::Range, time::Duration};
 use etcd_operator_core::{
     endpoint::endpoints,
     etcd::{EtcdFailure, MemberList},
-    guard::{Answer, Defragmentation, GRANT_TTL, Request},
+    guard::{Answer, Defragmentation, GRANT_TTL, GuardReport, Request},
     ids::{MemberId, Uid},
     kinds::defrag::{DefragAction, DefragQueue, DefragView, Phase, Progress, Rule},
     reconcile::DefragReconciler,
@@ -23,6 +23,7 @@ use super::{
     etcd::Process,
     guard::{Guard, SUPERVISOR},
     kube::{M, member_of},
+    messages::Report,
     properties::Truth,
     schedule::round,
     world::{Fate, World},
@@ -139,9 +140,6 @@ impl Operator {
             self.defragmented(w, guard, defrag, Err(EtcdFailure::Unreachable(String::new())));
             return false;
         };
-        let seen = self.seen();
-        let member = seen.members.iter().find(|m| m.member.name == defrag.target.member);
-        self.memory.as_guard().defragments(member.map(|m| m.member.uid.clone()));
         self.maintenance.awaited = Some((defrag, fate != Fate::Prompt));
         w.send_defrag(&p, fate);
         true
@@ -170,7 +168,7 @@ impl Operator {
         let (pod, probe) = (defrag.target.pod_uid.clone(), w.probe_at(&defrag.target));
         let (request, answer) = guard.machine.defragmented(defrag, result, &probe, w.now);
         w.log(|| format!("guard: the defragmentation ends: {answer:?}"));
-        self.memory.as_guard().defragmented(pod, probe);
+        self.send(w, Report::Guard(GuardReport::Defragmented(pod, Box::new(probe))));
         self.answer(w, request, answer);
     }
 }

@@ -14,6 +14,7 @@ use etcd_operator_core::{
 use super::{
     actors::Operator,
     kube::{M, name_of, url_of},
+    messages::Report,
     mutants::{self, Mutant},
     properties::Truth,
     story,
@@ -157,8 +158,7 @@ impl Operator {
             None => {
                 // The guard handles one message at a time.
                 let ended = self.end_defrag(w, &mut guard);
-                let event =
-                    Event::Reconcile { cached: self.seen(), unschedulable: self.memory.unschedulable() };
+                let event = Event::Reconcile(self.seen());
                 self.tell(w, &mut guard, event) || ended
             }
             Some(Pending::Probe(targets, not_before)) => {
@@ -220,8 +220,7 @@ impl Operator {
                     guard.pending = Some(Pending::Call(change, call, voters))
                 }
                 Command::Defragment(defragmentation) => moved |= self.begin_defrag(w, guard, defragmentation),
-                Command::PublishList(list) => moved |= self.memory.as_guard().listed(list),
-                Command::PublishListError(why) => moved |= self.memory.as_guard().set_list_failure(why),
+                Command::Report(report) => moved |= self.send(w, Report::Guard(report)),
                 Command::PublishEvent(..) => {}
                 Command::Judged(change, verdict) => guard.judged(w, &change, &verdict),
                 Command::Answer(request, answer) => self.answer(w, request, answer),
@@ -238,7 +237,7 @@ impl Operator {
                 if let (Change::Restart { pod_uid, .. }, Answer::Done) = (&request.change, &answer) {
                     w.ledger.granted.insert(pod_uid.clone(), w.now);
                 }
-                self.answer_member(&request, &answer, w.now);
+                self.answer_member(w, &request, &answer);
             }
         }
     }

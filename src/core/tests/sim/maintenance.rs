@@ -66,7 +66,7 @@ impl World {
     pub(crate) fn show_maintenance(&self, memory: &mut ClusterMemory, seen: &ObservedCluster) {
         // Other schedules need nodes only for the eviction before a removal.
         if self.calendar.is_none() && seen.members.iter().all(|m| m.member.stays()) {
-            memory.as_supervisor().set_nodes(NodesView::default(), self.now);
+            memory.set_nodes(NodesView::default(), self.now);
             return;
         }
         let node = |m: &ObservedMember| {
@@ -76,15 +76,11 @@ impl World {
             (m.member.uid.clone(), NodeView { name, zone: None, unschedulable: self.is_cordoned(n), down })
         };
         let of_members = seen.members.iter().map(node).collect();
-        memory
-            .as_supervisor()
-            .set_nodes(NodesView { of_members, usable_nodes: 9, usable_zones: 0 }, self.now);
-        memory.as_supervisor().set_window(
-            match self.calendar.as_ref().is_some_and(|calendar| calendar.closed) {
-                true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
-                false => MaintenanceWindow::Open,
-            },
-        );
+        memory.set_nodes(NodesView { of_members, usable_nodes: 9, usable_zones: 0 }, self.now);
+        memory.set_window(match self.calendar.as_ref().is_some_and(|calendar| calendar.closed) {
+            true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
+            false => MaintenanceWindow::Open,
+        });
     }
 
     pub(crate) fn check_maintenance(&mut self, s: &ClusterSituation, action: &ClusterAction) {

@@ -27,6 +27,7 @@ pub(crate) mod kube;
 mod links;
 mod load;
 mod maintenance;
+mod messages;
 mod model;
 pub(crate) mod mutants;
 mod observer;

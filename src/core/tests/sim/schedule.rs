@@ -121,6 +121,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
     let mut steps = vec![];
     for n in only.unwrap_or(&all) {
         w.chance = Chance::new(seed ^ n.wrapping_add(1).rotate_left(40));
+        w.lag = Chance::new(!seed ^ n.rotate_left(40));
         steps.push(*n);
         step(&mut w, &profile);
         w.reissue(*n);

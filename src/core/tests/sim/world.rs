@@ -116,6 +116,8 @@ pub(crate) enum CutOff {
 pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) chance: Chance,
+    /// Decides which messages between the actors lag.
+    pub(crate) lag: Chance,
     pub(crate) server: Server,
     pub(crate) etcd: Etcd,
     pub(crate) flights: Vec<Flight>,
@@ -182,6 +184,7 @@ impl World {
             rewriter: chance.percent(15),
             tls_transitions: super::tls_transitions::begin(seed, &mut server),
             chance,
+            lag: Chance::new(0),
             server,
             etcd: Etcd::default(),
             flights: vec![],

@@ -16,6 +16,7 @@ use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
     cluster::decide,
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
+    guard::GuardReport,
     member,
     memory::ClusterMemory,
     observed::ObservedMember,
@@ -165,7 +166,7 @@ impl World {
             is_learner: false,
         };
         let list = MemberList { cluster_id, members: observed.members.iter().map(listed).collect() };
-        self.memory.as_guard().listed(ObservedList::Known { at: NOW, list });
+        self.memory.on_guard_report(GuardReport::List(ObservedList::Known { at: NOW, list }));
         for m in &observed.members {
             let status = MemberStatus {
                 cluster_id,
@@ -183,7 +184,7 @@ impl World {
                 errors: vec![],
             };
             let observe = Probe::Answered { at: NOW, status, linearizable: true };
-            self.memory.as_member(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), observe);
+            self.memory.member_mut(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), observe);
         }
     }
 
@@ -210,7 +211,7 @@ impl World {
         self.memory.situation(&observed, NOW);
         for m in &observed.members {
             let signals = self.memory.signals();
-            self.memory.as_member(&m.member.uid).probed_after(signals);
+            self.memory.member_mut(&m.member.uid).probed_after(signals);
         }
         let s = self.memory.situation(&observed, NOW).unwrap();
         let cluster = cached.cluster.clone().unwrap();

@@ -1,0 +1,139 @@
+//! The messages between a member's actor and its supervisor. The actor reports what it has learned, and the supervisor sends
+//! the input of its next reconcile.
+//!
+//! An actor decides only on an input that includes its last report. That input also shows the actor's last write, as far as the
+//! cache does, and the member list that the guard has reported before its last answer.
+
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::earliest;
+use crate::{
+    endpoint::endpoint,
+    etcd::Probe,
+    ids::Uid,
+    memory::{ClusterMemory, MemberMemory, idle},
+    observed::{Endpoint, ObservedCluster},
+    situation::MemberSituation,
+    time::Time,
+};
+
+/// What a member's actor tells the supervisor.
+#[derive(Debug, Clone)]
+pub struct MemberReport {
+    /// How many inputs the actor has asked for. A report with the same number as the last one asks for none.
+    pub(super) number: u64,
+    pub(super) memory: MemberMemory,
+    /// Whether the cluster's next decision may depend on it.
+    pub(super) is_news: bool,
+}
+
+/// What the supervisor tells a member's actor.
+#[derive(Debug, Clone)]
+pub struct MemberInput {
+    /// The input of the next decision.
+    pub situation: MemberSituation,
+    /// The version of the EtcdMember in that situation.
+    pub resource_version: String,
+    /// Where the member is probed. None if its etcd cannot run.
+    pub endpoint: Option<Endpoint>,
+    /// See [`ClusterMemory::signals`].
+    pub signals: u64,
+    /// A hash of what calls for a new probe when it changes: the member's own Pod, whether each other Pod is up, and the
+    /// signals. A Pod that goes may take the quorum with it.
+    pub probe_triggers: u64,
+    /// The probe interval, if the cluster is idle.
+    pub idle_interval: Option<Duration>,
+    /// The number of the last report that it includes.
+    pub(super) report: u64,
+    /// See [`ClusterMemory::version`].
+    pub(super) version: u64,
+}
+
+/// The supervisor's side, for one run of one member's actor.
+#[derive(Debug, Clone, Default)]
+pub struct MemberFeed {
+    /// The number of the last report that asked for an input, and its time.
+    asked: (u64, Time),
+    /// A hash of the last input that was sent.
+    sent: Option<u64>,
+}
+
+impl MemberFeed {
+    /// Records a report. Returns whether the cluster is to be reconciled.
+    pub fn on_report(
+        &mut self,
+        report: MemberReport,
+        member: &Uid,
+        memory: &mut ClusterMemory,
+        now: Time,
+    ) -> bool {
+        if report.number != self.asked.0 {
+            *self = Self { asked: (report.number, now), sent: None };
+        }
+        memory.on_member_report(member, report.memory) | report.is_news
+    }
+
+    /// Whether the actor waits for an input.
+    pub fn is_asked(&self) -> bool {
+        self.sent.is_none()
+    }
+
+    /// The input that is to be sent now. None if the actor has an equal one, and needs no other: an actor that waits for a
+    /// time has a timer, except for the probes of an idle cluster.
+    pub fn next(
+        &mut self,
+        member: &Uid,
+        memory: &mut ClusterMemory,
+        cached: &Arc<ObservedCluster>,
+        now: Time,
+    ) -> Option<Box<MemberInput>> {
+        let own = cached.members.iter().find(|m| m.member.uid == *member)?;
+        let cluster = cached.cluster.present();
+        // A repair of metadata is retried without an event.
+        let is_idle = memory.is_idle() && own.metadata_drift.is_empty();
+        let mut input = Box::new(MemberInput {
+            situation: memory.member(cached, member, now)?,
+            resource_version: own.resource_version.clone(),
+            endpoint: endpoint(own, cluster.and_then(|cluster| cluster.recorded.cluster_id)),
+            signals: memory.signals(),
+            probe_triggers: probe_triggers(cached, member, memory.signals()),
+            idle_interval: cluster.filter(|_| is_idle).map(|cluster| idle::intervals(cluster).1),
+            report: self.asked.0,
+            version: memory.version(),
+        });
+        let is_probe_due =
+            input.idle_interval.is_some_and(|every| now.since(self.asked.1) >= earliest(every));
+        let hash = Some(input.hash_without_time());
+        (std::mem::replace(&mut self.sent, hash) != hash || is_probe_due).then_some(input)
+    }
+}
+
+impl MemberInput {
+    fn hash_without_time(&mut self) -> u64 {
+        let (s, mut hasher) = (&mut self.situation, DefaultHasher::new());
+        let now = std::mem::take(&mut s.now);
+        // That of a member without a probe has the time at which the situation was built.
+        let unknown = matches!(s.facts.probe, Probe::Unknown { .. })
+            .then(|| std::mem::replace(&mut s.facts.probe, Probe::Unknown { since: s.now }));
+        (&*s, &self.resource_version, self.probe_triggers, self.idle_interval).hash(&mut hasher);
+        s.now = now;
+        unknown.into_iter().for_each(|probe| s.facts.probe = probe);
+        hasher.finish()
+    }
+}
+
+fn probe_triggers(cached: &ObservedCluster, member: &Uid, signals: u64) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    signals.hash(&mut hasher);
+    for m in &cached.members {
+        match m.member.uid == *member {
+            true => m.pod.hash(&mut hasher),
+            false => m.pod.present().map(|pod| (pod.ready, pod.deleting, pod.restarts)).hash(&mut hasher),
+        }
+    }
+    hasher.finish()
+}
