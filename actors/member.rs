@@ -155,11 +155,12 @@ impl MemberActorState {
         let is_settled = acts_in.is_none() && every == RESYNC_INTERVAL && !self.reconciler.is_retrying(s.now);
         let idle_interval = input.idle_interval.filter(|_| is_settled);
         let probes_in = self.prober.step(&self.args.reader, &self.me, input, idle_interval.unwrap_or(every));
-        if idle_interval == Some(probes_in) {
+        if idle_interval.is_some_and(|every| probes_in.is_none_or(|delay| delay == every)) {
             self.tasks.reap();
             return None;
         }
-        let delay = acts_in.unwrap_or(RESYNC_INTERVAL).min(probes_in).max(MIN_PROBE_INTERVAL);
+        let delay =
+            acts_in.into_iter().chain(probes_in).min().unwrap_or(RESYNC_INTERVAL).max(MIN_PROBE_INTERVAL);
         Some(self.args.context.clock.jittered(delay))
     }
 
@@ -217,6 +218,10 @@ impl MemberActorState {
     }
 
     fn probe_interval(&self, s: &MemberSituation) -> Duration {
+        // The guard probes a learner itself before each promotion.
+        if s.facts.probe.status().is_some_and(|status| status.is_learner) {
+            return AWAITED_PROBE_INTERVAL.max(self.reconciler.probe_interval());
+        }
         let steady = if s.awaited { AWAITED_PROBE_INTERVAL } else { RESYNC_INTERVAL };
         if s.facts.probe.serves() { steady } else { self.reconciler.probe_interval().min(steady) }
     }

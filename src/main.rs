@@ -59,7 +59,9 @@ fn main() -> ExitCode {
             Ok(runtime) => runtime,
             Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
         };
-    let code = match runtime.block_on(run(args)) {
+    // On a worker, so that no watch event has to wake the main thread.
+    let ended = runtime.block_on(runtime.spawn(run(args)));
+    let code = match ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic())) {
         Ok(Exit::Signal) => ExitCode::SUCCESS,
         Ok(Exit::LeaseLost) => {
             tracing::error!(

@@ -2,10 +2,10 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use etcd_operator_actors::{Clock, EtcdPorts};
@@ -36,6 +36,21 @@ type Answer<'a, T> = BoxFuture<'a, Result<T, EtcdFailure>>;
 pub(crate) struct Progress {
     pub(crate) is_reconciled: AtomicBool,
     pub(crate) is_idle: AtomicBool,
+    edits: Mutex<Edits>,
+}
+
+#[derive(Default)]
+pub(crate) struct Edits {
+    /// The times of the edits that no reconcile has followed.
+    pub(crate) waiting: Vec<Instant>,
+    /// How long each other edit has waited.
+    pub(crate) waited: Vec<Duration>,
+}
+
+impl Progress {
+    pub(crate) fn edits(&self) -> MutexGuard<'_, Edits> {
+        self.edits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 pub(crate) struct Fleet(pub(crate) Vec<Arc<Etcd>>);
@@ -154,6 +169,8 @@ impl RootAccess for Etcd {
     fn login(&self) -> Login {
         self.progress.is_idle.store(false, Relaxed);
         self.progress.is_reconciled.store(true, Relaxed);
+        let Edits { waiting, waited } = &mut *self.progress.edits();
+        waited.extend(waiting.drain(..).map(|at| at.elapsed()));
         Login::Unknown
     }
 

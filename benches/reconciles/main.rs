@@ -30,6 +30,10 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 /// Only ends a run that hangs.
 const LIMIT: Duration = Duration::from_secs(300);
 
+/// The steady edits: 500 a second, for 20 seconds.
+const EDIT_INTERVAL: Duration = Duration::from_millis(2);
+const EDITS: u32 = 10_000;
+
 fn main() -> Result<()> {
     let mut sizes = Vec::from_iter(env::args().skip(1));
     if let [only, clusters] = &sizes[..]
@@ -40,7 +44,7 @@ fn main() -> Result<()> {
     if sizes.is_empty() {
         sizes = ["100", "1000", "10000"].map(String::from).into();
     }
-    println!("clusters  start, s  reconciles/s  per CPU second  urgent, ms  idle, MB  peak, MB");
+    println!("clusters  start, s  reconciles/s  per CPU second  urgent, ms  edit, ms  idle, MB  peak, MB");
     for clusters in sizes {
         // In a process of its own, so that the memory is that of this fleet.
         if !Command::new(env::current_exe()?).args(["--row", &clusters]).status()?.success() {
@@ -69,7 +73,10 @@ fn measure(clusters: std::num::NonZeroUsize) -> Result<()> {
         rounds[count / 2][figure]
     });
     let peak = megabytes("VmHWM")? - before;
-    println!("{clusters:8}{start:10.1}{rate:14.0}{per_cpu:16.0}{urgent:12.1}{idle:10.0}{peak:10.0}");
+    let edit = bench.steady_edits()?.as_secs_f64() * 1e3;
+    println!(
+        "{clusters:8}{start:10.1}{rate:14.0}{per_cpu:16.0}{urgent:12.1}{edit:10.1}{idle:10.0}{peak:10.0}"
+    );
     runtime.shutdown_background();
     Ok(())
 }
@@ -101,6 +108,25 @@ impl Bench {
         let urgent = created.ok_or("the deleted PDB was not created")? - deleted;
         let count = clusters as f64;
         Ok([count / seconds, count / (cpu_seconds()? - cpu), urgent.as_secs_f64() * 1e3])
+    }
+
+    /// Annotates the clusters in turn, at a steady rate. Returns the 99th percentile of the time from an edit to its reconcile.
+    #[expect(clippy::disallowed_methods, reason = "the main thread belongs to no runtime")]
+    fn steady_edits(&self) -> Result<Duration> {
+        let clusters = (0..EDITS).zip((0..self.api.objects.clusters()).cycle());
+        let edits = Vec::from_iter(clusters.map(|(n, it)| (n, it, self.api.changed(it, "etcdclusters"))));
+        let began = Instant::now();
+        for (n, cluster, object) in edits {
+            // An edit counts from when it was due, also if this thread is late.
+            let due = began + EDIT_INTERVAL * n;
+            sleep(due.saturating_duration_since(Instant::now()));
+            self.fleet.0[cluster].progress.edits().waiting.push(due);
+            self.api.notify("etcdclusters", "MODIFIED", &object);
+        }
+        self.all("reconciled", |it| it.edits().waiting.is_empty())?;
+        let mut waits = Vec::from_iter(self.fleet.0.iter().flat_map(|it| it.progress.edits().waited.clone()));
+        waits.sort_unstable();
+        Ok(waits[waits.len() * 99 / 100])
     }
 
     fn all(&self, what: &str, is: impl Fn(&Progress) -> bool) -> Result<()> {

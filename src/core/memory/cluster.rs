@@ -69,7 +69,6 @@ pub struct ClusterMemory {
     observed: Option<Arc<ObservedCluster>>,
     /// The situation built from `observed`, until any of its inputs changes.
     last: Option<Arc<ClusterSituation>>,
-    pub(super) version: u64,
 }
 
 impl ClusterMemory {
@@ -82,7 +81,6 @@ impl ClusterMemory {
     /// The input of a cluster decision. None if the cache has no EtcdCluster.
     pub fn situation(&mut self, observed: &Arc<ObservedCluster>, now: Time) -> Option<Arc<ClusterSituation>> {
         if !self.observed.as_ref().is_some_and(|last| Arc::ptr_eq(last, observed)) {
-            self.version += 1;
             (self.observed, self.last) = (Some(observed.clone()), None);
         }
         let mut situation = match self.last.take() {
@@ -260,11 +258,6 @@ impl ClusterMemory {
         let refused = self.members.get(uid).and_then(|m| m.cannot_grow.as_ref());
         s.facts.cannot_grow.take_if(|_| refused.is_some_and(|(_, at)| now.since(*at) >= GROW_AGAIN));
         Some(s)
-    }
-
-    /// A counter that grows whenever the observed state or etcd's member list changes.
-    pub fn version(&self) -> u64 {
-        self.version
     }
 
     /// Whether this member's heartbeat differs from the last member list, or from its last probe. `first` stands in for that

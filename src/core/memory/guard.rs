@@ -30,10 +30,7 @@ impl ClusterMemory {
         match report {
             // An unchanged list keeps the time of its first read, so that earlier comparisons with it stay valid.
             GuardReport::List(list) if self.guard.list.list() == list.list() => false,
-            GuardReport::List(list) => {
-                self.version += 1;
-                self.set(|all| &mut all.guard.list, list)
-            }
+            GuardReport::List(list) => self.set(|all| &mut all.guard.list, list),
             GuardReport::ListError(why) => self.set(|all| &mut all.guard.list_failure, why),
             GuardReport::Defragmenting(member) => self.set(|all| &mut all.guard.defragmenting, member),
             GuardReport::Defragmented(pod, probe) => {

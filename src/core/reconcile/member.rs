@@ -78,8 +78,8 @@ pub struct MemberReconciler {
     metadata_refusal: Refusal,
     drift_repairs: DriftRepairs,
     pace: Pace,
-    /// The [version](crate::memory::ClusterMemory::version) of the last reconcile.
-    version: u64,
+    /// The [`MemberInput::hash_of_objects`] of the last reconcile.
+    objects: u64,
     /// The request that the guard has not answered, and when it was sent.
     request: Option<(Change, Time)>,
     request_not_before: Time,
@@ -106,7 +106,7 @@ impl MemberReconciler {
             metadata_refusal: Refusal::default(),
             drift_repairs: DriftRepairs::default(),
             pace: Pace::default(),
-            version: 0,
+            objects: 0,
             request: None,
             request_not_before: Time(0),
             waits: 0,
@@ -173,6 +173,9 @@ impl MemberReconciler {
 
     /// Drops the errors that no longer apply to this input, and completes its situation for a decision at this time.
     pub fn observe(&mut self, input: &mut MemberInput, now: Time) {
+        if std::mem::replace(&mut self.objects, input.hash_of_objects()) != self.objects {
+            self.pace.changed();
+        }
         let s = &mut input.situation;
         if s.facts.metadata_drift.is_empty() {
             self.metadata_refusal.clear();
@@ -181,9 +184,6 @@ impl MemberReconciler {
             self.writes.backoff.start_over();
         }
         self.record_refusals(now);
-        if std::mem::replace(&mut self.version, input.version) != self.version {
-            self.pace.changed();
-        }
         let is_large =
             s.facts.pvc.present().is_some_and(|pvc| pvc.requested >= s.facts.member.blueprint.size);
         if is_large && self.memory.retries_growth() {

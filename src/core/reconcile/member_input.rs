@@ -49,8 +49,6 @@ pub struct MemberInput {
     pub idle_interval: Option<Duration>,
     /// The number of the last report that it includes.
     pub(super) report: u64,
-    /// See [`ClusterMemory::version`].
-    pub(super) version: u64,
 }
 
 /// The supervisor's side, for one run of one member's actor.
@@ -103,7 +101,6 @@ impl MemberFeed {
             probe_triggers: probe_triggers(cached, member, memory.signals()),
             idle_interval: cluster.filter(|_| is_idle).map(|cluster| idle::intervals(cluster).1),
             report: self.asked.0,
-            version: memory.version(),
         });
         let is_probe_due =
             input.idle_interval.is_some_and(|every| now.since(self.asked.1) >= earliest(every));
@@ -113,6 +110,13 @@ impl MemberFeed {
 }
 
 impl MemberInput {
+    /// A hash of the objects and the member list, for which a member may wait.
+    pub(super) fn hash_of_objects(&self) -> u64 {
+        let (s, mut hasher) = (&self.situation, DefaultHasher::new());
+        (&self.resource_version, self.probe_triggers, &s.facts.pvc, &s.list).hash(&mut hasher);
+        hasher.finish()
+    }
+
     fn hash_without_time(&mut self) -> u64 {
         let (s, mut hasher) = (&mut self.situation, DefaultHasher::new());
         let now = std::mem::take(&mut s.now);

@@ -149,8 +149,7 @@ pub(crate) fn wait_for_service(s: &MemberSituation) -> Option<MemberDecision> {
             (!labelled).then(|| wait(Reason::InProgress))
         }
         Probe::Answered { .. } => Some(wait_soon(Reason::AwaitingQuorum)),
-        // Poll: until its first answer, only the startup probe would show that etcd listens, up to a second late.
-        _ if s.facts.member.recorded.member_id.is_none() => Some(wait_soon(Reason::MemberNotStarted)),
+        _ if s.facts.member.recorded.member_id.is_none() => Some(wait(Reason::MemberNotStarted)),
         Probe::Silent { .. } | Probe::Unknown { .. } => {
             Some(MemberDecision::Wait { reason: Reason::MembersUnhealthy, again: Duration::from_secs(2) })
         }
