@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use etcd_operator_core::etcd::EtcdFailure;
+use etcd_operator_core::etcd::{Alarm, EtcdFailure};
 use etcd_operator_etcd::Access;
 
 use crate::{failure::Failure, local_etcd, settings::optional};
@@ -35,7 +35,7 @@ async fn check(url: String, uri: &str, has_auth: bool) -> Result<(), Failure> {
             status => status.map_err(failed)?,
         };
         let quota = optional("QUOTA_BYTES").and_then(|bytes| bytes.parse::<u64>().ok()).unwrap_or(u64::MAX);
-        if status.db_size < quota && !status.has_alarm("NOSPACE") {
+        if status.db_size < quota && !status.has_alarm(Alarm::NoSpace) {
             return Ok(());
         }
         // The restore compacts all history. The operator then defragments, and disarms the alarm if a tenth of the quota is

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
+    etcd::Alarm,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::{
@@ -162,7 +163,7 @@ fn quota_outgrown(s: &ClusterSituation) -> Option<ClusterDecision> {
 /// Under the CORRUPT alarm a removed member may be the one with the right data. So membership changes only if a user has
 /// named the member to remove.
 fn members_differ(s: &ClusterSituation) -> Option<ClusterDecision> {
-    (s.has_alarm("CORRUPT") && !s.is_leaving())
+    (s.has_alarm(Alarm::Corrupt) && !s.is_leaving())
         .then_some(ClusterDecision::Wait(Wait::Other(Reason::CorruptAlarm)))
 }
 

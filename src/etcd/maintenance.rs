@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 use etcd_operator_core::{
-    etcd::{Downgrade, EtcdFailure, KvHash, Refusal},
+    etcd::{Alarm, Downgrade, EtcdFailure, KvHash, Refusal},
     ids::MemberId,
     observed::Endpoint,
 };
@@ -35,7 +35,7 @@ const PADDING_CONCURRENCY: usize = 50;
 
 /// An alarm that etcd has raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Alarm {
+pub struct AlarmMember {
     /// `NOSPACE` or `CORRUPT`, as etcd calls it.
     pub kind: &'static str,
     /// The member that raised the alarm.
@@ -253,18 +253,25 @@ impl Etcd {
     }
 
     /// The alarms of all members.
-    pub async fn alarms(&self, target: &Endpoint, limit: Duration) -> Result<Vec<Alarm>, EtcdFailure> {
+    pub async fn alarms(&self, target: &Endpoint, limit: Duration) -> Result<Vec<AlarmMember>, EtcdFailure> {
         let call = |rpc: Rpc| async move {
             rpc.client().await?.alarm(AlarmAction::Get, AlarmType::None, None).await
         };
         let response = self.pooled_call(target, limit, call).await?;
-        let alarm =
-            |a: &etcd_client::AlarmMember| Alarm { kind: kind(a.alarm()), member: MemberId(a.member_id()) };
+        let alarm = |a: &etcd_client::AlarmMember| AlarmMember {
+            kind: kind(a.alarm()),
+            member: MemberId(a.member_id()),
+        };
         Ok(response.alarms().iter().map(alarm).collect())
     }
 
     /// Disarms one alarm.
-    pub async fn disarm(&self, target: &Endpoint, alarm: &Alarm, limit: Duration) -> Result<(), EtcdFailure> {
+    pub async fn disarm(
+        &self,
+        target: &Endpoint,
+        alarm: &AlarmMember,
+        limit: Duration,
+    ) -> Result<(), EtcdFailure> {
         let kind =
             if alarm.kind == kind(AlarmType::Corrupt) { AlarmType::Corrupt } else { AlarmType::Nospace };
         let call = |rpc: Rpc| async move {
@@ -279,7 +286,7 @@ impl Etcd {
 const fn kind(alarm: AlarmType) -> &'static str {
     match alarm {
         AlarmType::None => "NONE",
-        AlarmType::Nospace => "NOSPACE",
-        AlarmType::Corrupt => "CORRUPT",
+        AlarmType::Nospace => Alarm::NoSpace.as_str(),
+        AlarmType::Corrupt => Alarm::Corrupt.as_str(),
     }
 }

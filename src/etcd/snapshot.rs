@@ -10,7 +10,7 @@ use std::{
 
 use etcd_client::CompactionOptions;
 use etcd_operator_core::{
-    etcd::{EtcdFailure, ListedMember, MemberStatus},
+    etcd::{Alarm, EtcdFailure, ListedMember, MemberStatus},
     ids::ClusterId,
     version::EtcdVersion,
 };
@@ -201,8 +201,8 @@ impl Access {
                         version: status.version,
                         size: status.db_size,
                         revision,
-                        corrupt: status.has_alarm("CORRUPT")
-                            || again.is_ok_and(|status| status.has_alarm("CORRUPT")),
+                        corrupt: status.has_alarm(Alarm::Corrupt)
+                            || again.is_ok_and(|status| status.has_alarm(Alarm::Corrupt)),
                         stream: stream.map_err(|error| classify::classify(&error))?,
                     });
                 }
@@ -217,7 +217,7 @@ impl Access {
     /// # Errors
     /// If no member returns the member list.
     pub async fn has_corrupt_alarm(&self) -> Result<bool, EtcdFailure> {
-        Ok(self.reachable_voters().await?.0.iter().any(|(_, _, status)| status.has_alarm("CORRUPT")))
+        Ok(self.reachable_voters().await?.0.iter().any(|(_, _, status)| status.has_alarm(Alarm::Corrupt)))
     }
 
     /// The Status of the member at `url`.

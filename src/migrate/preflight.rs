@@ -1,6 +1,7 @@
 //! Checks whether a cluster can be migrated now. Each refusal names the object and the remedy.
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, names};
+use etcd_operator_core::etcd::Alarm;
 use etcd_operator_kubernetes::{convert::pod_status::is_ready, resources::peer_url};
 use k8s_openapi::{
     api::apps::v1::StatefulSet,
@@ -240,7 +241,7 @@ pub(crate) fn check_etcd(observed: &Observed, live: &EtcdState, members: &[EtcdM
                 if status.leader.is_none() {
                     refusals.push(format!("member {name} has no leader. Wait until the cluster is healthy"));
                 }
-                if status.has_alarm("CORRUPT") {
+                if status.has_alarm(Alarm::Corrupt) {
                     refusals.push(
                         "etcd reports that members hold different data (alarm CORRUPT). Repair that first"
                             .to_owned(),

@@ -7,6 +7,7 @@
 
 use crate::{
     disk::room,
+    etcd::Alarm,
     evidence::placement::is_evacuated,
     lost_node::is_lost,
     reason::Reason,
@@ -44,7 +45,7 @@ pub fn lost(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
 /// Whether only this learner's database raises the alarm. etcd does not defragment a learner, and it may not be promoted soon.
 fn is_full_learner(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let is_full = |of: &MemberFacts| of.probe.status().is_some_and(|status| status.db_size > room(m.quota()));
-    s.has_alarm("NOSPACE") && !s.is_voter(m) && is_full(m) && !s.voters().any(is_full)
+    s.has_alarm(Alarm::NoSpace) && !s.is_voter(m) && is_full(m) && !s.voters().any(is_full)
 }
 
 /// Crashes prove that a voter's data is bad only if etcd runs with the same spec elsewhere. Otherwise the spec may be the

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     disk::COPY_RATE,
+    etcd::Alarm,
     health::{
         Direction, directions, has_left_good, has_new_metadata, has_target, injected_unready_for,
         unready_injected, unready_sidecar,
@@ -111,7 +112,7 @@ fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
         && has_left_good(s, m)
         && has_other_fault
         && !s.is_quorum(|other| !other.is_down())
-        && !s.has_alarm("NOSPACE")
+        && !s.has_alarm(Alarm::NoSpace)
 }
 
 /// How long no quorum has answered. A Pod gets as long as the outage had lasted before it, so that a slow cure arrives.

@@ -178,10 +178,29 @@ pub struct MemberStatus {
     pub errors: Vec<String>,
 }
 
+/// An alarm of etcd that decisions depend on. Any other stays a text in [`MemberStatus::errors`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Alarm {
+    /// A database has reached its quota, so etcd refuses writes.
+    NoSpace,
+    /// The members' data differs.
+    Corrupt,
+}
+
+impl Alarm {
+    /// etcd's name of the alarm.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NoSpace => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
+        }
+    }
+}
+
 impl MemberStatus {
     /// Whether this alarm is raised for any member. etcd writes `memberID:1 alarm:CORRUPT`; some versions leave the ID out.
-    pub fn has_alarm(&self, alarm: &str) -> bool {
-        let is = |word: &str| word.strip_prefix("alarm:") == Some(alarm);
+    pub fn has_alarm(&self, alarm: Alarm) -> bool {
+        let is = |word: &str| word.strip_prefix("alarm:") == Some(alarm.as_str());
         self.errors.iter().any(|error| error.split_whitespace().any(is))
     }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    etcd::{KvHash, ListedMember, MemberList, Probe, quorum},
+    etcd::{Alarm, KvHash, ListedMember, MemberList, Probe, quorum},
     former::FormerMember,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     links::Peers,
@@ -297,7 +297,7 @@ impl ClusterSituation {
 
     /// Whether a majority serves, and no database is full.
     pub(crate) fn takes_writes(&self) -> bool {
-        self.has_quorum() && !self.has_alarm("NOSPACE")
+        self.has_quorum() && !self.has_alarm(Alarm::NoSpace)
     }
 
     /// The leader according to the member with the highest term.
@@ -327,7 +327,7 @@ impl ClusterSituation {
     }
 
     /// Whether some member reports this alarm. Every member reports the alarms of all members.
-    pub fn has_alarm(&self, alarm: &str) -> bool {
+    pub fn has_alarm(&self, alarm: Alarm) -> bool {
         self.members.iter().filter_map(|m| m.probe.status()).any(|status| status.has_alarm(alarm))
     }
 

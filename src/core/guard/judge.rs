@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    etcd::{ListedMember, MemberList, MemberStatus, Probe, quorum},
+    etcd::{Alarm, ListedMember, MemberList, MemberStatus, Probe, quorum},
     ids::{ClusterId, MemberId, PeerUrl, Uid},
     reason::Reason,
     time::{Time, timeouts},
@@ -241,7 +241,7 @@ impl Evidence<'_> {
     /// waits for them.
     fn is_full(&self) -> bool {
         let serving = || self.list.voters().filter(|m| self.serves(m));
-        let alarm = serving().filter_map(|m| self.probe(m.id)?.status()).any(|s| s.has_alarm("NOSPACE"));
+        let alarm = serving().filter_map(|m| self.probe(m.id)?.status()).any(|s| s.has_alarm(Alarm::NoSpace));
         alarm && self.restarting.is_none() && serving().count() >= quorum(self.list.voters().count())
     }
 
@@ -487,7 +487,7 @@ fn restart(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 
 /// Under a CORRUPT alarm, no data is touched until a user has investigated.
 fn members_differ(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
-    let corrupt = e.probes.values().filter_map(Probe::status).any(|status| status.has_alarm("CORRUPT"));
+    let corrupt = e.probes.values().filter_map(Probe::status).any(|status| status.has_alarm(Alarm::Corrupt));
     if corrupt { wait(Reason::CorruptAlarm) } else { None }
 }
 

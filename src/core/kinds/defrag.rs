@@ -9,7 +9,7 @@ pub use crate::guard::MemberOutcome;
 use crate::{
     action::{ClusterDecision, Wait},
     cluster,
-    etcd::Probe,
+    etcd::{Alarm, Probe},
     guard::{Change, DefragThreshold},
     ids::{MemberId, MemberName, Uid},
     reason::Reason,
@@ -49,7 +49,7 @@ pub struct DefragQueue {
 /// The members that the `first` EtcdDefrag has yet to defragment. Under NOSPACE only the next member, once its container has
 /// restarted: most disks are fast enough for a first attempt in any Pod.
 pub fn pending(first: Option<&DefragView>, s: &ClusterSituation) -> Vec<MemberName> {
-    if s.has_alarm("NOSPACE") {
+    if s.has_alarm(Alarm::NoSpace) {
         let Some(NospaceStep::Defragment(m)) = nospace::remedy(s) else { return Vec::new() };
         return Vec::from_iter(m.pod.present().filter(|pod| pod.restarts > 0).map(|_| m.member.name.clone()));
     }
@@ -361,7 +361,7 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
         return None;
     }
     let interrupt =
-        || s.snapshot.clone().filter(|_| !s.has_alarm("CORRUPT")).map(DefragAction::InterruptSnapshot);
+        || s.snapshot.clone().filter(|_| !s.has_alarm(Alarm::Corrupt)).map(DefragAction::InterruptSnapshot);
     match nospace::remedy(s)? {
         NospaceStep::EndAlarm => Some(DefragAction::EndAlarm),
         // Pages that were freed during a snapshot count as in use until it ends. During the alarm, only a compaction frees any.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::defrag::{DefragAction, DefragDecision};
 use crate::{
+    etcd::Alarm,
     ids::{MemberName, Uid},
     situation::{ClusterSituation, MemberFacts},
     time::Time,
@@ -37,7 +38,7 @@ impl Exclusion {
             asked.map(|(member, _)| member).or(self.member.as_ref().filter(|_| next.status.is_some()));
         let busy = s.members.iter().find(|m| m.defragmenting).map(|m| &m.member.name);
         let member = busy.or(member.filter(|member| s.to_defragment.contains(member)));
-        let member = member.filter(|member| !s.has_alarm("NOSPACE") && others_serve(s, member)).cloned();
+        let member = member.filter(|member| !s.has_alarm(Alarm::NoSpace) && others_serve(s, member)).cloned();
         let is_new = asked.is_some_and(|(_, of)| self.defrag.replace(of.clone()).as_ref() != Some(of));
         if is_new || (member.is_some() && member != self.member) {
             self.effective_at = s.now + LEAD;

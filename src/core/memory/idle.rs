@@ -6,6 +6,7 @@ use crate::{
     action::ClusterDecision,
     cluster::decide,
     condition::ConditionStatus,
+    etcd::Alarm,
     evidence::canary,
     health,
     links::Peers,
@@ -62,7 +63,7 @@ pub(super) fn is_awaited(s: &ClusterSituation, m: &MemberFacts) -> bool {
         false => health::is_on_trial(s) || s.staying().any(|m| drift::due(s, m).is_some()),
     };
     let gates = || s.voters().all(|m| m.probe.serves()) && (s.restarting().is_some() || rolls());
-    s.has_alarm("NOSPACE")
+    s.has_alarm(Alarm::NoSpace)
         || downgrade::awaits_status(&s.cluster, m)
         || health::is_in_doubt(s, m)
         || canary::needs_peers(s, m)

@@ -7,6 +7,7 @@ use super::{
     stuck::{unbound, volume_full},
 };
 use crate::{
+    etcd::Alarm,
     health::{injected_unready_for, unready_injected},
     lost::{fatal_exit, lost_volume},
     lost_node::is_lost,
@@ -122,7 +123,7 @@ fn next_step(s: &ClusterSituation, m: &MemberFacts) -> Cow<'static, str> {
         }
         .into();
     }
-    if s.has_alarm("CORRUPT") {
+    if s.has_alarm(Alarm::Corrupt) {
         return "No member is replaced while etcd has the CORRUPT alarm".into();
     }
     if s.cluster.replicas == 0 && s.members.len() == 1 && m.probe.serves() {

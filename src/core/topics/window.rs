@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     condition::ReasonMessage,
+    etcd::Alarm,
     evidence::volume_drift::is_to_be_replaced,
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
@@ -31,7 +32,7 @@ pub fn is_lifted(s: &ClusterSituation) -> bool {
     };
     !s.cluster.rolls
         || s.staying().any(cannot_wait)
-        || s.has_alarm("NOSPACE")
+        || s.has_alarm(Alarm::NoSpace)
         || recorded.tls_repair.is_some()
         || !rotation::expiring(s).is_empty()
 }

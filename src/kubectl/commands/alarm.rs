@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use etcd_operator_core::etcd::Alarm;
+
 use super::{Failure, Kubernetes, Screen, Selection, Value, json, qualified_name};
 use crate::{args::AlarmAction, output::go_plugin, report::member_name};
 
@@ -36,7 +38,7 @@ pub(super) async fn run(
     };
     for alarm in alarms {
         let member = member_name(&selection.members, alarm.member);
-        if alarm.kind == "CORRUPT" && !corrupt && selection.pod.is_none() {
+        if alarm.kind == Alarm::Corrupt.as_str() && !corrupt && selection.pod.is_none() {
             screen.println(format!(
                 "CORRUPT on {member} was not disarmed. Save the member whose data differs with snapshot save --pod, and replace that member, which destroys its data. Then disarm with --corrupt"
             ))?;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_core::observed::Endpoint;
+use etcd_operator_core::{etcd::Alarm, observed::Endpoint};
 use etcd_operator_etcd::{Checksum, Etcd, EtcdReads as _, Snapshot};
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -81,7 +81,7 @@ async fn fetch(session: &Session, arg: &ClusterArg, path: &Path) -> Result<Strin
     let database = save_snapshot(&selection.connection.etcd, &target, path).await?;
     let mut summary =
         format!("{} of {}, read from {member}. The checksum is valid", size(database), selection.name());
-    if status.has_alarm("CORRUPT") {
+    if status.has_alarm(Alarm::Corrupt) {
         summary += ". Members hold different data, and this may be the wrong copy. Save a snapshot of each member with --pod";
     }
     Ok(summary)

@@ -1,7 +1,7 @@
 //! The output of the Go operator's plugin for one Pod. Scripts read it, so the columns must not change.
 
 use etcd_operator_core::etcd::{MemberList, MemberStatus};
-use etcd_operator_etcd::Alarm;
+use etcd_operator_etcd::AlarmMember;
 
 use super::units::size;
 
@@ -50,7 +50,7 @@ pub(crate) fn members(list: &MemberList) -> String {
 }
 
 /// A line for each alarm.
-pub(crate) fn alarms(alarms: &[Alarm]) -> String {
+pub(crate) fn alarms(alarms: &[AlarmMember]) -> String {
     alarms.iter().map(|a| format!("Alarm: {}, MemberID: {:x}\n", a.kind, a.member.0)).collect()
 }
 

@@ -2,6 +2,7 @@
 
 use etcd_operator_core::{
     condition::ConditionStatus::{False, True},
+    etcd::Alarm,
     reason::Reason,
     situation::ClusterSituation,
     status::Report,
@@ -23,7 +24,7 @@ pub(crate) fn contradiction(s: &ClusterSituation, report: &Report) -> Option<&'s
             "only Degraded has lost the quorum",
         ),
         (degraded.reason == Reason::PeerUnreachable && evicts, "evictions are allowed beside a broken link"),
-        (s.has_alarm("NOSPACE") && (!is_alarm || available.status == True), "the alarm is hidden"),
+        (s.has_alarm(Alarm::NoSpace) && (!is_alarm || available.status == True), "the alarm is hidden"),
         (
             available.reason == Reason::QuorumHealthy
                 && is_unhealthy

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use etcd_operator_core::{
     action::ClusterAction,
+    etcd::Alarm,
     health,
     memory::ClusterMemory,
     nodes::{NodeView, NodesView},
@@ -114,7 +115,7 @@ impl World {
                             && m.member.blueprint.pod == good.blueprint.pod
                     }) && !health::broken_links(s).is_empty()
                 });
-                if s.members.iter().all(is_well) && !s.has_alarm("NOSPACE") && !is_suspect {
+                if s.members.iter().all(is_well) && !s.has_alarm(Alarm::NoSpace) && !is_suspect {
                     self.violated(|| format!("{name} is restarted outside the window"));
                 }
             }

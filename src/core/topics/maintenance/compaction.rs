@@ -3,6 +3,7 @@
 use crate::{
     condition::ReasonMessage,
     disk::MIB,
+    etcd::Alarm,
     reason::Reason,
     running::{is_up_to_date, largest_database},
     situation::{ClusterSituation, MemberFacts},
@@ -16,7 +17,7 @@ const WITHIN: [(u64, &str); 5] =
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
     let has_arrived = |m: &MemberFacts| m.member.blueprint.pod == s.cluster.blueprint.pod && is_up_to_date(m);
     let compacts = s.cluster.has_retention && s.voters().all(has_arrived);
-    let growth = s.history_growth.filter(|_| !compacts && !s.has_alarm("NOSPACE"))?;
+    let growth = s.history_growth.filter(|_| !compacts && !s.has_alarm(Alarm::NoSpace))?;
     let (m, _) = largest_database(s)?;
     let hours =
         m.quota().saturating_sub(m.probe.status()?.db_size_in_use).saturating_mul(24).checked_div(growth)?;

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    etcd::{KvHash, quorum},
+    etcd::{Alarm, KvHash, quorum},
     situation::{ClusterSituation, MemberFacts},
 };
 
@@ -17,7 +17,7 @@ pub const COMPARE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Whether etcd has raised the CORRUPT alarm.
 pub fn is_raised(s: &ClusterSituation) -> bool {
-    s.has_alarm("CORRUPT")
+    s.has_alarm(Alarm::Corrupt)
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -8,13 +8,11 @@
 use crate::{
     condition::ReasonMessage,
     disk,
-    etcd::MemberStatus,
+    etcd::{Alarm, MemberStatus},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::rollout::budget::{self, volume},
 };
-
-const ALARM: &str = "NOSPACE";
 
 /// The next step against the alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +55,7 @@ fn to_raise(s: &ClusterSituation, m: &MemberFacts) -> String {
 /// is not waited for: if its database is full, it raises the alarm again when it is back.
 fn databases(s: &ClusterSituation) -> Option<Vec<(&MemberFacts, &MemberStatus)>> {
     let serving = s.voters().filter(|m| m.probe.serves());
-    let all = serving.map(|m| Some((m, m.probe.status().filter(|status| status.has_alarm(ALARM))?)));
+    let all = serving.map(|m| Some((m, m.probe.status().filter(|status| status.has_alarm(Alarm::NoSpace))?)));
     all.collect::<Option<_>>().filter(|_| s.has_quorum())
 }
 
@@ -93,14 +91,14 @@ pub(crate) fn pressure(s: &ClusterSituation) -> Option<ReasonMessage> {
         m.quota() >> 20,
         to_raise(s, m),
     );
-    (!s.has_alarm(ALARM)).then_some((Reason::DatabaseNearQuota, message))
+    (!s.has_alarm(Alarm::NoSpace)).then_some((Reason::DatabaseNearQuota, message))
 }
 
 /// The status message. None without the alarm.
 pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
     let answers = s.members.iter().filter_map(|m| Some((m, m.probe.status()?)));
     let fullest = answers.max_by_key(|(m, status)| i128::from(status.db_size) - i128::from(m.quota()));
-    let (m, status) = fullest.filter(|_| s.has_alarm(ALARM))?;
+    let (m, status) = fullest.filter(|_| s.has_alarm(Alarm::NoSpace))?;
     let mib = |bytes: u64| bytes >> 20;
     let full = |m: &&MemberFacts| {
         m.probe.status().is_some_and(|status| status.db_size > room(m) && status.db_size_in_use <= room(m))

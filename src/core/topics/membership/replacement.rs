@@ -2,7 +2,7 @@
 
 use crate::{
     action::{ClusterDecision, delete_lost},
-    etcd::quorum,
+    etcd::{Alarm, quorum},
     lost::lost,
     situation::{ClusterSituation, RemovalCheck},
     topics::membership::removal_check::departure,
@@ -12,7 +12,7 @@ use crate::{
 /// seed is treated like any other member.
 pub(crate) fn replace_lost(s: &ClusterSituation) -> Option<ClusterDecision> {
     // Under the CORRUPT alarm, the replaced member may be the one with the right data.
-    let list = s.list.list().filter(|_| !s.has_alarm("CORRUPT"))?;
+    let list = s.list.list().filter(|_| !s.has_alarm(Alarm::Corrupt))?;
     // A healthy member that waits for its replacement does not block a dead one. The dead member may be that replacement.
     let leaving = || s.members.iter().filter(|m| !m.member.stays());
     // A member that etcd has already removed blocks nothing, even if its Pod is stuck on a lost node.

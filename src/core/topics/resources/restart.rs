@@ -2,6 +2,7 @@
 
 use crate::{
     action::{MemberAction, MemberDecision, delete_pod, wait},
+    etcd::Alarm,
     evidence::lost_copy,
     guard::Change,
     health::{is_young, unready_sidecar},
@@ -21,7 +22,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     // generation still shows that it is due.
     let stays_due = permit.generation > 0 || (s.cluster.rolls && s.followed().is_some());
     let edited = permit.generation < m.member.pod_generation;
-    let cures = s.has_alarm("NOSPACE");
+    let cures = s.has_alarm(Alarm::NoSpace);
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
     let is_second =
         !cures && s.voters().any(|other| other.member.name != m.member.name && s.is_restarting(other));

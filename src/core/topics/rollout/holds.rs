@@ -7,6 +7,7 @@ use std::{fmt, time::Duration};
 use self::Urgency::{Down, NoRestart, NoSpace, Permitted, Routine};
 use super::{downgrade, drift, log_padding, upgrade};
 use crate::{
+    etcd::Alarm,
     evidence::{canary, lost_copy, placement},
     ids::MemberName,
     reason::Reason,
@@ -196,7 +197,7 @@ fn log_not_padded(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
 }
 
 fn corrupt(s: &ClusterSituation, _: &Update<'_>) -> Option<Hold> {
-    s.has_alarm("CORRUPT").then_some(Hold::Corrupt)
+    s.has_alarm(Alarm::Corrupt).then_some(Hold::Corrupt)
 }
 
 /// A restart would make the transfer start over.

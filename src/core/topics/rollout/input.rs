@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     disk,
-    etcd::quorum,
+    etcd::{Alarm, quorum},
     evidence::volume_drift::{is_to_be_replaced, needs_larger_tmpfs},
     health::{self, Direction},
     reason::Reason,
@@ -229,7 +229,7 @@ fn may_end_nospace(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let needs_it = m.probe.status().is_some_and(|status| status.db_size_in_use > disk::room(m.quota()))
         || s.to_defragment.first() == Some(&m.member.name)
         || s.target().is_some_and(|target| m.quota() < target.quota);
-    s.has_alarm("NOSPACE") && !m.member.memory && needs_it
+    s.has_alarm(Alarm::NoSpace) && !m.member.memory && needs_it
 }
 
 /// A full tmpfs may be why the member is down, and a replacement with a successor would need all members to serve.

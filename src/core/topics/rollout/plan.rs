@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     action::{ClusterAction, ClusterDecision, Part, Wait, act, delete},
+    etcd::Alarm,
     evidence::volume_drift::is_to_be_replaced,
     reason::Reason,
     running::must_run,
@@ -56,7 +57,7 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     let replaced = |m: &MemberFacts| s.cluster.rolls && is_to_be_replaced(s, m) && !m.is_down();
     let next = s.staying().find(|m| is_smaller(target, m) && !replaced(m))?;
     // The file system of an absent member cannot grow, and in an outage each volume may be part of the cure.
-    let is_outage = s.has_alarm("NOSPACE") || !s.is_quorum(|m| !m.is_down());
+    let is_outage = s.has_alarm(Alarm::NoSpace) || !s.is_quorum(|m| !m.is_down());
     let waits = !is_outage && s.staying().any(|m| is_growing(m) && !m.is_down());
     (!waits).then(|| update(next, Part::Size, None))
 }

@@ -10,6 +10,7 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete},
     condition::ReasonMessage,
     disk::{self, MIB},
+    etcd::Alarm,
     evidence::volume_drift::{is_to_be_replaced, needs_another_volume, needs_larger_tmpfs},
     reason::Reason,
     record::VolumeReplacement,
@@ -146,7 +147,7 @@ fn next(s: &ClusterSituation) -> Option<&MemberFacts> {
 
 /// Deletes a successor that has never voted and whose spec has been corrected or reverted since.
 pub(crate) fn discard_successor(s: &ClusterSituation) -> Option<ClusterDecision> {
-    under_way(s).filter(|_| is_known(s) && !s.has_alarm("CORRUPT"))?;
+    under_way(s).filter(|_| is_known(s) && !s.has_alarm(Alarm::Corrupt))?;
     let target = s.cluster.recorded.target.as_ref()?;
     let surplus = s.staying().count() > target.replicas;
     // A cluster that lacks a voter keeps a running learner, whatever its volume.

@@ -1,7 +1,7 @@
 //! The exact text of each table is in `snapshots/`.
 
 use etcd_operator_core::{etcd::EtcdFailure, ids::MemberId};
-use etcd_operator_etcd::Alarm;
+use etcd_operator_etcd::AlarmMember;
 
 use super::*;
 use crate::fixtures::{MEMBERS, crash, crashing, healthy};
@@ -80,7 +80,7 @@ fn colours_are_there_only_when_they_are_wanted() {
 fn one_pod_is_shown_in_the_columns_of_the_go_plugin() {
     let observed = healthy();
     let status = observed.probes[MEMBERS[0]].status.as_ref().unwrap();
-    let alarms = [Alarm { kind: "NOSPACE", member: MemberId(0x0a) }];
+    let alarms = [AlarmMember { kind: "NOSPACE", member: MemberId(0x0a) }];
     let list = observed.list.as_ref().unwrap();
     let text = [go_plugin::status(status), go_plugin::members(list), go_plugin::alarms(&alarms)];
     insta::assert_snapshot!(text.join("\n"));

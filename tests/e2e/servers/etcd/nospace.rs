@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, DeleteOptions, GetOptions};
-use etcd_operator_core::disk;
 use etcd_operator_core::etcd::{EtcdFailure, Probe};
+use etcd_operator_core::{disk, etcd::Alarm};
 use etcd_operator_etcd::EtcdMaintenance;
 use etcd_operator_testbed::eventually;
 
@@ -56,7 +56,7 @@ async fn the_alarm_of_a_member_that_is_gone_is_seen_and_ended() {
     client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(gone)).await.unwrap();
     client.put("a", "1", None).await.unwrap_err();
     server
-        .until("shows the alarm", |look: &Probe| look.status().is_some_and(|s| s.has_alarm("NOSPACE")))
+        .until("shows the alarm", |look: &Probe| look.status().is_some_and(|s| s.has_alarm(Alarm::NoSpace)))
         .await;
     etcd().disarm_nospace(&voters).await.unwrap();
     client.put("a", "1", None).await.unwrap();
