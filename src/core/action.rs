@@ -1,9 +1,10 @@
 //! The decisions of a cluster's supervisor and of a member's actor, and the actions that they name. One action runs at a
 //! time.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use crate::{
+    backoff::BackoffKey,
     certificates::{Copy, IssuanceStep, Port},
     clients::ClientContent,
     etcd::Downgrade,
@@ -229,32 +230,50 @@ pub enum ClusterAction {
     RepairMetadata(Owned),
 }
 
+impl fmt::Display for BackoffKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Secret(name) => write!(f, "Secret {name}"),
+            Self::SelfSigned(port, of) => write!(f, "the {of:?} certificate for the {port:?} port"),
+            Self::Ca(port) => write!(f, "the CA for the {port:?} port"),
+            Self::ClientService => f.write_str("the client Service"),
+            Self::ClientSecret(name) => write!(f, "the Secret of client {name}"),
+            Self::ClientCertificate(name) => write!(f, "the Certificate of client {name}"),
+            Self::WaitingMember => f.write_str("a waiting EtcdMember"),
+            Self::StagedMember => f.write_str("the EtcdMember for the restore"),
+            Self::Pod(name) => write!(f, "Pod {name}"),
+            Self::JwtSecret => f.write_str("the Secret with the JWT key"),
+            Self::RootSecret => f.write_str("the Secret with the passwords of root"),
+            Self::RootPassword => f.write_str("the password of root"),
+            Self::Certificate(of) => write!(f, "the {of:?} Certificate"),
+        }
+    }
+}
+
 impl ClusterAction {
     /// Whether running members do not depend on this action, so that its failure blocks no other action.
     pub fn is_non_blocking(&self) -> bool {
         self.non_blocking_key().is_some()
     }
 
-    /// What a non-blocking action writes, as the key of its backoff and for messages. None for any other action.
-    pub fn non_blocking_key(&self) -> Option<String> {
+    /// What a non-blocking action writes. None for any other action.
+    pub fn non_blocking_key(&self) -> Option<BackoffKey> {
         Some(match self {
-            ClusterAction::PutCertificates(copy) => format!("Secret {}", copy.secret),
-            ClusterAction::Sign(port, IssuanceStep::Certificate(of)) => {
-                format!("the {of:?} certificate for the {port:?} port")
-            }
-            ClusterAction::Sign(port, _) => format!("the CA for the {port:?} port"),
-            ClusterAction::ConfigureService => "the client Service".to_owned(),
+            ClusterAction::PutCertificates(copy) => BackoffKey::Secret(copy.secret.clone()),
+            ClusterAction::Sign(port, IssuanceStep::Certificate(of)) => BackoffKey::SelfSigned(*port, *of),
+            ClusterAction::Sign(port, _) => BackoffKey::Ca(*port),
+            ClusterAction::ConfigureService => BackoffKey::ClientService,
             ClusterAction::PutClientSecret(ClientContent { name, .. })
-            | ClusterAction::DeleteClient(name) => format!("the Secret of client {name}"),
-            ClusterAction::PutClientCertificate(name) => format!("the Certificate of client {name}"),
-            ClusterAction::PrepareMember => "a waiting EtcdMember".to_owned(),
-            ClusterAction::StageMember => "the EtcdMember for the restore".to_owned(),
-            ClusterAction::RemoveVoterLabel { name } => format!("Pod {name}"),
-            ClusterAction::PutJwtKey(_) => "the Secret with the JWT key".to_owned(),
-            ClusterAction::KeepPasswords(_) => "the Secret with the passwords of root".to_owned(),
-            ClusterAction::SetPassword(_) => "the password of root".to_owned(),
+            | ClusterAction::DeleteClient(name) => BackoffKey::ClientSecret(name.clone()),
+            ClusterAction::PutClientCertificate(name) => BackoffKey::ClientCertificate(name.clone()),
+            ClusterAction::PrepareMember => BackoffKey::WaitingMember,
+            ClusterAction::StageMember => BackoffKey::StagedMember,
+            ClusterAction::RemoveVoterLabel { name } => BackoffKey::Pod(name.clone()),
+            ClusterAction::PutJwtKey(_) => BackoffKey::JwtSecret,
+            ClusterAction::KeepPasswords(_) => BackoffKey::RootSecret,
+            ClusterAction::SetPassword(_) => BackoffKey::RootPassword,
             ClusterAction::Create(Owned::Certificate(of)) | ClusterAction::Repair(Owned::Certificate(of)) => {
-                format!("the {of:?} Certificate")
+                BackoffKey::Certificate(*of)
             }
             _ => return None,
         })
@@ -564,7 +583,7 @@ pub(crate) fn act(action: ClusterAction) -> ClusterDecision {
 
 /// This action, unless it is in backoff after a failure.
 pub(crate) fn unless_held(s: &ClusterSituation, action: ClusterAction) -> Option<ClusterDecision> {
-    let held = action.non_blocking_key().is_some_and(|name| s.held.contains(&name));
+    let held = action.non_blocking_key().is_some_and(|key| s.held.contains(&key));
     (!held).then(|| act(action))
 }
 

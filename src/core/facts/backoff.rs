@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use crate::time::Time;
+use crate::{
+    certificates::{CertificateKind, Port},
+    ids::MemberName,
+    time::Time,
+};
 
 /// Delays that double from `first` to `longest`, and start over after twice `longest` without a failure. There is no last
 /// attempt: a cluster must not depend on a restart of the operator.
@@ -57,6 +61,37 @@ impl Backoff {
     pub fn failures(&self) -> u32 {
         self.failures
     }
+}
+
+/// What a non-blocking action writes. The actions with one key share a backoff.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackoffKey {
+    /// The operator's copy of a TLS Secret, by its name.
+    Secret(String),
+    /// A certificate that the operator signs.
+    SelfSigned(Port, CertificateKind),
+    /// The self-signed CA of a port.
+    Ca(Port),
+    /// The settings of the client Service.
+    ClientService,
+    /// The Secret of this client.
+    ClientSecret(String),
+    /// The cert-manager Certificate of this client.
+    ClientCertificate(String),
+    /// An EtcdMember that waits for its turn to join.
+    WaitingMember,
+    /// The first EtcdMember of a restore in place.
+    StagedMember,
+    /// The Pod of a former member.
+    Pod(MemberName),
+    /// The Secret with the JWT key.
+    JwtSecret,
+    /// The operator's Secret with the passwords of root.
+    RootSecret,
+    /// The password of root in etcd.
+    RootPassword,
+    /// A cert-manager Certificate of the cluster.
+    Certificate(CertificateKind),
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::{
+    backoff::BackoffKey,
     etcd::{Alarm, KvHash, ListedMember, MemberList, Probe, quorum},
     former::FormerMember,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
@@ -200,7 +201,7 @@ pub struct ClusterSituation {
     pub pdb_refuses: bool,
     /// Since when a restart has waited for nothing but the PDB's status.
     pub pdb_awaited_since: Option<Time>,
-    /// Whether a database's size is from before the last edit, or from before a lower quota became due. A probe will end that.
+    /// Whether a database's size is from before the last edit, or from before a lower quota became due. The next probe renews the size.
     pub sizes_outdated: bool,
     /// Where the Services and the PDB differ from `additionalMetadata`, if a repair is due.
     pub metadata_drift: Vec<MetadataDrift>,
@@ -228,8 +229,8 @@ pub struct ClusterSituation {
     pub members_confirmed: Option<Time>,
     /// The API server's last error, while it keeps refusing an object of the cluster itself.
     pub refused: Option<String>,
-    /// The non-blocking actions that are in backoff after a failure, by [`crate::action::ClusterAction::non_blocking_key`].
-    pub held: BTreeSet<String>,
+    /// The non-blocking actions that are in backoff after a failure.
+    pub held: BTreeSet<BackoffKey>,
     /// Whether a replacement must wait because of `--max-concurrent-replacements`.
     pub replacement_held: bool,
     /// Whether a new cluster must wait, because too many others are being created.

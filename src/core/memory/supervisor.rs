@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    etcd::KvHash, ids::Uid, kinds::defrag::DefragView, login::Login, nodes::NodesView, time::Time,
-    topics::resources::metadata_drift::DriftRepairs, window::MaintenanceWindow,
+    backoff::BackoffKey, etcd::KvHash, ids::Uid, kinds::defrag::DefragView, login::Login, nodes::NodesView,
+    time::Time, topics::resources::metadata_drift::DriftRepairs, window::MaintenanceWindow,
 };
 
 /// Written through [`super::SupervisorWriter`].
@@ -19,7 +19,7 @@ pub(super) struct SupervisorPart {
     pub fault: Option<String>,
     pub refused: Option<String>,
     /// Non-blocking actions in backoff, with the time of their next attempt.
-    pub held: BTreeMap<String, Time>,
+    pub held: BTreeMap<BackoffKey, Time>,
     /// The generation of the spec that `held` is about.
     pub generation: Option<u64>,
     /// The backoff of metadata repairs on the cluster's own objects.
@@ -42,7 +42,7 @@ pub(super) struct SupervisorPart {
 
 impl SupervisorPart {
     /// The keys of the actions in backoff. An edit may correct what was refused.
-    pub(super) fn held(&self, generation: u64, now: Time) -> impl Iterator<Item = String> {
+    pub(super) fn held(&self, generation: u64, now: Time) -> impl Iterator<Item = BackoffKey> {
         let is_held = move |until: Time| self.generation == Some(generation) && now < until;
         self.held.iter().filter(move |(_, until)| is_held(**until)).map(|(key, _)| key.clone())
     }

@@ -4,6 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use super::{ClusterMemory, guard::Defragmented, member::MemberPart};
 use crate::{
+    backoff::BackoffKey,
     etcd::{KvHash, Probe},
     ids::Uid,
     kinds::defrag::DefragQueue,
@@ -235,7 +236,7 @@ impl SupervisorWriter<'_> {
     }
 
     /// Puts the non-blocking action with this key into backoff, for as long as the spec has this generation.
-    pub fn hold(&mut self, key: String, generation: u64, until: Time) {
+    pub fn hold(&mut self, key: BackoffKey, generation: u64, until: Time) {
         let own = &mut self.0.supervisor;
         if own.generation.replace(generation) != Some(generation) {
             own.held.clear();

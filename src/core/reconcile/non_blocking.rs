@@ -7,12 +7,13 @@ use super::WriteBackoff;
 use crate::{
     action::ClusterAction,
     api::{ActionResult, Outcome},
+    backoff::BackoffKey,
     time::Time,
 };
 
 /// The backoff and the last successful action, by the key of each non-blocking action.
 #[derive(Debug, Clone, Default)]
-pub(super) struct NonBlockingActions(BTreeMap<String, (WriteBackoff, Option<ClusterAction>)>);
+pub(super) struct NonBlockingActions(BTreeMap<BackoffKey, (WriteBackoff, Option<ClusterAction>)>);
 
 impl NonBlockingActions {
     /// Records an action's result. Returns the action's key and the end of its backoff, if it has to back off.
@@ -22,9 +23,9 @@ impl NonBlockingActions {
         action: &ClusterAction,
         result: &ActionResult,
         now: Time,
-    ) -> Option<(String, Time)> {
-        let name = action.non_blocking_key()?;
-        let (backoff, done) = self.0.entry(name.clone()).or_default();
+    ) -> Option<(BackoffKey, Time)> {
+        let key = action.non_blocking_key()?;
+        let (backoff, done) = self.0.entry(key.clone()).or_default();
         match result {
             // Each of these creates another member. The short backoff bounds a loop with a policy that changes them.
             Ok(Outcome::Done) if done.is_some() && *action == ClusterAction::PrepareMember => {
@@ -34,7 +35,7 @@ impl NonBlockingActions {
             Ok(Outcome::Done) if done.as_ref() == Some(action) => {
                 let what = match action {
                     ClusterAction::Create(object) | ClusterAction::Repair(object) => object.of(cluster),
-                    _ => name.clone(),
+                    _ => key.to_string(),
                 };
                 let message = format!(
                     "{what} was changed right after the operator wrote it. Check for an admission policy or a controller that changes the object"
@@ -48,7 +49,7 @@ impl NonBlockingActions {
             Ok(Outcome::Outdated) => backoff.outdated(now),
             Err(failure) => backoff.failed(now, failure),
         }
-        backoff.delay(now).map(|delay| (name, now + delay))
+        backoff.delay(now).map(|delay| (key, now + delay))
     }
 
     /// Call when none of these actions is due. An action that is neither due nor backing off is no longer needed.
@@ -62,21 +63,23 @@ impl NonBlockingActions {
 
     /// Time until the next retry.
     pub(super) fn delay(&self, now: Time) -> Option<Duration> {
-        self.backoffs().filter_map(|backoff| backoff.delay(now)).min()
+        self.0.values().filter_map(|(backoff, _)| backoff.delay(now)).min()
     }
 
     /// The error of an action that keeps failing.
     pub(super) fn fault(&self, now: Time) -> Option<&str> {
-        self.backoffs().find_map(|backoff| backoff.fault(now))
+        self.first(|backoff| backoff.fault(now))
     }
 
     /// The message for an action that keeps being refused or reverted.
     pub(super) fn refused(&self, now: Time) -> Option<&str> {
-        self.backoffs().find_map(|backoff| backoff.message(now))
+        self.first(|backoff| backoff.message(now))
     }
 
-    fn backoffs(&self) -> impl Iterator<Item = &WriteBackoff> {
-        self.0.values().map(|(backoff, _)| backoff)
+    /// The first of these messages, in the alphabetical order of what the actions write.
+    fn first(&self, message: impl Fn(&WriteBackoff) -> Option<&str>) -> Option<&str> {
+        let all = self.0.iter().filter_map(|(key, (backoff, _))| Some((key, message(backoff)?)));
+        all.min_by_key(|(key, _)| key.to_string()).map(|(_, message)| message)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision},
+    backoff::BackoffKey,
     condition::ConditionStatus,
     login::*,
     reason::Reason,
@@ -132,7 +133,7 @@ fn an_edit_does_not_wait_for_the_backoff_of_the_settings_before_it() {
     let mut s = crate::steps::healthy(3);
     let mut memory = remembered(&s);
     memory.as_supervisor().hold(
-        "the client Service".into(),
+        BackoffKey::ClientService,
         s.cluster.generation,
         NOW + std::time::Duration::from_secs(60),
     );

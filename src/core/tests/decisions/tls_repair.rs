@@ -2,6 +2,7 @@
 
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
+    backoff::BackoffKey,
     certificates::*,
     condition::ConditionStatus,
     etcd::Probe,
@@ -218,7 +219,7 @@ fn a_repair_in_place_leaves_no_broken_copy_to_roll_back_to() {
     (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
     let ClusterDecision::Act(ClusterAction::PutCertificates(first)) = decide(&s) else { panic!() };
     assert_eq!(first.secret, "b");
-    let refused = ClusterSituation { held: ["Secret b".to_owned()].into(), ..s.clone() };
+    let refused = ClusterSituation { held: [BackoffKey::Secret("b".into())].into(), ..s.clone() };
     let ClusterDecision::Act(ClusterAction::PutCertificates(other)) = decide(&refused) else { panic!() };
     assert_eq!(other.secret, "a");
     settle(&mut s);
