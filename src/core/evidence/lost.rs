@@ -116,6 +116,7 @@ pub(crate) fn fatal_exit(m: &MemberFacts) -> Option<Reason> {
         }
         PodFailure::Unschedulable(_)
         | PodFailure::ImagePull(_)
+        | PodFailure::ImageNotFound(_)
         | PodFailure::CannotStart(_)
         | PodFailure::Restore(_) => None,
     }

@@ -93,8 +93,7 @@ fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<Strin
         .as_deref()
         .or(pod.trouble.as_ref().map(PodFailure::message))
         .unwrap_or("see the Pod's Events");
-    let is_pull = matches!(pod.trouble, Some(PodFailure::ImagePull(_)));
-    if is_pull && PodFailure::NO_SUCH_IMAGE.iter().any(|words| why.contains(words)) {
+    if matches!(pod.trouble, Some(PodFailure::ImageNotFound(_))) {
         return (stalled >= REFUSED).then(|| why.to_owned());
     }
     if is_needed(s, m) && stalled >= patience(s).max(outage(s).saturating_sub(stalled)) {

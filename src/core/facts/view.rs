@@ -489,6 +489,8 @@ pub enum PodFailure {
     Unschedulable(String),
     /// The image cannot be pulled. Holds the kubelet's message.
     ImagePull(String),
+    /// The registry does not have the image's tag. Holds the kubelet's message.
+    ImageNotFound(String),
     /// The kubelet cannot create the container or mount its volumes. Holds the kubelet's message. Or an injected container
     /// fails, and the message names it. etcd may serve beside such a sidecar.
     CannotStart(String),
@@ -501,9 +503,6 @@ pub enum PodFailure {
 }
 
 impl PodFailure {
-    /// A registry's answers for a tag that does not exist, as containerd and CRI-O report them.
-    pub const NO_SUCH_IMAGE: [&str; 2] = ["manifest unknown", "not found"];
-
     /// The error of a scheduler before Kubernetes 1.31 for a local volume whose Node is deleted.
     pub const NO_SUCH_NODE: &str = "nodeinfo not found for node name";
 
@@ -511,7 +510,7 @@ impl PodFailure {
     pub fn reason(&self) -> Reason {
         match self {
             PodFailure::Unschedulable(_) => Reason::PodUnschedulable,
-            PodFailure::ImagePull(_) => Reason::ImagePullFailed,
+            PodFailure::ImagePull(_) | PodFailure::ImageNotFound(_) => Reason::ImagePullFailed,
             PodFailure::CannotStart(_) => Reason::PodCannotStart,
             PodFailure::OutOfMemory => Reason::PodOutOfMemory,
             PodFailure::CrashLooping(_) => Reason::PodCrashLooping,
@@ -521,7 +520,13 @@ impl PodFailure {
 
     /// Whether the container has not been started.
     pub fn precedes_start(&self) -> bool {
-        matches!(self, PodFailure::Unschedulable(_) | PodFailure::ImagePull(_) | PodFailure::CannotStart(_))
+        matches!(
+            self,
+            PodFailure::Unschedulable(_)
+                | PodFailure::ImagePull(_)
+                | PodFailure::ImageNotFound(_)
+                | PodFailure::CannotStart(_)
+        )
     }
 
     /// The original message.
@@ -529,6 +534,7 @@ impl PodFailure {
         match self {
             PodFailure::Unschedulable(message)
             | PodFailure::ImagePull(message)
+            | PodFailure::ImageNotFound(message)
             | PodFailure::CannotStart(message)
             | PodFailure::CrashLooping(message)
             | PodFailure::Restore(message) => message,

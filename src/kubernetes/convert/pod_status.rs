@@ -14,6 +14,9 @@ use crate::resources::waiting::is_held;
 const PULL_FAILURES: [&str; 4] =
     ["ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"];
 
+/// A registry's answers for a tag that does not exist, as containerd and CRI-O report them.
+const NO_SUCH_IMAGE: [&str; 2] = ["manifest unknown", "not found"];
+
 /// Those of these containers that the operator has created.
 pub(crate) fn own(all: Option<&[ContainerStatus]>) -> impl Iterator<Item = &ContainerStatus> {
     all.into_iter().flatten().filter(|c| names::is_own_container(&c.name))
@@ -47,7 +50,7 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         let message = waiting.message.as_deref();
         match waiting.reason.as_deref() {
             Some(reason) if PULL_FAILURES.contains(&reason) => {
-                return Some(PodFailure::ImagePull(not_pulled(&image(pod, state), message)));
+                return Some(not_pulled(&image(pod, state), message));
             }
             Some("CreateContainerConfigError") if message.is_some_and(is_held) => return None,
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
@@ -114,7 +117,7 @@ fn failure(container: &ContainerStatus) -> Option<String> {
         Some("CrashLoopBackOff") => true,
         Some("PodInitializing" | "ContainerCreating") => return None,
         Some(reason) if PULL_FAILURES.contains(&reason) => {
-            return Some(format!("cannot start: {}", not_pulled(&container.image, message)));
+            return Some(format!("cannot start: {}", not_pulled(&container.image, message).message()));
         }
         Some(reason) => return Some(format!("cannot start: {}", first_sentence(message.or(Some(reason))))),
     };
@@ -129,24 +132,22 @@ fn failure(container: &ContainerStatus) -> Option<String> {
     }
 }
 
-fn not_pulled(image: &str, message: Option<&str>) -> String {
-    match message.and_then(pull_cause) {
-        Some(why) => format!("image {image} cannot be pulled: {why}"),
-        None => format!("image {image} cannot be pulled"),
-    }
-}
-
-/// The innermost error of a failed pull. The rest has addresses and URLs that differ at each attempt. None if the message has
-/// no cause, as with ImagePullBackOff before Kubernetes 1.32.
-fn pull_cause(message: &str) -> Option<String> {
+/// Classifies a failed pull by its innermost error. The rest has addresses and URLs that differ at each attempt.
+fn not_pulled(image: &str, message: Option<&str>) -> PodFailure {
+    let because = |why: &str| format!("image {image} cannot be pulled: {why}");
+    // As with ImagePullBackOff before Kubernetes 1.32.
+    let without_cause = || format!("image {image} cannot be pulled");
+    let message = message.unwrap_or_default();
     // containerd ends these with "not found" too, although the tag exists.
     if message.contains("content digest") || message.contains("content at ") {
-        return Some("a layer is missing on the node or in the registry".to_owned());
+        return PodFailure::ImagePull(because("a layer is missing on the node or in the registry"));
     }
     // Some registries append their own text to these.
-    let missing = PodFailure::NO_SUCH_IMAGE.into_iter().find(|&words| message.contains(words));
-    let innermost = message.rsplit_once(": ").map(|(_, last)| last);
-    missing.or(innermost).map(|why| first_sentence(Some(why)))
+    if let Some(words) = NO_SUCH_IMAGE.into_iter().find(|words| message.contains(words)) {
+        return PodFailure::ImageNotFound(because(words));
+    }
+    let innermost = message.rsplit_once(": ").map(|(_, last)| first_sentence(Some(last)));
+    PodFailure::ImagePull(innermost.map_or_else(without_cause, |why| because(&why)))
 }
 
 fn image(pod: &Pod, of: &ContainerStatus) -> String {
@@ -278,10 +279,11 @@ mod tests {
             let container = serde_json::json!({"name": "etcd", "state": {"waiting": waiting}});
             let pod = Pod { status: Some(Default::default()), ..Pod::default() };
             let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
-            assert_eq!(
-                found,
-                Some(PodFailure::ImagePull(format!("image of container etcd cannot be pulled{why}")))
-            );
+            let failure = match why {
+                ": not found" | ": manifest unknown" => PodFailure::ImageNotFound,
+                _ => PodFailure::ImagePull,
+            };
+            assert_eq!(found, Some(failure(format!("image of container etcd cannot be pulled{why}"))));
         }
     }
 

@@ -23,7 +23,10 @@ pub(crate) fn not_raised(pod: &Pod) -> Option<NotRaised> {
     let [install, raise] =
         [names::INSTALL_CONTAINER, names::REVISION_CONTAINER].map(|name| all.iter().find(|c| c.name == name));
     match (trouble(pod, install), trouble(pod, raise)) {
-        (Some(PodFailure::ImagePull(why) | PodFailure::CannotStart(why)), _) => Some(NotRaised::Blocked(why)),
+        (
+            Some(PodFailure::ImagePull(why) | PodFailure::ImageNotFound(why) | PodFailure::CannotStart(why)),
+            _,
+        ) => Some(NotRaised::Blocked(why)),
         (Some(PodFailure::CrashLooping(_)), _) | (_, Some(PodFailure::CrashLooping(_))) => {
             Some(NotRaised::Blocked("the operator's init container failed".to_owned()))
         }

@@ -59,7 +59,7 @@ fn each_kind_of_failure_has_its_own_time_until_the_rollback() {
     let no_node = || Some(PodFailure::Unschedulable("no node".into()));
     for (trouble, seconds) in [
         (crash("flag provided but not defined"), 0),
-        (Some(PodFailure::ImagePull("etcd:v3.6.99: not found".into())), 20),
+        (Some(PodFailure::ImageNotFound("etcd:v3.6.99: not found".into())), 20),
         (Some(PodFailure::OutOfMemory), 60),
         (crash("exit 2"), 60),
         (None, 60),
@@ -327,7 +327,7 @@ fn a_minor_is_taken_back_only_while_a_member_has_never_run_it() {
     assert_eq!((settle(&mut first), target(&first)), (1, blueprint()));
     for (trouble, version) in [
         (PodFailure::OutOfMemory, NEXT_MINOR),
-        (PodFailure::ImagePull("not found".into()), blueprint().version),
+        (PodFailure::ImageNotFound("not found".into()), blueprint().version),
     ] {
         let mut s = healthy(1);
         s.members[0].member.recorded.version = blueprint().version;
@@ -478,7 +478,7 @@ fn after_a_takeover_the_spec_of_a_member_that_is_down_is_no_good_one() {
 
 #[test]
 fn a_rollback_stands_while_the_failed_pod_terminates() {
-    let mut s = tried(bad, Some(PodFailure::ImagePull("not found".into())));
+    let mut s = tried(bad, Some(PodFailure::ImageNotFound("not found".into())));
     pass(&mut s, 60);
     record(&mut s);
     let failed = s.members[1].pod.clone();
@@ -534,13 +534,13 @@ fn a_member_that_failed_before_does_not_excuse_an_image_that_cannot_be_pulled() 
     crash_loop(&mut s, 1);
     edit(&mut s, bad);
     restart(&mut s);
-    stop(&mut s, 1, Some(PodFailure::ImagePull("not found".into())));
+    stop(&mut s, 1, Some(PodFailure::ImageNotFound("not found".into())));
     assert_eq!(takes(s), Some(20));
 }
 
 #[test]
 fn a_minor_that_never_started_is_taken_back_after_a_further_edit_and_one_that_did_is_not() {
-    let typo = || Some(PodFailure::ImagePull("not found".into()));
+    let typo = || Some(PodFailure::ImageNotFound("not found".into()));
     for (first, version) in [(typo(), blueprint().version), (None, NEXT_MINOR)] {
         let mut s = healthy(1);
         s.members[0].member.recorded.version = blueprint().version;
@@ -674,7 +674,7 @@ fn a_mistyped_version_after_an_upgrade_goes_back_to_the_release_that_has_started
         let mut s = upgraded(voters, |_| {});
         edit(&mut s, |b| b.version = Some(EtcdVersion::new(3, 7, 333)));
         assert_eq!(restart(&mut s), 0);
-        stop(&mut s, 0, Some(PodFailure::ImagePull("not found".into())));
+        stop(&mut s, 0, Some(PodFailure::ImageNotFound("not found".into())));
         pass(&mut s, 60);
         assert_eq!((target(&s).version, next(&s)), (NEXT_MINOR, Some(0)));
         assert_has(&report(&s).progressing.message, &["with etcd 3.7.3"]);
@@ -726,7 +726,7 @@ fn a_rollback_ends_if_the_minor_starts_after_all() {
     s.members[0].member.recorded.version = blueprint().version;
     edit(&mut s, |b| b.version = NEXT_MINOR);
     restart(&mut s);
-    stop(&mut s, 0, Some(PodFailure::ImagePull("not found".into())));
+    stop(&mut s, 0, Some(PodFailure::ImageNotFound("not found".into())));
     pass(&mut s, 60);
     assert!(s.rollback().is_some());
     serve(&mut s, 0);

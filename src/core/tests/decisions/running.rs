@@ -95,7 +95,7 @@ fn one_look_without_an_answer_ends_no_second_pod_while_a_restart_is_not_over() {
 // A version that does not start, and a second member that falls over by itself: its old spec brings it back.
 #[test]
 fn a_spec_that_keeps_one_member_down_does_not_reach_another_that_may_come_back() {
-    let no_image = |p: &mut PodView| p.trouble = Some(PodFailure::ImagePull("not found".into()));
+    let no_image = |p: &mut PodView| p.trouble = Some(PodFailure::ImageNotFound("not found".into()));
     let stuck = || restarted(in_pod(dead(1), no_image));
     let crashed = |restarts| {
         in_pod(dead(2), |p| {

@@ -148,7 +148,11 @@ impl World {
             Some(Flaw::NoImage) if pod.view.ip.is_some() => {
                 let is_typo =
                     !pulls && pod.made_from.version.is_some_and(|version| version.patch == MISTYPED);
-                PodFailure::ImagePull(if is_typo { "not found" } else { "i/o timeout" }.into())
+                if is_typo {
+                    PodFailure::ImageNotFound("not found".into())
+                } else {
+                    PodFailure::ImagePull("i/o timeout".into())
+                }
             }
             _ if pod.killed.is_some_and(|(at, times)| self.now.since(at) < backoff(times)) => {
                 return Some(false);

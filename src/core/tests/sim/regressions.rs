@@ -505,7 +505,12 @@ fn an_image_arrives_just_as_its_spec_is_rolled_back() {
         &[
             |at| {
                 at.w.flaw_of(at.m).is_none()
-                    && at.pod().is_some_and(|pod| matches!(pod.view.trouble, Some(PodFailure::ImagePull(_))))
+                    && at.pod().is_some_and(|pod| {
+                        matches!(
+                            pod.view.trouble,
+                            Some(PodFailure::ImagePull(_) | PodFailure::ImageNotFound(_))
+                        )
+                    })
             },
             |at| {
                 let has_spec =
