@@ -124,6 +124,11 @@ impl ApiFailure {
     }
 }
 
+/// Whether the API server's refusal comes from a quota. Policies and RBAC use the same code, so the message decides.
+pub(crate) fn exceeds_quota(refusal: &str) -> bool {
+    refusal.contains("exceeded quota")
+}
+
 /// Advice for a forbidden request. Quotas and policies use the same code as RBAC, so the message decides.
 fn advice(message: &str) -> &'static str {
     let by_rbac = message.contains("forbidden: User \"") || message.contains("you can't set finalizers on");

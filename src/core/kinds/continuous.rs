@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    api::exceeds_quota,
     kinds::{
         snapshot::{AgentView, TerminationMessage},
         windows::{Base, Span},
@@ -105,8 +106,7 @@ pub fn step(wanted: bool, pods: &[RecorderPod], now: Time) -> Option<RecorderSte
 
 /// The old Pod that gives way after the API server has refused its successor like this.
 pub fn gives_way(pods: &[RecorderPod], refusal: &str) -> Option<usize> {
-    pods.iter()
-        .position(|pod| refusal.contains("exceeded quota") && !pod.current && pod.agent.deleting.is_none())
+    pods.iter().position(|pod| exceeds_quota(refusal) && !pod.current && pod.agent.deleting.is_none())
 }
 
 /// What a recorder says.

@@ -2,6 +2,7 @@
 
 use super::{expiry::Progress, from_snapshot};
 use crate::{
+    api::exceeds_quota,
     certificates::Port,
     evidence::lost_copy,
     record::{InPlace, RestoreStage},
@@ -63,7 +64,7 @@ fn lacks_room(m: &MemberFacts) -> bool {
             TAKEN.iter().any(|part| why.contains(part))
         }
         (Some(_), _) => false,
-        (None, Some(why)) => has_volume && why.contains("exceeded quota"),
+        (None, Some(why)) => has_volume && exceeds_quota(why),
         // The kubelet has refused the Pod.
         (None, None) => m.failed_pods.pods > 0,
     }
