@@ -4,7 +4,7 @@ use super::{Finding, Rank, Severity, ranked};
 use crate::{
     condition::{Condition, ConditionStatus},
     reason::Reason,
-    status::Report,
+    status::{ISOLATED, REACHES_NO_PEER, Report, UNBOUND},
 };
 
 /// The conditions of an EtcdCluster that the others are derived from. Where two have the same rank, the earlier is the cause.
@@ -61,9 +61,24 @@ pub(super) fn findings<'a>(
     let restarts = holds(ConditionType::Progressing, &[Reason::RollingUpdate, Reason::TlsChanging]);
     let finding = |(kind, c): &(ConditionType, &Condition)| {
         let severity = severity(*kind, c).filter(|_| !(restarts && c.reason == Reason::MembersUnhealthy))?;
-        Some(Finding::new(rank(*kind, c.reason), severity, c.reason, &c.message))
+        Some(match cause_in_message(c) {
+            Some(cause) => Finding::new(Rank::Fault, severity.max(Severity::Warning), cause, &c.message),
+            None => Finding::new(rank(*kind, c.reason), severity, c.reason, &c.message),
+        })
     };
     conditions.iter().filter_map(finding).collect()
+}
+
+/// The cause that only the condition's message names. Conditions keep their released reasons for these causes, and the API server
+/// stores nothing else.
+fn cause_in_message(c: &Condition) -> Option<Reason> {
+    let causes = [
+        (UNBOUND, Reason::VolumeNotBound),
+        (REACHES_NO_PEER, Reason::CannotJoin),
+        (ISOLATED, Reason::PeerUnreachable),
+    ];
+    let (_, cause) = causes.into_iter().find(|(words, _)| c.message.contains(words))?;
+    (c.reason != Reason::RolledBack).then_some(cause)
 }
 
 /// None if the condition is normal.

@@ -12,11 +12,7 @@ pub use conditions::{ConditionType, problem, problem_of};
 pub use observed::{Expiry, OperatorState, Surroundings};
 
 use crate::{
-    condition::Condition,
-    ids::MemberName,
-    reason::Reason,
-    situation::ClusterSituation,
-    status::{ISOLATED, REACHES_NO_PEER, UNBOUND},
+    condition::Condition, ids::MemberName, reason::Reason, situation::ClusterSituation,
     topics::membership::adoption,
 };
 
@@ -64,22 +60,7 @@ pub struct Finding {
 
 impl Finding {
     fn new(rank: Rank, severity: Severity, reason: Reason, message: impl Into<String>) -> Self {
-        let message = message.into();
-        // The conditions keep their released reasons for these causes.
-        let precise = [
-            (UNBOUND, Reason::VolumeNotBound),
-            (REACHES_NO_PEER, Reason::CannotJoin),
-            (ISOLATED, Reason::PeerUnreachable),
-        ]
-        .into_iter()
-        .find(|(words, _)| reason != Reason::RolledBack && message.contains(words));
-        match precise {
-            Some((_, reason)) => {
-                let severity = severity.max(Severity::Warning);
-                Self { severity, reason, members: Vec::new(), message, rank: Rank::Fault }
-            }
-            None => Self { severity, reason, members: Vec::new(), message, rank },
-        }
+        Self { severity, reason, members: Vec::new(), message: message.into(), rank }
     }
 
     fn about(self, member: &MemberName) -> Self {

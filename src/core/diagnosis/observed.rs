@@ -9,7 +9,7 @@ use crate::{
     reason::Reason,
     running::{Running, STUCK, may_have_quorum},
     situation::{ClusterSituation, MemberFacts},
-    status::{alarm, isolated, not_started, trouble_of},
+    status::{alarm, isolated, not_started, pod_cause, trouble_of, unbound},
     time::Time,
     topics::{halt::halts, maintenance::nospace, membership::pause, recovery::quorum_loss},
     view::{ObjectState, Owned, PodView, Presence, ServiceKind},
@@ -113,7 +113,12 @@ fn fault(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Option
     if let Some(error) = around.logged.get(name).filter(|_| reason == Reason::PodCrashLooping) {
         message = format!("{message}. Before that, its log says: {error}");
     }
-    Some(Finding::new(Rank::Fault, Severity::Warning, reason, message).about(name))
+    let cause = match reason {
+        Reason::PodUnschedulable | Reason::PodCrashLooping => pod_cause(m).map(|(cause, _)| cause),
+        Reason::MemberNotStarted => unbound(m).map(|_| Reason::VolumeNotBound),
+        _ => None,
+    };
+    Some(Finding::new(Rank::Fault, Severity::Warning, cause.unwrap_or(reason), message).about(name))
 }
 
 /// A port-forward needs neither Services nor labels, so etcd may answer the observer and no client.

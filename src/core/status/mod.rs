@@ -52,8 +52,8 @@ pub use metrics::{ClusterGauges, Health, Move, Role};
 pub use provisional::{PROVISIONAL_FOR, is_provisional};
 pub use rollout::{running_versions, updated_members};
 pub use stuck::{NO_SPACE, stuck_in};
-pub(crate) use stuck::{UNBOUND, not_started};
-pub(crate) use trouble::{ISOLATED, REACHES_NO_PEER, alarm, isolated, trouble_of};
+pub(crate) use stuck::{UNBOUND, not_started, unbound};
+pub(crate) use trouble::{ISOLATED, REACHES_NO_PEER, alarm, isolated, pod_cause, trouble_of};
 
 /// The computed status of an EtcdCluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -62,7 +62,7 @@ const NOT_STARTED: &str = "etcd has not started in its Pod. See the Pod's events
 pub(crate) const UNBOUND: &str = "has no volume yet";
 
 /// The message if the member's PVC is not bound.
-pub(super) fn unbound(m: &MemberFacts) -> Option<String> {
+pub(crate) fn unbound(m: &MemberFacts) -> Option<String> {
     let (pvc, name) = (m.pvc.present().filter(|pvc| pvc.capacity.is_none())?, &m.member.name);
     Some(match pvc.class.as_deref().filter(|class| !class.is_empty()) {
         Some(class) => format!(

@@ -95,17 +95,26 @@ pub(crate) fn isolated(s: &ClusterSituation, m: &MemberFacts) -> Option<String> 
     is_alone.then(|| format!("member {} {ISOLATED}. Its data is safe", m.member.name))
 }
 
-fn pod_message(m: &MemberFacts, trouble: &PodFailure) -> String {
-    let (name, said) = (&m.member.name, trouble.message());
-    let cause = match trouble {
-        PodFailure::Unschedulable(_) if said.contains("unbound") => unbound(m),
-        PodFailure::CrashLooping(_) if said.contains("cannot fetch cluster info") && !m.member.had_data() => {
-            Some(format!("member {name} {REACHES_NO_PEER}"))
+/// The cause behind the failure of the member's Pod, if the member's other facts show it.
+pub(crate) fn pod_cause(m: &MemberFacts) -> Option<ReasonMessage> {
+    let name = &m.member.name;
+    match m.pod.present()?.trouble.as_ref()? {
+        PodFailure::Unschedulable(said) if said.contains("unbound") => {
+            Some((Reason::VolumeNotBound, unbound(m)?))
+        }
+        PodFailure::CrashLooping(said)
+            if said.contains("cannot fetch cluster info") && !m.member.had_data() =>
+        {
+            Some((Reason::CannotJoin, format!("member {name} {REACHES_NO_PEER}")))
         }
         _ => None,
-    };
-    match cause {
-        Some(cause) => format!("{cause}. Pod {name}: {said}"),
+    }
+}
+
+fn pod_message(m: &MemberFacts, trouble: &PodFailure) -> String {
+    let (name, said) = (&m.member.name, trouble.message());
+    match pod_cause(m) {
+        Some((_, cause)) => format!("{cause}. Pod {name}: {said}"),
         None => format!("Pod {name}: {said}"),
     }
 }
