@@ -103,6 +103,22 @@ pub struct Permit {
 }
 
 impl Permit {
+    /// Whether the member was down before it got its new spec.
+    pub fn was_down(&self) -> bool {
+        self.pod_uid.is_none()
+    }
+
+    /// Whether the permit comes with a new spec. Otherwise the member only restarts.
+    pub fn changes_spec(&self) -> bool {
+        self.generation > 0
+    }
+
+    /// The permit as it is stored on an EtcdMember that has this generation after the write.
+    #[must_use]
+    pub fn stored_at(self, generation: u64) -> Self {
+        if self.changes_spec() { Self { generation, ..self } } else { self }
+    }
+
     /// The value of the annotation.
     pub fn to_text(&self) -> String {
         let pod_uid = self.pod_uid.as_ref().map_or("", Uid::as_str);

@@ -317,7 +317,7 @@ impl MemberView {
 
     /// Whether the member is being restarted, and worked until then.
     pub(crate) fn worked_before_restart(&self) -> bool {
-        self.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_some())
+        self.permit.as_ref().is_some_and(|permit| !permit.was_down())
     }
 }
 

@@ -336,10 +336,7 @@ impl Kubernetes {
         if matches!(part, Part::Pod | Part::Irreversible) && changes {
             change["metadata"]["annotations"][labels::POD_GENERATION] = json!(generation.to_string());
         }
-        let permit = permit.map(|permit| Permit {
-            generation: if permit.generation > 0 { generation } else { 0 },
-            ..permit
-        });
+        let permit = permit.map(|permit| permit.stored_at(generation));
         if let Some(permit) = &permit {
             change["metadata"]["annotations"][labels::PERMIT] = json!(permit.to_text());
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use etcd_operator_core::{
     certificates::Port,
     record::MemberRecord,
-    spec::{Blueprint, Permit},
+    spec::Blueprint,
     time::Time,
     view::{MemberView, ObjectState, Owned, PdbState, PodView, PvcView, Restore},
 };
@@ -151,8 +151,7 @@ impl Server {
                     o.view.blueprint = blueprint.clone();
                     o.view.peer_url = url_for(*m, &blueprint.tls);
                     if let Some(permit) = permit {
-                        let generation = if permit.generation > 0 { o.view.generation } else { 0 };
-                        o.view.permit = Some(Permit { generation, ..permit.clone() });
+                        o.view.permit = Some(permit.clone().stored_at(o.view.generation));
                     }
                 });
                 // The operator rewrites the record right afterwards.

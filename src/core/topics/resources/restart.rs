@@ -20,14 +20,14 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     };
     // The old spec may be what blocks the restart, while the permit keeps the correction from the other members. The Pod's
     // generation still shows that it is due.
-    let stays_due = permit.generation > 0 || (s.cluster.rolls && s.followed().is_some());
+    let stays_due = permit.changes_spec() || (s.cluster.rolls && s.followed().is_some());
     let edited = permit.generation < m.member.pod_generation;
     let cures = s.has_alarm(Alarm::NoSpace);
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.
     let is_second =
         !cures && s.voters().any(|other| other.member.name != m.member.name && s.is_restarting(other));
     let waits = (edited || is_second) && stays_due && predates_spec(m, pod) && m.probe.serves();
-    let is_reverted = edited && permit.generation > 0 && pod.matches_spec;
+    let is_reverted = edited && permit.changes_spec() && pod.matches_spec;
     if (waits || is_reverted) && !pod.deleting {
         return RestartMethod::Withdraw;
     }
