@@ -70,7 +70,7 @@ const FORMED: &[Check] = &[
     // A dormant member gets the new spec before it resumes.
     plan::urgent,
     pause::pause,
-    members_differ,
+    corrupt_alarm,
     replacement::replace_lost,
     // Before everything that waits for a new member.
     downgrade::cancel,
@@ -162,7 +162,7 @@ fn quota_outgrown(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// Under the CORRUPT alarm a removed member may be the one with the right data. So membership changes only if a user has
 /// named the member to remove.
-fn members_differ(s: &ClusterSituation) -> Option<ClusterDecision> {
+fn corrupt_alarm(s: &ClusterSituation) -> Option<ClusterDecision> {
     (s.has_alarm(Alarm::Corrupt) && !s.is_leaving())
         .then_some(ClusterDecision::Wait(Wait::Other(Reason::CorruptAlarm)))
 }

@@ -137,7 +137,7 @@ pub struct Evidence<'a> {
     pub second_probe: Option<&'a Probe>,
     /// Whether the affected member's data is lost or about to be: its volume is gone or being deleted (see
     /// [`crate::volume::is_volume_doomed`]), or the Pod that had the data in memory is.
-    pub doomed: bool,
+    pub loses_data: bool,
     /// Whether the database of every serving member has room, so that a NOSPACE alarm is about to be disarmed.
     pub has_room: bool,
     /// The links that the status records as broken, from the member that dials to its peer.
@@ -151,7 +151,7 @@ pub struct Evidence<'a> {
     pub transfer_not_before: Time,
     /// Whether leadership has just been transferred for a change of another member. That change goes first, or the two would
     /// pass leadership back and forth.
-    pub yields: bool,
+    pub transferred_for_other: bool,
     /// How long each member is likely to keep running.
     pub stability: BTreeMap<MemberId, Stability>,
 }
@@ -278,7 +278,7 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             learner_doomed,
             learner_not_answering,
             learner_behind,
-            quorum_of_more_not_serving,
+            no_quorum_after_promotion,
             quorum_would_need_learner,
             promote,
         ],
@@ -290,24 +290,29 @@ pub fn judge(change: &Change, evidence: &Evidence<'_>) -> Verdict {
             last_voter,
             remaining_quorum_not_serving,
             removal_costs_tolerance,
-            leader_leaves,
+            transfer_leadership,
             remove,
         ],
         Change::Restart { .. } if evidence.is_full() && !evidence.has_room => {
-            &[not_listed, leader_can_leave, restart]
+            &[not_listed, transfer_leadership_if_possible, restart]
         }
-        Change::Defragment { .. } if evidence.is_full() => {
-            &[not_listed, members_differ, not_serving, below_threshold, leader_can_leave, defragment]
-        }
-        Change::Restart { .. } => &[not_listed, other_voter_not_serving, leader_leaves, restart],
+        Change::Defragment { .. } if evidence.is_full() => &[
+            not_listed,
+            corrupt_alarm,
+            not_serving,
+            below_threshold,
+            transfer_leadership_if_possible,
+            defragment,
+        ],
+        Change::Restart { .. } => &[not_listed, other_voter_not_serving, transfer_leadership, restart],
         Change::Defragment { .. } => &[
             not_listed,
-            members_differ,
+            corrupt_alarm,
             learner_present,
             member_not_started,
             some_voter_not_serving,
             below_threshold,
-            leader_leaves,
+            transfer_leadership,
             defragment,
         ],
     };
@@ -376,7 +381,7 @@ fn promoted_already(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 /// The learner may still answer, but its data goes with its Pod, so the new voter would be lost at once. The request is from
 /// before the requester knew that.
 fn learner_doomed(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
-    if e.doomed { wait(Reason::VolumeMissing) } else { None }
+    if e.loses_data { wait(Reason::VolumeMissing) } else { None }
 }
 
 /// etcd would promote a dead learner, and a cluster of one voter then loses its quorum for good. So the learner itself must
@@ -408,7 +413,7 @@ fn learner_behind(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 }
 
 /// After the promotion the quorum is computed for one more voter, and the new voter counts as serving.
-fn quorum_of_more_not_serving(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+fn no_quorum_after_promotion(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let voters = e.list.voters().count() + 1;
     if e.serving(None) + 1 < quorum(voters) { wait(Reason::AwaitingQuorum) } else { None }
 }
@@ -486,7 +491,7 @@ fn restart(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 }
 
 /// Under a CORRUPT alarm, no data is touched until a user has investigated.
-fn members_differ(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+fn corrupt_alarm(_: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let corrupt = e.probes.values().filter_map(Probe::status).any(|status| status.has_alarm(Alarm::Corrupt));
     if corrupt { wait(Reason::CorruptAlarm) } else { None }
 }
@@ -502,7 +507,7 @@ fn defragment(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
 }
 
 /// The leader first transfers leadership.
-fn leader_leaves(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+fn transfer_leadership(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
     let member = target(change, e)?;
     if e.leader() != Some(member.id) || !e.serves(member) {
         return None;
@@ -548,16 +553,16 @@ fn transfer(change: &Change, member: &ListedMember, e: &Evidence<'_>) -> Option<
         .max_by_key(|m| (applied(m) >= caught_up, e.stability.get(&m.id), applied(m), m.id));
     match transferee {
         Some(_) if e.now < e.transfer_not_before => wait(Reason::LeaderTransferFailed),
-        Some(_) if e.yields => wait(Reason::InProgress),
+        Some(_) if e.transferred_for_other => wait(Reason::InProgress),
         Some(transferee) => Some(Verdict::Allow(Call::MoveLeader { from: member.id, to: transferee.id })),
         None if needed > 0 => wait(Reason::PeerUnreachable),
         None => wait(Reason::AwaitingQuorum),
     }
 }
 
-/// Like [`leader_leaves`], but a leader without a successor stays. While no write is taken, broken links must not hold back the cure.
-fn leader_can_leave(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
-    leader_leaves(change, e).filter(|verdict| Some(verdict) != wait(Reason::PeerUnreachable).as_ref())
+/// Like [`transfer_leadership`], but a leader without a successor stays. While no write is taken, broken links must not hold back the cure.
+fn transfer_leadership_if_possible(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {
+    transfer_leadership(change, e).filter(|verdict| Some(verdict) != wait(Reason::PeerUnreachable).as_ref())
 }
 
 fn remove(change: &Change, e: &Evidence<'_>) -> Option<Verdict> {

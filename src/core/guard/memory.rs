@@ -105,14 +105,14 @@ impl GuardMemory {
             list: etcd.list,
             probes: etcd.probes,
             second_probe: etcd.second_probe,
-            doomed: affected.is_some_and(is_doomed),
+            loses_data: affected.is_some_and(is_doomed),
             has_room: cached.members.iter().all(|m| has_room(m, etcd)),
             broken_links: broken_links(cached),
             restarting: self.restarting(cached, etcd.began),
             ambiguous_call: self.ambiguous_call.as_ref(),
             transfer_not_before: self.transfer_not_before,
             stability: cached.members.iter().filter_map(stability).collect(),
-            yields: self
+            transferred_for_other: self
                 .transferred
                 .as_ref()
                 .is_some_and(|(from, at)| !from.meets(change.peer_url()) && etcd.began < *at + TURN),

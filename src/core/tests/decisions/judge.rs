@@ -20,7 +20,7 @@ struct Case {
     list: MemberList,
     probes: BTreeMap<MemberId, Probe>,
     second: Option<Probe>,
-    doomed: bool,
+    loses_data: bool,
     has_room: bool,
     broken_links: Vec<(MemberId, MemberId)>,
     restarting: Option<MemberId>,
@@ -42,7 +42,7 @@ fn all_well(members: Vec<ListedMember>) -> Case {
         list: list(members),
         probes,
         second: None,
-        doomed: false,
+        loses_data: false,
         has_room: false,
         broken_links: vec![],
         restarting: None,
@@ -78,14 +78,14 @@ impl Case {
             &Evidence {
                 transfer_not_before: Time(0),
                 stability: self.stability.clone(),
-                yields: false,
+                transferred_for_other: false,
                 broken_links: self.broken_links.clone(),
                 now: NOW,
                 cluster_id: self.cluster_id,
                 list: &self.list,
                 probes: &self.probes,
                 second_probe: self.second.as_ref(),
-                doomed: self.doomed,
+                loses_data: self.loses_data,
                 has_room: self.has_room,
                 restarting: self.restarting,
                 ambiguous_call: self.ambiguous_call.as_ref(),
@@ -228,7 +228,7 @@ fn a_learner_that_answered_twice_and_is_close_is_promoted() {
 // It was asked for before the volume was deleted, and the process still answers until its Pod ends.
 #[test]
 fn a_learner_whose_volume_is_lost_is_never_promoted() {
-    let doomed = Case { doomed: true, ..promotable() };
+    let doomed = Case { loses_data: true, ..promotable() };
     assert_eq!(doomed.reason(&promote(1)), Reason::VolumeMissing);
 }
 

@@ -83,7 +83,7 @@ fn with_nobody_looked_at_no_voter_is_removed_and_nobody_promoted() {
     let evidence = Evidence {
         transfer_not_before: Time(0),
         stability: Default::default(),
-        yields: false,
+        transferred_for_other: false,
         broken_links: vec![],
         now: NOW,
         cluster_id: Some(CLUSTER),
@@ -91,7 +91,7 @@ fn with_nobody_looked_at_no_voter_is_removed_and_nobody_promoted() {
         probes: &probes,
         second_probe: Some(&Probe::Unknown { since: Time(0) }),
         has_room: false,
-        doomed: false,
+        loses_data: false,
         restarting: None,
         ambiguous_call: None,
     };

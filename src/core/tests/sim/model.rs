@@ -215,7 +215,7 @@ impl Reconcile {
         let evidence = Evidence {
             transfer_not_before: Time(0),
             stability: Default::default(),
-            yields: false,
+            transferred_for_other: false,
             broken_links: vec![],
             now: first,
             cluster_id: Some(ClusterId(7)),
@@ -223,7 +223,7 @@ impl Reconcile {
             probes: &probes,
             second_probe: second_probe.as_ref(),
             has_room: false,
-            doomed: false,
+            loses_data: false,
             restarting: None,
             ambiguous_call: ambiguous_call.as_ref(),
         };
