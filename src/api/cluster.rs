@@ -308,6 +308,12 @@ impl EtcdClusterSpec {
         self.deletion_protection == Some(true)
     }
 
+    /// The entries of `auth.users`. Also while authentication is off, so that clients can get their passwords first.
+    #[must_use]
+    pub fn users(&self) -> &[crate::AuthUser] {
+        self.auth.as_ref().and_then(|auth| auth.users.as_deref()).unwrap_or_default()
+    }
+
     /// Whether the operator may restart members for a changed spec. It may unless the spec says OnDelete.
     #[must_use]
     pub fn rolls(&self) -> bool {

@@ -169,14 +169,14 @@ impl Catalog {
     }
 
     fn outside(&self, target: &str, time: Option<Time>) -> Failure {
+        let windows = self.windows();
         let mut has: Vec<String> =
-            self.windows().iter().rev().take(SHOWN).map(|(_, window)| describe(window)).collect();
+            windows.iter().rev().take(SHOWN).map(|(_, window)| describe(window)).collect();
         if has.is_empty() {
             has.push("no continuous backup with a snapshot".to_owned());
         }
         let broken = self.last_break(time);
-        let is_recording =
-            self.windows().iter().any(|(_, window)| now().since(window.to.time) < STORED_WITHIN);
+        let is_recording = windows.iter().any(|(_, window)| now().since(window.to.time) < STORED_WITHIN);
         let is_recent =
             is_recording && time.is_some_and(|time| now().since(time) < STORED_WITHIN && time <= now());
         let late = if is_recent { ". The recorder may store that time within a minute" } else { "" };

@@ -43,7 +43,7 @@ pub struct ClusterRecord {
     pub upgrade_waits_since: Option<Time>,
     /// The clients that may have a Secret.
     pub clients: Vec<String>,
-    /// Those of them whose certificate has no CN.
+    /// The clients whose certificate has no CN by default, because they have had a password from the start.
     pub password_only: Vec<String>,
     /// The last accepted recovery.
     pub recovery: Option<Recovery>,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use etcd_operator_api::{AuthAccess, AuthPermission, AuthSpec, AuthUser, EtcdCluster, labels};
+use etcd_operator_api::{AuthAccess, AuthPermission, AuthSpec, EtcdCluster, labels};
 use etcd_operator_core::{
     accounts::{Access, Keys, UserView, UsersView},
     login::{Password, SpecPassword},
@@ -21,14 +21,14 @@ fn auth(cluster: &EtcdCluster) -> Option<&AuthSpec> {
     cluster.spec.auth.as_ref().filter(|auth| auth.enabled)
 }
 
-/// Also while authentication is off, so that clients can get their passwords first.
-pub(super) fn users(cluster: &EtcdCluster) -> &[AuthUser] {
-    cluster.spec.auth.as_ref().and_then(|auth| auth.users.as_deref()).unwrap_or_default()
-}
-
 /// The Secrets with the passwords of users.
 pub(crate) fn secret_names(cluster: &EtcdCluster) -> Vec<String> {
-    users(cluster).iter().filter_map(|user| Some(user.password_secret_ref.as_ref()?.name.clone())).collect()
+    cluster
+        .spec
+        .users()
+        .iter()
+        .filter_map(|user| Some(user.password_secret_ref.as_ref()?.name.clone()))
+        .collect()
 }
 
 fn usable(cluster: &str, name: &str, secret: &SecretState) -> Result<Password, String> {
@@ -46,7 +46,8 @@ fn usable(cluster: &str, name: &str, secret: &SecretState) -> Result<Password, S
 
 /// The password that this user is to have. None if there is no usable one.
 pub(crate) fn password(cluster: &EtcdCluster, user: &str, get: impl GetSecret) -> Option<Password> {
-    let secret = users(cluster).iter().find(|listed| listed.name == user)?.password_secret_ref.as_ref()?;
+    let secret =
+        cluster.spec.users().iter().find(|listed| listed.name == user)?.password_secret_ref.as_ref()?;
     usable(&cluster.name_any(), &secret.name, &get(&secret.name)).ok()
 }
 
@@ -73,7 +74,7 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<Arc<Use
     let name = cluster.name_any();
     let mutual = cluster.spec.tls.as_ref().is_some_and(|tls| tls.operator_secret(&name).is_some());
     let mut view = UsersView { prune: auth.prune, mutual, ..UsersView::default() };
-    for user in users(cluster) {
+    for user in cluster.spec.users() {
         let password = user.password_secret_ref.as_ref().map(|secret| match get(&secret.name) {
             SecretState::Unknown => SpecPassword::Unknown,
             known => usable(&name, &secret.name, &known)

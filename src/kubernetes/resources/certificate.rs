@@ -135,8 +135,7 @@ pub(crate) fn name_without_cn(cluster: &EtcdCluster, client: &str) -> Option<Str
 
 /// Whether the spec gives the client's user a password.
 pub(crate) fn has_password(cluster: &EtcdCluster, client: &str) -> bool {
-    let mut users = cluster.spec.auth.iter().flat_map(|auth| auth.users.iter().flatten());
-    users.any(|user| user.name == client && user.password_secret_ref.is_some())
+    cluster.spec.users().iter().any(|user| user.name == client && user.password_secret_ref.is_some())
 }
 
 /// A warning about a user that etcd takes the server's or the operator's certificate for.
@@ -144,8 +143,7 @@ pub(crate) fn reserved_user(cluster: &EtcdCluster) -> Option<String> {
     cluster.spec.tls.as_ref()?.client.as_ref().filter(|client| client.server_secret_ref.is_none())?;
     let reserved = [CertificateKind::Server, CertificateKind::OperatorClient]
         .map(|of| common_name(of, &cluster.name_any()));
-    let user =
-        cluster.spec.auth.as_ref()?.users.iter().flatten().find(|user| reserved.contains(&user.name))?;
+    let user = cluster.spec.users().iter().find(|user| reserved.contains(&user.name))?;
     Some(format!(
         "user {} has the CN of one of the cluster's own certificates, so other clients may act as that user without a login. Rename the user",
         user.name

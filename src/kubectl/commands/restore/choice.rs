@@ -245,8 +245,8 @@ fn is_confirmed(windows: &[RestorableWindow], target: Target) -> bool {
     }
 }
 
-/// The status lags, so the last window counts as open. It lacks old windows, and all while no recorder runs. The restore
-/// itself refuses a moment that the store lacks.
+/// The status lags, so the last window counts as open. The status omits old windows, and lists none while no recorder
+/// runs. The restore itself refuses a moment that the store lacks.
 fn in_windows(
     windows: &[RestorableWindow],
     target: Target,
