@@ -47,6 +47,18 @@ impl Kubernetes {
         Ok(Self { client, context, namespace, flags: flags.clone(), located: OnceLock::new() })
     }
 
+    #[cfg(test)]
+    pub(crate) fn with_client(client: Client) -> Self {
+        let namespace = client.default_namespace().to_owned();
+        Self {
+            client,
+            context: String::new(),
+            namespace,
+            flags: GlobalFlags::default(),
+            located: OnceLock::new(),
+        }
+    }
+
     /// Makes the commands in the text ready to paste, for the cluster that the command acts on.
     pub(crate) fn qualify(&self, text: &str) -> String {
         self.flags.qualify(self.located.get().unwrap_or(&self.namespace), text)

@@ -1,6 +1,9 @@
 //! Requests a restore in place, and follows it. A request that fails is withdrawn at once, before the operator expires it.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use etcd_operator_api::{
     EtcdCluster, Reason, RestoreInPlace, RestoreInPlacePhase as Phase, RestoreInPlaceStatus, RestoreSource,
@@ -12,6 +15,7 @@ use kube::{
     api::{ListParams, Patch, PatchParams},
 };
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::Plan;
 use crate::{
@@ -160,18 +164,25 @@ pub(super) async fn run(
         "Requested. Ctrl-C does not stop it. If it stays blocked for {} s, it expires and never acts.\nUntil the phase Growing, this cancels it:\n  {cancel}",
         requested.spec.progress_deadline_seconds
     )))?;
-    let patient = async |cluster: &EtcdCluster| match step(cluster, request) {
-        Step::Blocked(text, PATIENCE) if waits_for_a_node(kubernetes, cluster).await => {
-            Step::Blocked(text, Duration::MAX)
+    let was_blocked = AtomicBool::new(false);
+    let patient = async |cluster: &EtcdCluster| {
+        let step = step(cluster, request);
+        was_blocked.store(matches!(step, Step::Blocked(..)), Ordering::Relaxed);
+        match step {
+            Step::Blocked(text, PATIENCE) if waits_for_a_node(kubernetes, cluster).await => {
+                Step::Blocked(text, Duration::MAX)
+            }
+            step => step,
         }
-        step => step,
     };
     let (why, timed_out) = match watch(kubernetes, shown, timeout, screen, patient).await? {
         End::Done => (None, false),
         End::TimedOut(why) => (Some(why), true),
         End::Blocked(why) => (Some(why), false),
     };
-    let read = wait::current(kubernetes, shown).await;
+    // A blocked request acts once its cause is gone, so its withdrawal waits for an API server that does not answer.
+    let patience = if was_blocked.load(Ordering::Relaxed) { PATIENCE } else { Duration::ZERO };
+    let read = read_within(kubernetes, shown, patience).await;
     let restored = read.as_ref().ok().and_then(|cluster| progress(cluster, request));
     outcome["restoreInPlace"] = json!(restored);
     outcome["ready"] = json!(why.is_none() || restored.is_some_and(|it| it.phase == Phase::Restored));
@@ -201,6 +212,23 @@ pub(super) async fn run(
         String::new()
     };
     Err(Failure::Refused(why + &fate))
+}
+
+/// Reads the cluster, and retries each second for this long while the API server fails.
+async fn read_within(
+    kubernetes: &Kubernetes,
+    cluster: &EtcdCluster,
+    patience: Duration,
+) -> Result<EtcdCluster, Failure> {
+    let deadline = Instant::now() + patience;
+    loop {
+        match wait::current(kubernetes, cluster).await {
+            Err(Failure::Api { .. }) if Instant::now() < deadline => {
+                tokio::time::sleep(Duration::from_secs(1)).await
+            }
+            read => return read,
+        }
+    }
 }
 
 /// Whether a Pod of the restore is not scheduled. A node or a volume can take minutes, and a withdrawal would delete the volume.
@@ -309,7 +337,13 @@ fn step(cluster: &EtcdCluster, request: Option<&RestoreInPlace>) -> Step {
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        ops::Range,
+        sync::{Arc, Mutex},
+    };
+
     use clap::Parser as _;
+    use kube::client::Body;
 
     use super::*;
     use crate::args::{Arguments, Command};
@@ -343,6 +377,55 @@ mod tests {
         }
         assert!(!withdraws(1, "Preparing", "True", Some(0)), "--timeout 0");
         assert!(withdraws(1, "Preparing", "True", Some(1)), "no operator");
+    }
+
+    /// Requests a restore whose Pod gets no node, with `--timeout 100s`. The API server fails in these seconds.
+    /// Returns the command's error, and whether the request is still set.
+    async fn without_a_node(outage: Range<u64>) -> (String, bool) {
+        let mut wanted = cluster(2, "Preparing", "False");
+        (wanted.metadata.name, wanted.metadata.namespace) = (Some("db".into()), Some("ns".into()));
+        let mut shown = wanted.clone();
+        shown.spec.restore_in_place = None;
+        let (stored, start) = (Arc::new(Mutex::new(json!(shown))), Instant::now());
+        let cluster = stored.clone();
+        let server = tower::service_fn(move |request: http::Request<Body>| {
+            let (cluster, is_down) = (cluster.clone(), outage.contains(&start.elapsed().as_secs()));
+            async move {
+                let (head, body) = request.into_parts();
+                let body = body.collect_bytes().await.unwrap();
+                let mut cluster = cluster.lock().unwrap();
+                let (code, answer) = match head.uri.path().rsplit('/').next() {
+                    Some("pods") if !is_down => {
+                        (200, json!({"metadata": {}, "items": [{"spec": {"containers": []}}]}))
+                    }
+                    Some("db") if !is_down => {
+                        if let Ok(patch) = serde_json::from_slice::<Value>(&body) {
+                            cluster["spec"]["restoreInPlace"] = patch["spec"]["restoreInPlace"].clone();
+                        }
+                        (200, cluster.clone())
+                    }
+                    _ => (500, json!({"status": "Failure", "message": "down", "code": 500})),
+                };
+                http::Response::builder().status(code).body(Body::from(answer.to_string().into_bytes()))
+            }
+        });
+        let kubernetes = Kubernetes::with_client(kube::Client::new(server, "ns"));
+        let (timeout, mut outcome, mut out) = (Duration::from_secs(100), json!({}), Vec::new());
+        let ended =
+            run(&kubernetes, &shown, &wanted, timeout, &mut outcome, &mut Screen::plain(&mut out)).await;
+        let is_set = !stored.lock().unwrap()["spec"]["restoreInPlace"].is_null();
+        (ended.unwrap_err().to_string(), is_set)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_without_a_node_is_withdrawn_even_if_the_api_server_is_down_at_the_timeout() {
+        for outage in [0..0, 90..120] {
+            let (error, is_set) = without_a_node(outage).await;
+            assert!(error.starts_with("not finished within --timeout"), "{error}");
+            assert!(!is_set && error.contains("The request is withdrawn"), "{error}");
+        }
+        let (error, is_set) = without_a_node(90..1_000).await;
+        assert!(is_set && error.contains("may STILL BE SET"), "{error}");
     }
 
     #[test]
