@@ -24,8 +24,7 @@ const SKIPPED: &[&str] = &[
     "src/migrate",
     // Patterns for the messages of other programs.
     "src/core/evidence/termination_message.rs",
-    "src/core/evidence/lost_node.rs",
-    "src/core/evidence/refusal.rs",
+    "src/core/facts/scheduler.rs",
     // Metrics are in `docs/metrics.md`.
     "actors/metrics/table.rs",
 ];

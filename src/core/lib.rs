@@ -30,6 +30,6 @@ pub mod topics;
 pub use evidence::{endpoint, health, lost, lost_node, running, state::assess, termination_message, volume};
 pub use facts::{
     accounts, api, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links,
-    login, nodes, observed, reason, record, revision, situation, spec, stage, state, time, version, view,
-    wal, window,
+    login, nodes, observed, reason, record, revision, scheduler, situation, spec, stage, state, time,
+    version, view, wal, window,
 };

@@ -12,14 +12,6 @@ use crate::{
     view::{PodFailure, Presence},
 };
 
-/// The scheduler's message for a node that cannot mount the volume: before Kubernetes 1.34, and since.
-const OUT_OF_REACH: [&str; 2] =
-    ["node(s) had volume node affinity conflict", "node(s) didn't match PersistentVolume's node affinity"];
-
-/// The scheduler's message for a tainted node: one of the control plane, or one that is down. Since 1.35 it does not name
-/// the taint.
-const TAINTED: &str = "node(s) had untolerated taint";
-
 /// Whether the Pod alone suggests that the member's node is gone: no available node can mount its volume, or the Pod is stuck
 /// terminating and does not answer.
 pub fn is_stranded(m: &MemberFacts) -> bool {
@@ -31,7 +23,7 @@ pub fn is_stranded(m: &MemberFacts) -> bool {
         return pod.node.is_some() && m.is_down();
     }
     match &pod.trouble {
-        Some(PodFailure::Unschedulable(message)) => pod.node.is_none() && no_node_has_the_volume(message),
+        Some(PodFailure::Unschedulable(why)) => pod.node.is_none() && why.no_node_has_volume,
         _ => false,
     }
 }
@@ -50,29 +42,10 @@ pub(crate) fn is_on_lost_node(m: &MemberFacts, node: Option<&NodeView>) -> bool 
     }
 }
 
-/// Whether the scheduler has refused a node because of the volume. Otherwise the volume may only be waiting for a node with room.
+/// Whether the scheduler has refused a node because of the volume.
 fn is_held_by_volume(m: &MemberFacts) -> bool {
     let is_pending = m.pod.present().is_some_and(|pod| pod.ours && !pod.deleting && pod.node.is_none());
-    let Some(PodFailure::Unschedulable(message)) = m.trouble() else { return false };
-    // Before Kubernetes 1.31, the scheduler considers no other node than that of a local volume.
-    let is_only_node = message.contains(&format!("available: 1 {TAINTED}")) && !message.contains(", ");
-    let mut signs = OUT_OF_REACH.into_iter().chain([PodFailure::NO_SUCH_NODE]);
-    is_pending && (is_only_node || signs.any(|text| message.contains(text)))
-}
-
-/// A full or cordoned node still exists. Any other entry in the scheduler's message may be about the node with the volume.
-fn no_node_has_the_volume(message: &str) -> bool {
-    let Some((_, reasons)) = message.split_once("nodes are available: ") else { return false };
-    let mut out_of_reach = false;
-    for reason in reasons.trim_end_matches('.').split(", ") {
-        let reason = reason.trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
-        if OUT_OF_REACH.contains(&reason) {
-            out_of_reach = true;
-        } else if !reason.starts_with(TAINTED) {
-            return false;
-        }
-    }
-    out_of_reach
+    is_pending && matches!(m.trouble(), Some(PodFailure::Unschedulable(why)) if why.volume_node_conflict)
 }
 
 /// How long a learner may be stranded. Kubernetes evicts Pods from an unreachable node after the same time, and no other

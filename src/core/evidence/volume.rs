@@ -15,13 +15,7 @@ const PROVISIONING: Duration = Duration::from_secs(30);
 
 /// How much longer it is normal that the member's Pod waits for its new volume. None if it does not, or has waited too long.
 pub(crate) fn provisioning_left(m: &MemberFacts, now: Time) -> Option<Duration> {
-    // The scheduler's cache may also lack the new PVC or its PersistentVolume.
-    let is_unbound = |why: &str| {
-        why.contains("unbound immediate")
-            || (why.contains("persistentvolume") && why.contains("\" not found"))
-    };
-    let waits =
-        |pod: &&PodView| matches!(&pod.trouble, Some(PodFailure::Unschedulable(why)) if is_unbound(why));
+    let waits = |pod: &&PodView| matches!(&pod.trouble, Some(PodFailure::Unschedulable(why)) if why.awaits_provisioning);
     m.pod.present().filter(waits)?;
     PROVISIONING.checked_sub(now.since(m.member.created)).filter(|left| !left.is_zero())
 }

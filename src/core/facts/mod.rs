@@ -20,6 +20,7 @@ pub mod observed;
 pub mod reason;
 pub mod record;
 pub mod revision;
+pub mod scheduler;
 pub mod situation;
 pub mod spec;
 pub mod stage;

@@ -11,6 +11,7 @@ use crate::{
     login::RootView,
     reason::Reason,
     record::{ClusterRecord, MemberRecord},
+    scheduler::Unschedulable,
     spec::{Blueprint, Permit, RefusedField, SpecWarning},
     time::Time,
     version::EtcdVersion,
@@ -485,8 +486,8 @@ impl JoinInstruction {
 /// Why a Pod does not run, classified by what a user can do about it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PodFailure {
-    /// No node fits. Holds the scheduler's message.
-    Unschedulable(String),
+    /// No node fits.
+    Unschedulable(Unschedulable),
     /// The image cannot be pulled. Holds the kubelet's message.
     ImagePull(String),
     /// The registry does not have the image's tag. Holds the kubelet's message.
@@ -503,9 +504,6 @@ pub enum PodFailure {
 }
 
 impl PodFailure {
-    /// The error of a scheduler before Kubernetes 1.31 for a local volume whose Node is deleted.
-    pub const NO_SUCH_NODE: &str = "nodeinfo not found for node name";
-
     /// The reason for conditions.
     pub fn reason(&self) -> Reason {
         match self {
@@ -532,7 +530,7 @@ impl PodFailure {
     /// The original message.
     pub fn message(&self) -> &str {
         match self {
-            PodFailure::Unschedulable(message)
+            PodFailure::Unschedulable(Unschedulable { message, .. })
             | PodFailure::ImagePull(message)
             | PodFailure::ImageNotFound(message)
             | PodFailure::CannotStart(message)

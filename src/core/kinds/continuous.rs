@@ -61,8 +61,7 @@ impl RecorderPod {
         let unheard = self.agent.running && self.report.is_none() && old.report.is_none();
         let since = self.caught_up().map(|span| span.from.time).or(unheard.then_some(self.begun));
         // The old Pod may have the room that this one needs.
-        let is_full = |why: &str| why.contains("Insufficient") || why.contains("Too many pods");
-        let lacks_node = matches!(&self.agent.trouble, Some(PodFailure::Unschedulable(why)) if is_full(why))
+        let lacks_node = matches!(&self.agent.trouble, Some(PodFailure::Unschedulable(why)) if why.node_full)
             && now >= self.begun + GRACE;
         lacks_node || since.is_some_and(|since| now >= since + DRAIN)
     }

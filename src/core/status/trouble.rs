@@ -99,9 +99,7 @@ pub(crate) fn isolated(s: &ClusterSituation, m: &MemberFacts) -> Option<String> 
 pub(crate) fn pod_cause(m: &MemberFacts) -> Option<ReasonMessage> {
     let name = &m.member.name;
     match m.pod.present()?.trouble.as_ref()? {
-        PodFailure::Unschedulable(said) if said.contains("unbound") => {
-            Some((Reason::VolumeNotBound, unbound(m)?))
-        }
+        PodFailure::Unschedulable(why) if why.pvc_unbound => Some((Reason::VolumeNotBound, unbound(m)?)),
         PodFailure::CrashLooping(said)
             if said.contains("cannot fetch cluster info") && !m.member.had_data() =>
         {

@@ -3,6 +3,7 @@
 use etcd_operator_api::names;
 pub use etcd_operator_api::pods::is_ready;
 use etcd_operator_core::{
+    scheduler::NO_SUCH_NODE,
     termination_message::{Cause, cause, system_error},
     view::PodFailure,
 };
@@ -31,14 +32,13 @@ pub(crate) fn is_running(container: &ContainerStatus) -> bool {
 pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<PodFailure> {
     let status = pod.status.as_ref()?;
     let unschedulable = status.conditions.as_deref().unwrap_or_default().iter().find(|c| {
-        let has_no_node =
-            c.message.as_deref().is_some_and(|message| message.contains(PodFailure::NO_SUCH_NODE));
+        let has_no_node = c.message.as_deref().is_some_and(|message| message.contains(NO_SUCH_NODE));
         c.type_ == "PodScheduled"
             && c.status == "False"
             && (c.reason.as_deref() == Some("Unschedulable") || has_no_node)
     });
     if let Some(condition) = unschedulable {
-        return Some(PodFailure::Unschedulable(first_sentence(condition.message.as_deref())));
+        return Some(PodFailure::Unschedulable(first_sentence(condition.message.as_deref()).as_str().into()));
     }
     let state = container?;
     let last = state.last_state.as_ref().and_then(|s| s.terminated.as_ref());

@@ -49,20 +49,9 @@ fn later_obstacle(s: &ClusterSituation) -> Option<String> {
 
 /// Whether the restore Pod cannot run for lack of something that the old Pods take.
 fn lacks_room(m: &MemberFacts) -> bool {
-    // The scheduler names one cause for each node. The other nodes may be ruled out by a volume or a selector.
-    const TAKEN: [&str; 6] = [
-        "Insufficient",
-        "Too many pods",
-        "anti-affinity",
-        "max volume count",
-        "topology spread",
-        "free ports",
-    ];
     let has_volume = m.member.memory || m.pvc.present().is_some();
     match (m.pod.present().filter(|pod| !pod.ended), &m.refused) {
-        (Some(PodView { trouble: Some(PodFailure::Unschedulable(why)), .. }), _) => {
-            TAKEN.iter().any(|part| why.contains(part))
-        }
+        (Some(PodView { trouble: Some(PodFailure::Unschedulable(why)), .. }), _) => why.no_room,
         (Some(_), _) => false,
         (None, Some(why)) => has_volume && exceeds_quota(why),
         // The kubelet has refused the Pod.
@@ -93,9 +82,12 @@ fn of_member(s: &ClusterSituation, r: &InPlace, m: &MemberFacts) -> Option<Strin
     };
     match (m.trouble(), &m.refused) {
         _ if provisioning_left(m, s.now).is_some() => None,
-        (Some(PodFailure::Unschedulable(why)), _) if names_a_volume(why) => Some(format!(
-            "Pod {name}: {why}. The Pod needs a node that suits a member and has the volumes of both the snapshot and the member"
-        )),
+        (Some(PodFailure::Unschedulable(cause)), _) if cause.names_volume => {
+            let why = &cause.message;
+            Some(format!(
+                "Pod {name}: {why}. The Pod needs a node that suits a member and has the volumes of both the snapshot and the member"
+            ))
+        }
         (Some(trouble), _) => Some(format!("Pod {name}: {}{advice}", trouble.message())),
         (None, Some(why)) => Some(format!("member {name}: {why}{advice}")),
         (None, None) => from_snapshot::stalled(m, s.now),
@@ -110,13 +102,6 @@ fn of_snapshot(s: &ClusterSituation, r: &InPlace) -> Option<String> {
         )),
         SnapshotState::Running(None) | SnapshotState::Stored => None,
     }
-}
-
-/// Whether the scheduler's message blames a volume or a PVC. A node's volume limit does not count.
-fn names_a_volume(why: &str) -> bool {
-    why.to_lowercase().split(", ").any(|part| {
-        (part.contains("volume") || part.contains("pvc(s)")) && !part.contains("max volume count")
-    })
 }
 
 /// Whether the data has just been restored or saved. No status may have been written while the finished Pod existed.
