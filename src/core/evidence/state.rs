@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     disk::COPY_RATE,
+    etcd::Alarm,
     health::{
         Direction, directions, has_left_good, has_new_metadata, has_target, injected_unready_for,
         unready_injected, unready_sidecar,
@@ -92,8 +93,7 @@ fn pending(s: &ClusterSituation, m: &MemberFacts, pod: &PodView) -> Option<Strin
         .as_deref()
         .or(pod.trouble.as_ref().map(PodFailure::message))
         .unwrap_or("see the Pod's Events");
-    let is_pull = matches!(pod.trouble, Some(PodFailure::ImagePull(_)));
-    if is_pull && PodFailure::NO_SUCH_IMAGE.iter().any(|words| why.contains(words)) {
+    if matches!(pod.trouble, Some(PodFailure::ImageNotFound(_))) {
         return (stalled >= REFUSED).then(|| why.to_owned());
     }
     if is_needed(s, m) && stalled >= patience(s).max(outage(s).saturating_sub(stalled)) {
@@ -111,7 +111,7 @@ fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
         && has_left_good(s, m)
         && has_other_fault
         && !s.is_quorum(|other| !other.is_down())
-        && !s.has_alarm("NOSPACE")
+        && !s.has_alarm(Alarm::NoSpace)
 }
 
 /// How long no quorum has answered. A Pod gets as long as the outage had lasted before it, so that a slow cure arrives.

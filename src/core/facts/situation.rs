@@ -7,7 +7,8 @@ use std::{
 };
 
 use crate::{
-    etcd::{KvHash, ListedMember, MemberList, Probe, quorum},
+    backoff::BackoffKey,
+    etcd::{Alarm, KvHash, ListedMember, MemberList, Probe, quorum},
     former::FormerMember,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     links::Peers,
@@ -200,7 +201,7 @@ pub struct ClusterSituation {
     pub pdb_refuses: bool,
     /// Since when a restart has waited for nothing but the PDB's status.
     pub pdb_awaited_since: Option<Time>,
-    /// Whether a database's size is from before the last edit, or from before a lower quota became due. A probe will end that.
+    /// Whether a database's size is from before the last edit, or from before a lower quota became due. The next probe renews the size.
     pub sizes_outdated: bool,
     /// Where the Services and the PDB differ from `additionalMetadata`, if a repair is due.
     pub metadata_drift: Vec<MetadataDrift>,
@@ -228,8 +229,8 @@ pub struct ClusterSituation {
     pub members_confirmed: Option<Time>,
     /// The API server's last error, while it keeps refusing an object of the cluster itself.
     pub refused: Option<String>,
-    /// The non-blocking actions that are in backoff after a failure, by [`crate::action::ClusterAction::non_blocking_key`].
-    pub held: BTreeSet<String>,
+    /// The non-blocking actions that are in backoff after a failure.
+    pub held: BTreeSet<BackoffKey>,
     /// Whether a replacement must wait because of `--max-concurrent-replacements`.
     pub replacement_held: bool,
     /// Whether a new cluster must wait, because too many others are being created.
@@ -297,7 +298,7 @@ impl ClusterSituation {
 
     /// Whether a majority serves, and no database is full.
     pub(crate) fn takes_writes(&self) -> bool {
-        self.has_quorum() && !self.has_alarm("NOSPACE")
+        self.has_quorum() && !self.has_alarm(Alarm::NoSpace)
     }
 
     /// The leader according to the member with the highest term.
@@ -327,7 +328,7 @@ impl ClusterSituation {
     }
 
     /// Whether some member reports this alarm. Every member reports the alarms of all members.
-    pub fn has_alarm(&self, alarm: &str) -> bool {
+    pub fn has_alarm(&self, alarm: Alarm) -> bool {
         self.members.iter().filter_map(|m| m.probe.status()).any(|status| status.has_alarm(alarm))
     }
 

@@ -11,6 +11,7 @@ use crate::{
     login::RootView,
     reason::Reason,
     record::{ClusterRecord, MemberRecord},
+    scheduler::Unschedulable,
     spec::{Blueprint, Permit, RefusedField, SpecWarning},
     time::Time,
     version::EtcdVersion,
@@ -317,7 +318,7 @@ impl MemberView {
 
     /// Whether the member is being restarted, and worked until then.
     pub(crate) fn worked_before_restart(&self) -> bool {
-        self.permit.as_ref().is_some_and(|permit| permit.pod_uid.is_some())
+        self.permit.as_ref().is_some_and(|permit| !permit.was_down())
     }
 }
 
@@ -485,10 +486,12 @@ impl JoinInstruction {
 /// Why a Pod does not run, classified by what a user can do about it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum PodFailure {
-    /// No node fits. Holds the scheduler's message.
-    Unschedulable(String),
+    /// No node fits.
+    Unschedulable(Unschedulable),
     /// The image cannot be pulled. Holds the kubelet's message.
     ImagePull(String),
+    /// The registry does not have the image's tag. Holds the kubelet's message.
+    ImageNotFound(String),
     /// The kubelet cannot create the container or mount its volumes. Holds the kubelet's message. Or an injected container
     /// fails, and the message names it. etcd may serve beside such a sidecar.
     CannotStart(String),
@@ -501,17 +504,11 @@ pub enum PodFailure {
 }
 
 impl PodFailure {
-    /// A registry's answers for a tag that does not exist, as containerd and CRI-O report them.
-    pub const NO_SUCH_IMAGE: [&str; 2] = ["manifest unknown", "not found"];
-
-    /// The error of a scheduler before Kubernetes 1.31 for a local volume whose Node is deleted.
-    pub const NO_SUCH_NODE: &str = "nodeinfo not found for node name";
-
     /// The reason for conditions.
     pub fn reason(&self) -> Reason {
         match self {
             PodFailure::Unschedulable(_) => Reason::PodUnschedulable,
-            PodFailure::ImagePull(_) => Reason::ImagePullFailed,
+            PodFailure::ImagePull(_) | PodFailure::ImageNotFound(_) => Reason::ImagePullFailed,
             PodFailure::CannotStart(_) => Reason::PodCannotStart,
             PodFailure::OutOfMemory => Reason::PodOutOfMemory,
             PodFailure::CrashLooping(_) => Reason::PodCrashLooping,
@@ -521,14 +518,21 @@ impl PodFailure {
 
     /// Whether the container has not been started.
     pub fn precedes_start(&self) -> bool {
-        matches!(self, PodFailure::Unschedulable(_) | PodFailure::ImagePull(_) | PodFailure::CannotStart(_))
+        matches!(
+            self,
+            PodFailure::Unschedulable(_)
+                | PodFailure::ImagePull(_)
+                | PodFailure::ImageNotFound(_)
+                | PodFailure::CannotStart(_)
+        )
     }
 
     /// The original message.
     pub fn message(&self) -> &str {
         match self {
-            PodFailure::Unschedulable(message)
+            PodFailure::Unschedulable(Unschedulable { message, .. })
             | PodFailure::ImagePull(message)
+            | PodFailure::ImageNotFound(message)
             | PodFailure::CannotStart(message)
             | PodFailure::CrashLooping(message)
             | PodFailure::Restore(message) => message,

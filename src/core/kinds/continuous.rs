@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{
+    api::exceeds_quota,
     kinds::{
         snapshot::{AgentView, TerminationMessage},
         windows::{Base, Span},
@@ -60,8 +61,7 @@ impl RecorderPod {
         let unheard = self.agent.running && self.report.is_none() && old.report.is_none();
         let since = self.caught_up().map(|span| span.from.time).or(unheard.then_some(self.begun));
         // The old Pod may have the room that this one needs.
-        let is_full = |why: &str| why.contains("Insufficient") || why.contains("Too many pods");
-        let lacks_node = matches!(&self.agent.trouble, Some(PodFailure::Unschedulable(why)) if is_full(why))
+        let lacks_node = matches!(&self.agent.trouble, Some(PodFailure::Unschedulable(why)) if why.node_full)
             && now >= self.begun + GRACE;
         lacks_node || since.is_some_and(|since| now >= since + DRAIN)
     }
@@ -105,8 +105,7 @@ pub fn step(wanted: bool, pods: &[RecorderPod], now: Time) -> Option<RecorderSte
 
 /// The old Pod that gives way after the API server has refused its successor like this.
 pub fn gives_way(pods: &[RecorderPod], refusal: &str) -> Option<usize> {
-    pods.iter()
-        .position(|pod| refusal.contains("exceeded quota") && !pod.current && pod.agent.deleting.is_none())
+    pods.iter().position(|pod| exceeds_quota(refusal) && !pod.current && pod.agent.deleting.is_none())
 }
 
 /// What a recorder says.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::ClusterMemory;
 use crate::{
+    backoff::BackoffKey,
     etcd::KvHash,
     ids::Uid,
     kinds::defrag::{DefragQueue, DefragView},
@@ -25,7 +26,7 @@ pub(super) struct SupervisorPart {
     pub fault: Option<String>,
     pub refused: Option<String>,
     /// Non-blocking actions in backoff, with the time of their next attempt.
-    pub held: BTreeMap<String, Time>,
+    pub held: BTreeMap<BackoffKey, Time>,
     /// The generation of the spec that `held` is about.
     pub generation: Option<u64>,
     /// The backoff of metadata repairs on the cluster's own objects.
@@ -48,7 +49,7 @@ pub(super) struct SupervisorPart {
 
 impl SupervisorPart {
     /// The keys of the actions in backoff. An edit may correct what was refused.
-    pub(super) fn held(&self, generation: u64, now: Time) -> impl Iterator<Item = String> {
+    pub(super) fn held(&self, generation: u64, now: Time) -> impl Iterator<Item = BackoffKey> {
         let is_held = move |until: Time| self.generation == Some(generation) && now < until;
         self.held.iter().filter(move |(_, until)| is_held(**until)).map(|(key, _)| key.clone())
     }
@@ -92,7 +93,7 @@ impl ClusterMemory {
     }
 
     /// Puts the non-blocking action with this key into backoff, for as long as the spec has this generation.
-    pub fn hold(&mut self, key: String, generation: u64, until: Time) {
+    pub fn hold(&mut self, key: BackoffKey, generation: u64, until: Time) {
         let own = &mut self.supervisor;
         if own.generation.replace(generation) != Some(generation) {
             own.held.clear();
