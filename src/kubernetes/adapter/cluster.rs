@@ -122,6 +122,8 @@ impl KubeWrites for Kubernetes {
         now: Time,
     ) -> Option<ActionFuture> {
         let object = self.stored_cluster(key)?;
+        let wanted = status::cluster(&object, report, now);
+        let change = change(object.status.as_ref(), &wanted)?;
         // The watch may have delivered an edit since, whose generation the status would claim. Or a status write that timed
         // out, which this one would undo.
         if convert::generation(&*object) != seen.generation
@@ -130,8 +132,6 @@ impl KubeWrites for Kubernetes {
             let conflict = ApiFailure::Conflict("the EtcdCluster has changed since it was read".into());
             return Some(std::future::ready(Err(conflict)).boxed());
         }
-        let wanted = status::cluster(&object, report, now);
-        let change = change(object.status.as_ref(), &wanted)?;
         Some(self.clone().patch_cluster_status(key.clone(), object, change).boxed())
     }
 

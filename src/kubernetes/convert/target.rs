@@ -1,5 +1,7 @@
 //! Converts the target, and what is recorded with it, between core's values and the status.
 
+use std::{cell::LazyCell, iter::once_with};
+
 use etcd_operator_api::{
     BrokenLinkStatus, EtcdCluster, EtcdClusterStatus, EtcdOptions, LastGoodStatus, ObservedClusterSpec,
     RetryStatus, RollbackStatus, VolumeReplacementStatus, bytes,
@@ -67,17 +69,16 @@ fn signed(number: u64) -> i64 {
 pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut EtcdClusterStatus) {
     let spec = ObservedClusterSpec::from(&object.spec);
     let (observed, good) = (status.observed.take(), status.last_good.take().map(|good| good.spec));
-    let sources: Vec<&ObservedClusterSpec> =
-        [Some(&spec), observed.as_ref(), good.as_ref()].into_iter().flatten().collect();
+    let sources = observed.iter().chain(&good).cloned();
     status.observed = record.target.as_ref().map(|target| {
         let replicas = i32::try_from(target.replicas).unwrap_or(i32::MAX);
-        ObservedClusterSpec { replicas, ..spelled(&target.blueprint, record.derived, &spec, &sources) }
+        ObservedClusterSpec { replicas, ..spelled(&target.blueprint, record.derived, &spec, sources) }
     });
     status.last_good = record.last_good.as_deref().map(|last| {
         // After a takeover, members may have Pod settings that no spec has.
         let base = good.as_ref().or(observed.as_ref()).unwrap_or(&spec);
-        let own = spec_diff::with_pod_settings(base, &last.blueprint.pod);
-        let template = spelled(&last.blueprint, record.derived, base, &own.iter().collect::<Vec<_>>());
+        let own = once_with(|| spec_diff::with_pod_settings(base, &last.blueprint.pod)).flatten();
+        let template = spelled(&last.blueprint, record.derived, base, own);
         let replicas = i32::try_from(last.replicas).unwrap_or(i32::MAX);
         Box::new(LastGoodStatus {
             spec: ObservedClusterSpec { replicas, ..template },
@@ -116,12 +117,13 @@ fn spelled(
     blueprint: &Blueprint,
     derived: Derived,
     spec: &ObservedClusterSpec,
-    sources: &[&ObservedClusterSpec],
+    sources: impl Iterator<Item = ObservedClusterSpec>,
 ) -> ObservedClusterSpec {
     let of_spec = spec_diff::blueprint(spec);
+    let sources = LazyCell::new(|| Vec::from_iter(sources.map(|it| (spec_diff::blueprint(&it), it))));
     let source = |has: fn(&Blueprint, &Blueprint) -> bool| match has(&of_spec, blueprint) {
         true => Some(spec),
-        false => sources.iter().copied().find(|source| has(&spec_diff::blueprint(source), blueprint)),
+        false => sources.iter().find(|(of_source, _)| has(of_source, blueprint)).map(|(_, source)| source),
     };
     let mut spelled = source(|a, b| a.pod == b.pod).unwrap_or(spec).clone();
     spelled
