@@ -40,6 +40,7 @@ mod load_balancer;
 mod log_padding;
 mod lost_node;
 mod member;
+mod member_input;
 mod metadata;
 mod metrics;
 mod mtls_removal;

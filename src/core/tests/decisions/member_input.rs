@@ -1,0 +1,93 @@
+//! The reports of a member's actor, and the inputs that the supervisor sends it.
+
+use std::{sync::Arc, time::Duration};
+
+use etcd_operator_core::{
+    etcd::Probe,
+    ids::Uid,
+    memory::ClusterMemory,
+    observed::ObservedCluster,
+    reconcile::{MemberFeed, MemberInput, MemberReconciler},
+    time::Time,
+};
+
+use crate::{
+    fixtures::{NOW, observed, remembered},
+    steps::healthy,
+};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A supervisor and the actor of the first of three members, which has had an input.
+struct Pair {
+    memory: ClusterMemory,
+    cached: Arc<ObservedCluster>,
+    feed: MemberFeed,
+    member: MemberReconciler,
+    uid: Uid,
+}
+
+impl Pair {
+    fn new() -> Self {
+        let s = healthy(3);
+        let (memory, own) = (remembered(&s), &s.members[0].member);
+        let member = MemberReconciler::new(own.name.clone(), memory.member_memory(&own.uid));
+        let mut pair =
+            Self { memory, cached: observed(&s), feed: MemberFeed::default(), member, uid: own.uid.clone() };
+        pair.report();
+        pair.input(NOW).unwrap();
+        pair
+    }
+
+    fn report(&mut self) -> bool {
+        self.feed.on_report(self.member.report(NOW), &self.uid, &mut self.memory, NOW)
+    }
+
+    fn input(&mut self, now: Time) -> Option<Box<MemberInput>> {
+        self.feed.next(&self.uid, &mut self.memory, &self.cached, now)
+    }
+
+    fn edit(&mut self, edit: impl FnOnce(&mut ObservedCluster)) {
+        edit(Arc::make_mut(&mut self.cached));
+    }
+}
+
+#[test]
+fn an_input_is_sent_when_it_has_changed_or_is_asked_for() {
+    let mut pair = Pair::new();
+    pair.edit(|cached| cached.members[1].resource_version = "2".into());
+    assert!(pair.input(NOW + MINUTE).is_none());
+    pair.edit(|cached| cached.members[0].resource_version = "2".into());
+    assert_eq!(pair.input(NOW + MINUTE).unwrap().resource_version, "2");
+    assert!(!pair.report(), "the cluster needs no reconcile");
+    assert!(pair.input(NOW + MINUTE).is_some() && pair.input(NOW + MINUTE).is_none());
+}
+
+#[test]
+fn an_input_from_before_the_last_report_is_not_decided_on() {
+    let mut pair = Pair::new();
+    pair.memory.signal();
+    let on_its_way = pair.input(NOW).unwrap();
+    let pod = on_its_way.endpoint.clone().unwrap().pod_uid;
+    pair.member.on_probed(pod, 0, Probe::Silent { at: NOW }, None, NOW);
+    assert!(pair.report() && !pair.member.is_current(&on_its_way));
+    let answer = pair.input(NOW).unwrap();
+    assert!(pair.member.is_current(&answer) && answer.situation.facts.probe.is_silent());
+}
+
+#[test]
+fn an_idle_member_gets_an_unchanged_input_when_its_probe_is_due() {
+    let mut pair = Pair::new();
+    pair.memory.set_idle(true);
+    let every = pair.input(NOW).unwrap().idle_interval.unwrap();
+    assert!(pair.input(NOW + every / 2).is_none());
+    assert!(pair.input(NOW + every).is_some());
+}
+
+#[test]
+fn the_metrics_of_an_idle_member_ask_for_no_input() {
+    let mut pair = Pair::new();
+    let (report, _) = pair.member.on_peers("pod0".into(), &Default::default(), NOW);
+    assert!(!pair.feed.on_report(report, &pair.uid, &mut pair.memory, NOW) && !pair.feed.is_asked());
+    assert!(pair.input(NOW).unwrap().situation.facts.peers.is_some());
+}
