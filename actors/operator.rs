@@ -17,7 +17,7 @@ use crate::{
     context::Context,
     messages::{OperatorMsg, SupervisorMsg},
     wake::{Waker, WakerSlot},
-    work_queue::{ClusterName, Turn, WorkQueue},
+    work_queue::{Batch, ClusterName, WorkQueue},
 };
 
 /// The root actor.
@@ -87,7 +87,7 @@ impl Actor for Operator {
         match message {
             OperatorMsg::Wake => {
                 state.context.metrics.observe_queue_time("operator", state.me.acknowledge());
-                let Turn { mut changed, due, has_more } = state.queue.next_turn();
+                let Batch { mut changed, due, has_more } = state.queue.next_batch();
                 // Starting a large fleet takes a minute, and clusters that need the operator must not wait for that.
                 changed.sort_by_cached_key(|cluster| (state.can_wait(cluster), cluster.clone()));
                 for cluster in changed {

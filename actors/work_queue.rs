@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::{messages::OperatorMsg, wake::Waker};
 
-/// How many clusters are taken in one turn.
+/// How many clusters are taken in one batch.
 const BATCH: usize = 8;
 
 /// Namespace and name of a cluster.
@@ -28,20 +28,20 @@ struct Entries {
     events: BTreeMap<ClusterName, (Instant, u64)>,
     by_first: BTreeSet<(Instant, ClusterName)>,
     by_last: BTreeMap<u64, ClusterName>,
-    /// The number of events so far, and at the last turn.
+    /// The number of events so far, and at the last batch.
     count: u64,
-    count_at_turn: u64,
+    count_at_batch: u64,
 }
 
-/// One turn of the root actor.
+/// What the root actor takes at once.
 #[derive(Debug)]
-pub(crate) struct Turn {
-    /// All clusters with an event since the last turn. They may lack a supervisor.
+pub(crate) struct Batch {
+    /// All clusters with an event since the last batch. They may lack a supervisor.
     pub changed: Vec<ClusterName>,
     /// The clusters that are to be woken now, each with the time of its first event: those with the newest events, so that an event
     /// after a flood does not wait for it, and those that have waited longest.
     pub due: Vec<(ClusterName, Instant)>,
-    /// Whether clusters are left for the next turn.
+    /// Whether clusters are left for the next batch.
     pub has_more: bool,
 }
 
@@ -52,8 +52,8 @@ impl WorkQueue {
         operator.wake();
     }
 
-    pub(crate) fn next_turn(&self) -> Turn {
-        self.lock().next_turn()
+    pub(crate) fn next_batch(&self) -> Batch {
+        self.lock().next_batch()
     }
 
     // Nothing panics under the lock.
@@ -73,8 +73,8 @@ impl Entries {
         }
     }
 
-    fn next_turn(&mut self) -> Turn {
-        let since = std::mem::replace(&mut self.count_at_turn, self.count) + 1;
+    fn next_batch(&mut self) -> Batch {
+        let since = std::mem::replace(&mut self.count_at_batch, self.count) + 1;
         let changed = self.by_last.range(since..).map(|(_, cluster)| cluster.clone()).collect();
         let take = |n: usize| {
             let cluster = if n.is_multiple_of(2) {
@@ -86,7 +86,7 @@ impl Entries {
             self.remove(&cluster).map(|first| (cluster, first))
         };
         let due = (0..BATCH).map_while(take).collect();
-        Turn { changed, due, has_more: !self.events.is_empty() }
+        Batch { changed, due, has_more: !self.events.is_empty() }
     }
 
     /// Returns the time of its first event.
@@ -112,14 +112,14 @@ mod tests {
             queue.extend([name(n)]);
             tokio::time::advance(Duration::from_secs(1)).await;
         }
-        let Turn { changed, due: mut all, mut has_more } = queue.next_turn();
+        let Batch { changed, due: mut all, mut has_more } = queue.next_batch();
         assert_eq!((changed.len(), all.len()), (100, BATCH));
         assert_eq!(all[..2], [30, 0].map(|n| (name(n), began + Duration::from_secs(n))));
         while has_more {
-            let turn = queue.next_turn();
-            assert_eq!(turn.changed, []);
-            has_more = turn.has_more;
-            all.extend(turn.due);
+            let batch = queue.next_batch();
+            assert_eq!(batch.changed, []);
+            has_more = batch.has_more;
+            all.extend(batch.due);
         }
         assert_eq!((all.len(), BTreeMap::from_iter(all).len()), (100, 100));
     }

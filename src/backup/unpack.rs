@@ -185,7 +185,7 @@ impl Search {
                 return self.file(name, &mut Zstd::new(all, memory_limit()), depth + 1);
             }
             (Some(Format::Tar), _) => return self.tar(&mut all, depth + 1),
-            (None, Ok(_)) => return self.pass_on(name, &mut all),
+            (None, Ok(_)) => return self.stream_snapshot(name, &mut all),
             // Its index is at its end, which a stream cannot jump to.
             (Some(Format::Zip), _) => self.skip(name, &IntegrityError::Packed("zip within another format")),
             (None, Err(why)) => self.skip(name, &why),
@@ -193,7 +193,7 @@ impl Search {
         Ok(())
     }
 
-    fn pass_on(&mut self, name: &str, reader: &mut dyn Read) -> io::Result<()> {
+    fn stream_snapshot(&mut self, name: &str, reader: &mut dyn Read) -> io::Result<()> {
         if let Some(first) = self.found.replace(name.to_owned()) {
             return Err(refusal(format!(
                 "it holds more than one snapshot: {first} and {name}. Unpack it, and name one of them"

@@ -583,7 +583,7 @@ pub(crate) fn act(action: ClusterAction) -> ClusterDecision {
 
 /// This action, unless it is in backoff after a failure.
 pub(crate) fn unless_held(s: &ClusterSituation, action: ClusterAction) -> Option<ClusterDecision> {
-    let held = action.non_blocking_key().is_some_and(|key| s.held.contains(&key));
+    let held = action.non_blocking_key().is_some_and(|key| s.in_backoff.contains(&key));
     (!held).then(|| act(action))
 }
 

@@ -27,7 +27,9 @@ pub mod reconcile;
 pub mod status;
 pub mod topics;
 
-pub use evidence::{endpoint, health, lost, lost_node, running, state::assess, termination_message, volume};
+pub use evidence::{
+    endpoint, health, lost, lost_node, running, state::set_member_states, termination_message, volume,
+};
 pub use facts::{
     accounts, api, backoff, certificates, clients, condition, disk, etcd, former, history, ids, jwt, links,
     login, nodes, observed, reason, record, revision, scheduler, situation, spec, stage, state, time,

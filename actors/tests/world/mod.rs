@@ -235,7 +235,7 @@ impl World {
                 auto_leader_transfer: true,
                 min_ready: secs(10),
                 restores: false,
-                rolls: true,
+                is_rolling_update: true,
                 recover_from: None,
                 recover_from_made: None,
                 created: Default::default(),

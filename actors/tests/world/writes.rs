@@ -181,11 +181,12 @@ impl KubeWrites for FakeApi {
             ClusterAction::Create(object) | ClusterAction::Repair(object) => {
                 let change = move |state: &mut State, now| {
                     let at = (cluster.uid.clone(), object);
-                    let fine = |s: &ServiceObj| matches!(s.state, ObjectState::Foreign | ObjectState::Right);
+                    let fine =
+                        |s: &ServiceObj| matches!(s.state, ObjectState::Foreign | ObjectState::UpToDate);
                     if state.truth.services.get(&at).is_some_and(fine) {
                         return Ok(Outcome::Outdated);
                     }
-                    let service = ServiceObj { cluster, state: ObjectState::Right };
+                    let service = ServiceObj { cluster, state: ObjectState::UpToDate };
                     state.put(now, Object::Service(at, Some(service)));
                     Ok(Outcome::Done)
                 };
@@ -615,7 +616,7 @@ fn create_member(
         adopted: false,
         name: name.clone(),
         uid: uid.clone(),
-        founds: super::etcd::founded_at(&peer_url),
+        seed_cluster_id: super::etcd::founded_at(&peer_url),
         restored: None,
         peer_url,
         seed,
@@ -730,8 +731,8 @@ fn create_pod(
         jwt_key: None,
         data_dir: Some(".".to_owned()),
         restarts: 0,
-        rewrites: false,
-        not_raised: None,
+        is_recovery: false,
+        revision_not_raised: None,
         restoring_since: None,
         last_exit: None,
         restore: fills.then_some(Restore::Running),

@@ -21,7 +21,7 @@ pub(crate) struct Access<'a> {
     pub jwt_keys: Vec<(&'a MemberFacts, &'a str)>,
 }
 
-pub(crate) fn in_force(s: &ClusterSituation) -> Access<'_> {
+pub(crate) fn effective_access(s: &ClusterSituation) -> Access<'_> {
     // A Pod may still be in the stage before that of its member.
     let before = || s.cluster.recorded.tls_pass.iter().map(|pass| &pass.from);
     let any =

@@ -38,7 +38,8 @@ impl<'a> Rollout<'a> {
         let (new, old) = (rollout.new, rollout.old);
         let has_old = |m: &MemberFacts| {
             let has = m.member.blueprint.tls.port(port);
-            has.is_some_and(|has| has != to) || (has.is_some() && !s.cluster.rolls && !is_up_to_date(m))
+            has.is_some_and(|has| has != to)
+                || (has.is_some() && !s.cluster.is_rolling_update && !is_up_to_date(m))
         };
         let goes_back = recorded.rejected.iter().any(|rejected| rejected.id == old.id);
         let is_checked = new.id != old.id && !s.cluster.tls.forced.contains(&new.id);

@@ -24,7 +24,7 @@ use crate::{
 const REFUSED: Duration = Duration::from_secs(20);
 
 /// Sets [`MemberFacts::state`] of the members.
-pub fn assess(s: &mut ClusterSituation) {
+pub fn set_member_states(s: &mut ClusterSituation) {
     for n in 0..s.members.len() {
         s.members[n].state = state(s, &s.members[n]);
     }

@@ -330,7 +330,7 @@ pub struct Recovery {
     /// Members that an earlier recovery left behind and that still existed.
     pub left_behind: Vec<MemberName>,
     /// Why the survivor keeps its own revision. None if the revision is raised.
-    pub not_raised: Option<String>,
+    pub revision_not_raised: Option<String>,
     /// When the request was accepted, by the operator's clock.
     pub begun: Time,
     /// When it ended, by the operator's clock.

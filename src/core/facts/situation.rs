@@ -230,7 +230,7 @@ pub struct ClusterSituation {
     /// The API server's last error, while it keeps refusing an object of the cluster itself.
     pub refused: Option<String>,
     /// The non-blocking actions that are in backoff after a failure.
-    pub held: BTreeSet<BackoffKey>,
+    pub in_backoff: BTreeSet<BackoffKey>,
     /// Whether a replacement must wait because of `--max-concurrent-replacements`.
     pub replacement_held: bool,
     /// Whether a new cluster must wait, because too many others are being created.
@@ -467,9 +467,9 @@ pub enum RecoveryRole {
     /// The member's Pod is deleted and not recreated. Its volume stays.
     Fenced,
     /// The member is fenced for good, and has yet to mark its PVC as left behind.
-    Marks,
+    MarksPvc,
     /// The member is the survivor, and runs once with `--force-new-cluster`.
-    Rewrites,
+    ForcesNewCluster,
     /// The member is staged: a snapshot is restored into its volume, and etcd does not run.
     Fills,
     /// The member is staged and all others are stopped. etcd starts once the snapshot is restored.
@@ -547,8 +547,8 @@ pub struct MemberSituation {
     pub granted: bool,
     /// Whether a restart must follow a dry run of the next Pod.
     pub needs_dry_run: bool,
-    /// See [`crate::topics::resources::dry_run::failing_beside`].
-    pub failing_beside: Vec<MemberName>,
+    /// See [`crate::topics::resources::dry_run::failing_pods_to_go`].
+    pub failing_pods_to_go: Vec<MemberName>,
     /// How its restart permit is carried out.
     pub restart: RestartMethod,
     /// Whether the Pod must be deleted now, because etcd has loaded certificates that no longer work.

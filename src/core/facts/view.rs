@@ -79,7 +79,7 @@ pub struct ClusterView {
     /// `evacuation.afterSeconds`. None if the spec asks for no evacuation.
     pub evacuate_after: Option<Duration>,
     /// Whether running members may be restarted for a changed spec (`updateStrategy` is not OnDelete).
-    pub rolls: bool,
+    pub is_rolling_update: bool,
     /// The annotation `recover-from`: the member to recover the cluster from, and options.
     pub recover_from: Option<String>,
     /// When that annotation was written at the latest, by the API server's clock. None if it is not known.
@@ -194,7 +194,7 @@ pub enum ObjectState {
     /// Does not exist.
     Absent,
     /// Exists, is owned by the cluster and is up to date. Or the cluster does not need it.
-    Right,
+    UpToDate,
     /// Exists and is owned, but a field or a selected label was edited.
     Drifted,
     /// Exists and is owned: a client Service that selects no Pod until authentication is on.
@@ -249,7 +249,7 @@ pub struct MemberView {
     pub adopted: bool,
     /// The cluster ID that etcd computes when this member forms a cluster alone: a hash of its peer URL and
     /// the cluster token.
-    pub founds: ClusterId,
+    pub seed_cluster_id: ClusterId,
     /// `spec.dormant`: the member has no Pod, and keeps its identity and volume.
     pub dormant: bool,
     /// Whether it has the annotation `waiting`, and etcd has never listed it.
@@ -391,9 +391,9 @@ pub struct PodView {
     /// The kubelet's restart count of the container.
     pub restarts: u32,
     /// Whether this is a recovery Pod: etcd runs once, with `--force-new-cluster`, and listens on loopback only.
-    pub rewrites: bool,
+    pub is_recovery: bool,
     /// Why a recovery Pod does not raise the revision. None if it does, and for any other Pod.
-    pub not_raised: Option<NotRaised>,
+    pub revision_not_raised: Option<NotRaised>,
     /// The progress of restoring a snapshot into the volume. None if the Pod runs etcd.
     pub restore: Option<Restore>,
     /// When the attempt that runs began, by the node's clock. None if the Pod runs etcd.

@@ -50,7 +50,7 @@ impl Exclusion {
     /// The member to leave out, or none, if that changes the Service. A foreign Service is left alone.
     pub fn change(&self, s: &ClusterSituation) -> Option<Option<MemberName>> {
         let state = s.objects.get(&Owned::Service(ServiceKind::Client));
-        let member = self.member.as_ref().filter(|_| state == Some(&ObjectState::Right));
+        let member = self.member.as_ref().filter(|_| state == Some(&ObjectState::UpToDate));
         match &s.cluster.client_service_excludes {
             // Never from one member straight to the next: its Pods would be relabelled while the Service selects by that label.
             Some(excluded) => {

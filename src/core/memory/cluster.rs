@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     etcd::{Heartbeat, MemberStatus},
-    evidence::{placement, state::assess, volume_drift::size_for},
+    evidence::{placement, state::set_member_states, volume_drift::size_for},
     ids::{MemberId, Uid},
     kinds::defrag,
     observed::{ObservedCluster, ObservedMember},
@@ -89,9 +89,9 @@ impl ClusterMemory {
         };
         if situation.now != now {
             let situation = Arc::make_mut(&mut situation);
-            (situation.now, situation.held) =
-                (now, self.supervisor.held(situation.cluster.generation, now).collect());
-            assess(situation);
+            (situation.now, situation.in_backoff) =
+                (now, self.supervisor.in_backoff(situation.cluster.generation, now).collect());
+            set_member_states(situation);
         }
         if !observed.metadata_drift.is_empty() {
             let due = observed
@@ -119,7 +119,7 @@ impl ClusterMemory {
         let waiting = members.extract_if(.., |m| m.member.waiting).collect();
         let own = &self.supervisor;
         let mut s = ClusterSituation {
-            held: own.held(cluster.generation, now).collect(),
+            in_backoff: own.in_backoff(cluster.generation, now).collect(),
             now,
             cluster,
             objects: observed.objects.clone(),
@@ -156,7 +156,7 @@ impl ClusterMemory {
             lost_node_after: self.lost_node_after,
             padding: 0,
         };
-        assess(&mut s);
+        set_member_states(&mut s);
         while let Some(at) = s.members.iter().position(|m| lingers(&s, m)) {
             s.removed.push(s.members.remove(at));
         }
@@ -251,7 +251,7 @@ impl ClusterMemory {
             removed: facts.member.waiting && facts.member.deleting.is_some(),
             granted: false,
             needs_dry_run: situation.is_some_and(|situation| dry_run::is_needed(situation, &facts)),
-            failing_beside: situation.map(|s| dry_run::failing_beside(s, &facts)).unwrap_or_default(),
+            failing_pods_to_go: situation.map(|s| dry_run::failing_pods_to_go(s, &facts)).unwrap_or_default(),
             facts,
         };
         // This triggers a retry. The status keeps reporting the error until the API server answers differently.
@@ -295,7 +295,7 @@ impl ClusterMemory {
 
     /// Drops the last situation, and gives up the observed state that it was built from.
     pub fn drop_view(&mut self) -> Option<Arc<ObservedCluster>> {
-        (self.supervisor.held, self.last) = Default::default();
+        (self.supervisor.in_backoff, self.last) = Default::default();
         self.observed.take()
     }
 

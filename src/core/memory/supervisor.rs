@@ -26,8 +26,8 @@ pub(super) struct SupervisorPart {
     pub fault: Option<String>,
     pub refused: Option<String>,
     /// Non-blocking actions in backoff, with the time of their next attempt.
-    pub held: BTreeMap<BackoffKey, Time>,
-    /// The generation of the spec that `held` is about.
+    pub in_backoff: BTreeMap<BackoffKey, Time>,
+    /// The generation of the spec that `in_backoff` is about.
     pub generation: Option<u64>,
     /// The backoff of metadata repairs on the cluster's own objects.
     pub drift_repairs: DriftRepairs,
@@ -49,9 +49,9 @@ pub(super) struct SupervisorPart {
 
 impl SupervisorPart {
     /// The keys of the actions in backoff. An edit may correct what was refused.
-    pub(super) fn held(&self, generation: u64, now: Time) -> impl Iterator<Item = BackoffKey> {
+    pub(super) fn in_backoff(&self, generation: u64, now: Time) -> impl Iterator<Item = BackoffKey> {
         let is_held = move |until: Time| self.generation == Some(generation) && now < until;
-        self.held.iter().filter(move |(_, until)| is_held(**until)).map(|(key, _)| key.clone())
+        self.in_backoff.iter().filter(move |(_, until)| is_held(**until)).map(|(key, _)| key.clone())
     }
 }
 
@@ -96,9 +96,9 @@ impl ClusterMemory {
     pub fn hold(&mut self, key: BackoffKey, generation: u64, until: Time) {
         let own = &mut self.supervisor;
         if own.generation.replace(generation) != Some(generation) {
-            own.held.clear();
+            own.in_backoff.clear();
         }
-        own.held.insert(key, until);
+        own.in_backoff.insert(key, until);
         self.invalidate();
     }
 

@@ -28,6 +28,9 @@ const MAX_REQUEST_DELAY: Duration = Duration::from_secs(10);
 /// The delay after the guard has refused a change.
 const AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
+/// Until its next probe, a member that was promoted still looks like a learner, and would ask again.
+const AFTER_PROMOTION: Duration = Duration::from_millis(200);
+
 /// What a member's actor is to start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberCommand {
@@ -363,7 +366,9 @@ impl MemberReconciler {
                 if let Change::Restart { pod_uid, .. } = change {
                     self.granted = Some((pod_uid.clone(), now));
                 }
-                (self.waits, self.request_not_before) = (0, now);
+                let is_promoted = matches!(change, Change::Promote { .. });
+                (self.waits, self.request_not_before) =
+                    (0, if is_promoted { now + AFTER_PROMOTION } else { now });
                 self.pace.changed();
             }
             Answer::Wait { again, .. } => {

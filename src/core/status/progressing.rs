@@ -155,7 +155,7 @@ fn outside_window(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 fn tls_changes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let pass = case.record.tls_pass.as_ref().filter(|_| !case.is_overdue() && !case.s.members.is_empty())?;
     let message = transition::message(&pass.from, &case.record.target.as_ref()?.blueprint.tls);
-    let by_hand = if case.s.cluster.rolls {
+    let by_hand = if case.s.cluster.is_rolling_update {
         ""
     } else {
         ". With OnDelete, delete each Pod in turn. A member in memory loses its copy of the data"

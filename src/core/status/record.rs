@@ -152,7 +152,7 @@ fn formed_by_seed(s: &ClusterSituation) -> Option<ClusterId> {
     }
     let status = seed.probe.status()?;
     let formed = !status.is_learner && status.leader == Some(status.member_id);
-    (formed && status.cluster_id == seed.member.founds).then_some(status.cluster_id)
+    (formed && status.cluster_id == seed.member.seed_cluster_id).then_some(status.cluster_id)
 }
 
 fn is_reached_but_for_sizes(s: &ClusterSituation) -> bool {

@@ -30,7 +30,7 @@ pub fn is_lifted(s: &ClusterSituation) -> bool {
             || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
             || drift::is_restart_requested(s, m)
     };
-    !s.cluster.rolls
+    !s.cluster.is_rolling_update
         || s.staying().any(cannot_wait)
         || s.has_alarm(Alarm::NoSpace)
         || recorded.tls_repair.is_some()

@@ -102,7 +102,7 @@ fn compare<K: OwnedKind + Stored>(
         return (ObjectState::Unknown, Vec::new());
     };
     match (wanted, live) {
-        (None, _) => (ObjectState::Right, Vec::new()),
+        (None, _) => (ObjectState::UpToDate, Vec::new()),
         (Some(_), Some(OwnedObject::Unavailable(state))) => (*state, Vec::new()),
         (Some(wanted), live) => {
             let live = live.and_then(OwnedObject::get::<K>);

@@ -153,7 +153,7 @@ fn issuance(
             Issuance::Foreign(format!("Secret {}", wanted.spec.secret_name))
         }
         (ObjectState::Foreign, _) => Issuance::Foreign(format!("Certificate {name}")),
-        (ObjectState::Right, _) => {
+        (ObjectState::UpToDate, _) => {
             Issuance::Requested(match issued.clone().present().and_then(|content| leaf(&content, known)) {
                 Some(leaf) if leaf.signed_by.is_empty() => Source::Unusable(format!(
                     "Certificate {name} is from a CA that the members do not have. Run cmctl renew for the cluster's Certificates"

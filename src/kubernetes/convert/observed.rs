@@ -78,7 +78,7 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
         min_ready: UpdateStrategy::min_ready(object.spec.update_strategy.as_ref()),
         pending_timeout: UpdateStrategy::pending_timeout(object.spec.update_strategy.as_ref()),
         auto_leader_transfer: object.spec.auto_leader_transfer.unwrap_or(true),
-        rolls: object.spec.rolls(),
+        is_rolling_update: object.spec.rolls(),
         evacuate_after: object.spec.evacuation.as_ref().map(Evacuation::after),
         // A request that is too long is refused, and the status records only its beginning.
         recover_from: object
@@ -243,7 +243,7 @@ pub fn member(object: &EtcdMember) -> MemberView {
             && !object.spec.bootstrap
             && !adopted
             && status.member_id.is_none(),
-        founds: ClusterId(resources::seed_cluster_id(object)),
+        seed_cluster_id: ClusterId(resources::seed_cluster_id(object)),
         dormant: object.spec.dormant,
         memory,
         initial_cluster: object.spec.initial_cluster.clone(),
@@ -358,8 +358,10 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         data_dir: resources::data_dir(object),
         quota: resources::flags::quota(object),
         // The kubelet restarts all of the operator's other Pods, and the policy is immutable.
-        rewrites: policy == Some("Never"),
-        not_raised: (policy == Some("Never")).then(|| recovery::not_raised(object)).flatten(),
+        is_recovery: policy == Some("Never"),
+        revision_not_raised: (policy == Some("Never"))
+            .then(|| recovery::revision_not_raised(object))
+            .flatten(),
         restoring_since: (container.filter(|_| restore.is_some()))
             .and_then(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref())
             .map(from_api),

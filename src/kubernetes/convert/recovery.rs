@@ -13,7 +13,7 @@ use crate::convert::{
 };
 
 /// Why this Pod of a recovery does not raise the revision.
-pub(crate) fn not_raised(pod: &Pod) -> Option<NotRaised> {
+pub(crate) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
     if !pod.spec.as_ref()?.init_containers.iter().flatten().any(|c| c.name == names::REVISION_CONTAINER) {
         return Some(NotRaised::Skipped(
             "the operator does not know its own image (--operator-image)".to_owned(),
@@ -53,7 +53,7 @@ pub(crate) fn recorded(status: &RecoveryStatus) -> Recovery {
         reached: number(status.term).zip(number(status.index)),
         others: status.others.iter().cloned().map(Into::into).collect(),
         left_behind: status.left_behind.iter().cloned().map(Into::into).collect(),
-        not_raised: status.revision_not_raised.clone(),
+        revision_not_raised: status.revision_not_raised.clone(),
         begun: from_api(&status.begun),
         ended: status.ended.as_ref().map(from_api),
     }
@@ -76,7 +76,7 @@ pub(crate) fn status(recovery: &Recovery) -> RecoveryStatus {
         index: recovery.reached.map(|(_, index)| number(index)),
         others: recovery.others.iter().map(ToString::to_string).collect(),
         left_behind: recovery.left_behind.iter().map(ToString::to_string).collect(),
-        revision_not_raised: recovery.not_raised.clone(),
+        revision_not_raised: recovery.revision_not_raised.clone(),
         begun: to_api(recovery.begun),
         ended: recovery.ended.map(to_api),
     }

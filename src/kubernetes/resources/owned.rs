@@ -47,7 +47,7 @@ pub fn state<K: OwnedKind>(live: Option<&K>, wanted: &K, owner: &str) -> ObjectS
         Some(live) if K::repair(live, wanted).is_some_and(|repair| metadata::matters(&repair)) => {
             ObjectState::Drifted
         }
-        Some(_) => ObjectState::Right,
+        Some(_) => ObjectState::UpToDate,
     }
 }
 

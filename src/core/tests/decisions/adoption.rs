@@ -276,7 +276,7 @@ fn a_pod_whose_patch_fails_keeps_no_other_in_the_client_service() {
     let foreign = |n| FormerMember { cluster_id: Some(ClusterId(8)), ..former(n, [Absent, Orphan, Orphan]) };
     let hide = |name: &str| ClusterAction::RemoveVoterLabel { name: name.into() };
     s.former = vec![foreign(7), foreign(8)];
-    s.held = hide("m7").non_blocking_key().into_iter().collect();
+    s.in_backoff = hide("m7").non_blocking_key().into_iter().collect();
     assert_eq!(decide(&s), ClusterDecision::Act(hide("m8")));
 }
 

@@ -34,7 +34,7 @@ fn asks_cert_manager(members: Vec<MemberFacts>, state: ObjectState) -> ClusterSi
 fn certificates_are_asked_for_one_by_one_and_an_edited_request_is_put_right() {
     let mut s = asks_cert_manager(vec![], ObjectState::Absent);
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::Create(SERVER)));
-    s.objects.insert(SERVER, ObjectState::Right);
+    s.objects.insert(SERVER, ObjectState::UpToDate);
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::Create(PEER)));
     s.objects.insert(PEER, ObjectState::Drifted);
     assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::Repair(PEER)));
@@ -62,7 +62,7 @@ fn without_cert_manager_a_new_cluster_waits_and_says_what_to_install() {
     }
     assert_eq!(said.available.status, ConditionStatus::False);
     // It is there now, and takes its time.
-    s.objects.extend([(SERVER, ObjectState::Right), (PEER, ObjectState::Right)]);
+    s.objects.extend([(SERVER, ObjectState::UpToDate), (PEER, ObjectState::UpToDate)]);
     let said = report(&s).available;
     assert_eq!(said.reason, Reason::CertificatesUnusable);
     assert!(said.message.ends_with("`kubectl describe certificate c-server`"), "{}", said.message);
@@ -84,7 +84,7 @@ fn a_cluster_that_has_certificates_runs_on_without_cert_manager() {
 #[test]
 fn no_certificate_is_created_over_a_foreign_secret_and_the_status_names_the_secret() {
     for members in [0, 3] {
-        let mut s = asks_cert_manager((0..members).map(voter).collect(), ObjectState::Right);
+        let mut s = asks_cert_manager((0..members).map(voter).collect(), ObjectState::UpToDate);
         s.objects.insert(PEER, ObjectState::SecretTaken);
         assert_ne!(decide(&s), ClusterDecision::Act(ClusterAction::Create(PEER)));
         let said = report(&s);

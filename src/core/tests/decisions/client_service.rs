@@ -38,7 +38,7 @@ fn available(s: &ClusterSituation) -> (ConditionStatus, Reason) {
 #[test]
 fn a_new_cluster_gets_a_closed_service_before_its_first_member() {
     for (service, exists) in
-        [(ObjectState::Absent, false), (ObjectState::Right, true), (ObjectState::Drifted, true)]
+        [(ObjectState::Absent, false), (ObjectState::UpToDate, true), (ObjectState::Drifted, true)]
     {
         let s = with_auth(unformed(vec![]), service);
         assert_eq!(does(&s), Some(ClusterAction::CloseService { exists }), "{service:?}");
@@ -61,7 +61,7 @@ fn it_opens_once_etcd_asks_for_a_login_and_available_waits_for_that() {
         assert_eq!(does(&s), Some(ClusterAction::OpenService), "{login:?}");
         assert_eq!(available(&s), (ConditionStatus::False, Reason::AuthPending));
     }
-    s.objects.insert(CLIENT, ObjectState::Right);
+    s.objects.insert(CLIENT, ObjectState::UpToDate);
     assert_eq!(available(&s), (ConditionStatus::True, Reason::QuorumAvailable));
 }
 
@@ -70,13 +70,13 @@ fn a_service_that_may_have_endpoints_is_never_closed() {
     let lost_status = unformed((0..3).map(voter).collect());
     let to_adopt = ClusterSituation { former: vec![volume(0)], ..unformed(vec![]) };
     for s in [running(), lost_status, to_adopt, cluster(3, vec![])] {
-        for service in [ObjectState::Right, ObjectState::Drifted] {
+        for service in [ObjectState::UpToDate, ObjectState::Drifted] {
             let s = with_auth(s.clone(), service);
             assert!(!matches!(does(&s), Some(ClusterAction::CloseService { .. })), "{s:?}");
         }
     }
     assert_eq!(
-        available(&with_auth(running(), ObjectState::Right)),
+        available(&with_auth(running(), ObjectState::UpToDate)),
         (ConditionStatus::True, Reason::QuorumHealthy)
     );
 }
@@ -95,7 +95,7 @@ fn a_deleted_service_comes_back_closed_only_in_a_cluster_that_has_never_let_a_cl
 
 #[test]
 fn no_state_of_the_service_turns_authentication_on_before_the_users_exist() {
-    for service in [ObjectState::Closed, ObjectState::Right] {
+    for service in [ObjectState::Closed, ObjectState::UpToDate] {
         let mut s = with_auth(running(), service);
         s.cluster.users = Some(Default::default());
         assert_eq!(does(&s), None, "{service:?}");
@@ -136,7 +136,7 @@ fn an_edit_does_not_wait_for_the_backoff_of_the_settings_before_it() {
         s.cluster.generation,
         NOW + std::time::Duration::from_secs(60),
     );
-    assert_eq!(memory.situation(&observed(&s), NOW).unwrap().held.len(), 1);
+    assert_eq!(memory.situation(&observed(&s), NOW).unwrap().in_backoff.len(), 1);
     s.cluster.generation += 1;
-    assert!(memory.situation(&observed(&s), NOW).unwrap().held.is_empty());
+    assert!(memory.situation(&observed(&s), NOW).unwrap().in_backoff.is_empty());
 }

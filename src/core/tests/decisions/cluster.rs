@@ -61,7 +61,7 @@ fn services_come_first_and_are_put_right() {
         assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::Repair(object)));
         s.objects.insert(object, ObjectState::Unknown);
         assert_eq!(waits(&s), Reason::NotKnownYet);
-        s.objects.insert(object, ObjectState::Right);
+        s.objects.insert(object, ObjectState::UpToDate);
     }
 }
 

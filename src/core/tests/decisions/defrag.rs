@@ -388,12 +388,12 @@ fn a_pod_whose_probe_would_kill_a_long_defragmentation_is_replaced_for_it_and_fo
     steps::pod_of(&mut full.members[1]).restarts = 1;
     assert_eq!(restarted(&mut full, None), Some(1));
 
-    full.cluster.rolls = false;
+    full.cluster.is_rolling_update = false;
     assert_eq!(restarted(&mut full, None), Some(1), "OnDelete does not hold back the cure");
     steps::pod_of(&mut full.members[1]).outdated = true;
     assert_eq!(restarted(&mut full, None), None, "the next Pod would have another spec");
 
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(restarted(&mut s, view.defrags.first()), Some(1));
     assert_eq!(said(&view, &s), (Phase::Pending, Reason::RollingUpdate));
     steps::fill(&mut s, 500);

@@ -146,7 +146,7 @@ fn members_restart_only_after_all_have_migrated_their_storage() {
         assert_eq!(told.status, ConditionStatus::True);
         assert!(told.message.contains("storage of member m2"), "{}", told.message);
         assert!(awaits_status(&s.cluster, &s.members[2]));
-        s.cluster.rolls = false;
+        s.cluster.is_rolling_update = false;
         assert_eq!(decide(&s), MIGRATING, "with OnDelete the next Pod would not start");
     }
     assert_eq!(updated(&taken_up(&[0, 1, 2].map(migrated))).unwrap(), "m1");

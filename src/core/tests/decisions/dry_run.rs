@@ -7,7 +7,7 @@ use etcd_operator_core::{
     member::decide,
     reason::Reason,
     situation::*,
-    topics::resources::dry_run::{failing_beside, is_needed},
+    topics::resources::dry_run::{failing_pods_to_go, is_needed},
     view::PodFailure,
 };
 
@@ -61,8 +61,8 @@ fn failing_pods_make_room_for_each_other_but_not_for_a_member_that_serves() {
     let mut s = healthy(3);
     (0..3).for_each(|n| permit(&mut s, n));
     (1..3).for_each(|n| stop(&mut s, n, Some(PodFailure::OutOfMemory)));
-    assert!(failing_beside(&s, &s.members[0]).is_empty());
-    assert_eq!(failing_beside(&s, &s.members[1]), [s.members[2].member.name.clone()]);
+    assert!(failing_pods_to_go(&s, &s.members[0]).is_empty());
+    assert_eq!(failing_pods_to_go(&s, &s.members[1]), [s.members[2].member.name.clone()]);
 }
 
 #[test]

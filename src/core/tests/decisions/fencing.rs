@@ -19,7 +19,7 @@ fn recovery(phase: Phase) -> ClusterRecord {
         reached: None,
         others: vec!["m1".into()],
         left_behind: vec![],
-        not_raised: None,
+        revision_not_raised: None,
         begun: Time(0),
         ended: None,
     };

@@ -154,8 +154,8 @@ pub(crate) fn pod(n: u64) -> PodView {
         quota: None,
         restarts: 0,
         made_from: 1,
-        rewrites: false,
-        not_raised: None,
+        is_recovery: false,
+        revision_not_raised: None,
         restoring_since: None,
         last_exit: None,
         restore: None,
@@ -196,7 +196,7 @@ pub(crate) fn voter(n: u64) -> MemberFacts {
             peer_url: url(n),
             seed: n == 0,
             adopted: false,
-            founds: CLUSTER,
+            seed_cluster_id: CLUSTER,
             restored: None,
             waiting: false,
             dormant: false,
@@ -312,7 +312,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
             auto_leader_transfer: true,
             min_ready: Duration::from_secs(10),
             restores: false,
-            rolls: true,
+            is_rolling_update: true,
             recover_from: None,
             recover_from_made: None,
             created: Default::default(),
@@ -363,7 +363,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
                 in_place: None,
             },
         },
-        objects: Owned::OF_CLUSTER.iter().map(|object| (*object, ObjectState::Right)).collect(),
+        objects: Owned::OF_CLUSTER.iter().map(|object| (*object, ObjectState::UpToDate)).collect(),
         pdb: if members.is_empty() {
             PdbState::Absent
         } else {
@@ -377,7 +377,7 @@ pub(crate) fn cluster(replicas: usize, members: Vec<MemberFacts>) -> ClusterSitu
         members_confirmed: None,
         refused: None,
         fault: None,
-        held: Default::default(),
+        in_backoff: Default::default(),
         replacement_held: false,
         creation_held: false,
         waiting: vec![],
@@ -425,7 +425,7 @@ pub(crate) fn situation(facts: MemberFacts) -> MemberSituation {
         records_node: false,
         granted: false,
         needs_dry_run: false,
-        failing_beside: Vec::new(),
+        failing_pods_to_go: Vec::new(),
         restart: RestartMethod::Evict,
         from_snapshot: false,
         awaited: false,
@@ -480,7 +480,7 @@ pub(crate) fn hold_all(s: &mut ClusterSituation) {
         _ => None,
     };
     while let Some(name) = due(s) {
-        assert!(s.held.insert(name), "what is held is due again");
+        assert!(s.in_backoff.insert(name), "what is held is due again");
     }
 }
 
@@ -497,7 +497,7 @@ pub(crate) fn remembered(s: &ClusterSituation) -> ClusterMemory {
 /// The situation with the states that follow from its other facts.
 pub(crate) fn assessed(s: &ClusterSituation) -> ClusterSituation {
     let mut s = s.clone();
-    etcd_operator_core::assess(&mut s);
+    etcd_operator_core::set_member_states(&mut s);
     s
 }
 

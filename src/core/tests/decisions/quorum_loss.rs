@@ -55,7 +55,7 @@ fn under_way(phase: Phase) -> ClusterSituation {
         reached: Some((2, 5_000)),
         others: vec!["m1".into(), "m2".into()],
         left_behind: vec![],
-        not_raised: None,
+        revision_not_raised: None,
         begun: Time(NOW.0 - 60_000),
         ended: None,
     });
@@ -82,7 +82,7 @@ fn fenced(n: u64) -> MemberFacts {
 }
 
 fn recovery_pod(n: u64) -> PodView {
-    PodView { uid: "flag".into(), rewrites: true, voter_label: false, ready: false, ..pod(n) }
+    PodView { uid: "flag".into(), is_recovery: true, voter_label: false, ready: false, ..pod(n) }
 }
 
 #[test]
@@ -391,7 +391,7 @@ fn the_others_are_on_their_way_out_before_the_flag_is_given() {
     assert_eq!(decide(&s), ClusterDecision::Act(delete(2)));
     s.members[2] = fenced(2);
     assert_eq!(decide(&s), ClusterDecision::Wait(Wait::Other(Reason::Recovering)));
-    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Rewrites));
+    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster));
     s.members[2].pod = Presence::Present(pod(2));
     assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Fenced), "a Pod that came late goes first");
 }
@@ -413,7 +413,7 @@ fn the_flag_waits_until_the_volumes_of_the_others_are_marked() {
         PvcView { uid: "foreign".into(), ours: false, ..pvc(1) },
     ] {
         s.members[1].pvc = Presence::Present(never_adopted);
-        assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Rewrites));
+        assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster));
         assert_eq!(role(&s, &"m1".into()), Some(RecoveryRole::Fenced));
     }
 }
@@ -430,7 +430,7 @@ fn a_member_that_was_adopted_after_the_request_is_left_behind_like_the_others() 
     );
     s.cluster.recorded = report(&s).record;
     assert_eq!(s.cluster.recorded.recovery.as_ref().unwrap().others, vec!["m1".into(), "m2".into()]);
-    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Rewrites));
+    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster));
 }
 
 #[test]
@@ -469,7 +469,7 @@ fn a_fenced_member_records_its_adopted_volume_before_that_is_marked() {
 fn the_survivor_gives_up_its_pod_runs_once_with_the_flag_and_then_as_always() {
     let mut m = situation(has(0, 2, 5_000));
     m.facts.member.recorded.ready = false;
-    m.recovery = Some(RecoveryRole::Rewrites);
+    m.recovery = Some(RecoveryRole::ForcesNewCluster);
     let delete = |uid: &str| {
         MemberDecision::Act(MemberAction::DeletePod {
             pod_uid: uid.into(),
@@ -500,7 +500,7 @@ fn the_survivor_gives_up_its_pod_runs_once_with_the_flag_and_then_as_always() {
 fn a_recovery_pod_that_ended_is_made_again_after_a_pause_and_only_on_the_recorded_volume() {
     let mut m = situation(dead(0));
     m.facts.member.recorded.ready = false;
-    m.recovery = Some(RecoveryRole::Rewrites);
+    m.recovery = Some(RecoveryRole::ForcesNewCluster);
     m.facts.pod = Presence::Present(PodView { ended: true, ..recovery_pod(0) });
     assert!(matches!(decide_member(&m), MemberDecision::Act(MemberAction::DeletePod { .. })));
     m.facts.pod = Presence::Absent;
@@ -522,7 +522,7 @@ fn the_flag_has_done_its_work_once_its_pod_is_ready_and_no_other_pod_is_taken_fo
     assert_eq!(recorded(&s), Some(Phase::Returning));
     s.members[0].pod = Presence::Present(recovery_pod(0));
     assert_eq!(recorded(&s), Some(Phase::Rewriting));
-    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Rewrites));
+    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster));
     s.members[0].pod = Presence::Present(PodView { ready: true, ..pod(0) });
     assert_eq!(recorded(&s), Some(Phase::Rewriting));
 }
@@ -659,7 +659,7 @@ fn another_survivor_can_be_named_while_the_first_one_does_not_come_up() {
     let r = report(&s).record.recovery.expect("it is taken up");
     assert_eq!((r.survivor.as_str(), r.phase, r.begun), ("m1", Phase::Rewriting, NOW));
     s.cluster.recorded.recovery = Some(r);
-    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Marks), "fenced, and its volume is given up");
+    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::MarksPvc), "fenced, and its volume is given up");
     // The first one may be a cluster of its own by now: with the others awake there would be two.
     s.cluster.recover_from = None;
     assert_eq!(recorded(&s), Some(Phase::Rewriting));
@@ -684,21 +684,22 @@ fn a_recovery_goes_on_without_the_agent_and_then_says_to_restart_watchers() {
     use etcd_operator_core::view::NotRaised;
     let mut s = under_way(Phase::Rewriting);
     (s.members[1], s.members[2], s.members[0].probe) = (fenced(1), fenced(2), silent());
-    let why = |s: &ClusterSituation| report(s).record.recovery.unwrap().not_raised;
-    let with =
-        |not_raised, ready| Presence::Present(PodView { not_raised, ready, created: NOW, ..recovery_pod(0) });
+    let why = |s: &ClusterSituation| report(s).record.recovery.unwrap().revision_not_raised;
+    let with = |revision_not_raised, ready| {
+        Presence::Present(PodView { revision_not_raised, ready, created: NOW, ..recovery_pod(0) })
+    };
     s.members[0].pod = with(None, true);
     assert_eq!(why(&s), None);
     s.members[0].pod = with(Some(NotRaised::Skipped("disk full".into())), true);
     assert_eq!(why(&s).as_deref(), Some("disk full"));
 
     s.members[0].pod = with(Some(NotRaised::Blocked("no image".into())), false);
-    assert_eq!((why(&s), role(&s, &"m0".into())), (None, Some(RecoveryRole::Rewrites)));
+    assert_eq!((why(&s), role(&s, &"m0".into())), (None, Some(RecoveryRole::ForcesNewCluster)));
     s.now = NOW + Duration::from_secs(120);
     s.cluster.recorded = report(&s).record;
     assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Fenced), "its Pod is deleted");
     s.members[0].pod = Presence::Absent;
-    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Rewrites));
+    assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster));
     s.members[0].pod = with(Some(NotRaised::Skipped("no init container".into())), true);
     s.cluster.recorded = report(&s).record;
     s.members[0] = voter(0);

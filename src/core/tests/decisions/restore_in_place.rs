@@ -58,7 +58,7 @@ pub(crate) fn next(s: &ClusterSituation) -> Option<RestoreStage> {
 /// The new member, with the snapshot on its volume.
 fn filled() -> MemberFacts {
     let mut m = MemberFacts { pvc: Presence::Present(pvc(8)), ..newcomer(8) };
-    (m.member.seed, m.member.founds, m.member.recorded.pvc_uid) = (true, RESTORED, Some(pvc(8).uid));
+    (m.member.seed, m.member.seed_cluster_id, m.member.recorded.pvc_uid) = (true, RESTORED, Some(pvc(8).uid));
     m
 }
 
@@ -288,7 +288,7 @@ fn a_second_restore_begins_at_a_later_revision_even_if_the_clock_went_back() {
 #[test]
 fn a_member_that_comes_late_for_a_cancelled_restore_is_deleted_and_never_runs() {
     let (mut s, mut late) = (at(RestoreStage::Preparing), newcomer(7));
-    (late.member.seed, late.member.restores, late.member.founds) = (true, true, ClusterId(9));
+    (late.member.seed, late.member.restores, late.member.seed_cluster_id) = (true, true, ClusterId(9));
     s.list = ObservedList::Unknown { since: NOW };
     s.members.push(late.clone());
     // The first member of an earlier operator keeps its source.
@@ -321,7 +321,7 @@ fn a_restore_ends_a_recovery_that_is_stuck_and_its_annotation_starts_no_other() 
             reached: None,
             others: vec!["m1".into(), "m2".into()],
             left_behind: vec![],
-            not_raised: None,
+            revision_not_raised: None,
             begun: NOW,
             ended: None,
         });
@@ -453,7 +453,7 @@ fn a_restore_stays_with_the_clock_and_begins_again_above_a_recovery_that_came_in
         reached: None,
         others: vec![],
         left_behind: vec![],
-        not_raised: None,
+        revision_not_raised: None,
         begun: NOW,
         ended: Some(LATER),
     });

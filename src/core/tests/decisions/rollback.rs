@@ -559,7 +559,7 @@ fn a_minor_that_never_started_is_taken_back_after_a_further_edit_and_one_that_di
 #[test]
 fn nothing_is_taken_back_with_on_delete() {
     let mut s = failed(bad);
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(takes(s), None);
 }
 

@@ -220,7 +220,7 @@ fn a_cluster_that_was_taken_over_grows_and_restarts_nobody() {
 #[test]
 fn with_on_delete_the_spec_waits_for_the_next_pod() {
     let mut s = edited(cluster(3, three()), resources);
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(updated(&s), Some(("m0".into(), Part::Pod, None)));
 }
 
@@ -228,7 +228,7 @@ fn with_on_delete_the_spec_waits_for_the_next_pod() {
 fn with_on_delete_and_no_quorum_the_conditions_name_the_pods_to_delete() {
     for trouble in [Some(PodFailure::Unschedulable("no node".into())), None] {
         let mut s = cluster(3, vec![behind(0, 4), behind(1, 1), behind(2, 1)]);
-        (s.cluster.rolls, s.cluster.recorded.progress_deadline) = (false, Some(NOW));
+        (s.cluster.is_rolling_update, s.cluster.recorded.progress_deadline) = (false, Some(NOW));
         (0..3).for_each(|n| crate::steps::stop(&mut s, n, trouble.clone()));
         let r = report(&s);
         for condition in [r.degraded, r.progressing] {
@@ -248,9 +248,9 @@ fn behind(n: u64, from: u64) -> MemberFacts {
 #[test]
 fn when_restarts_are_allowed_again_the_pods_that_waited_are_restarted_one_by_one_and_no_others() {
     let mut s = cluster(3, vec![behind(0, 3), behind(1, 4), behind(2, 1)]);
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(decide(&s), ClusterDecision::Settled);
-    s.cluster.rolls = true;
+    s.cluster.is_rolling_update = true;
     let permit = Permit { generation: 6, ..permit(2) };
     assert_eq!(updated(&s), Some(("m2".into(), Part::Pod, Some(permit))));
     s.members[2] = behind(2, 5);
@@ -281,7 +281,7 @@ fn a_member_that_does_not_run_takes_up_what_waited_for_its_next_pod_before_all_e
     s.members[2].member.permit = Some(Permit { generation: 5, ..permit(2) });
     assert_eq!(updated(&s), None, "its restart is on its way already");
     s.members[2].member.permit = None;
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(updated(&s), None);
 }
 
@@ -648,7 +648,7 @@ fn a_restart_that_a_person_asks_for_reaches_each_member_once_and_the_leader_last
 #[test]
 fn a_restart_is_made_where_a_changed_spec_restarts_nothing() {
     let mut s = asked(cluster(3, three()));
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(updated(&s), Some(("m1".into(), Part::Restart, ends(1))));
     let mut s = asked(edited(cluster(3, three()), resources));
     s.cluster.recorded.drift = Some(Drift::Accepted);

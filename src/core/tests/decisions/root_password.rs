@@ -131,7 +131,7 @@ fn a_change_that_etcd_does_not_take_is_reported_until_it_has() {
     let progressing = report(&world.s).progressing;
     assert_eq!(progressing.status, ConditionStatus::True);
     assert!(progressing.message.contains("password of root is being changed"), "{}", progressing.message);
-    world.s.held.clear();
+    world.s.in_backoff.clear();
     world.settle();
     assert_eq!(report(&world.s).progressing.reason, Reason::Reconciled);
 }

@@ -339,7 +339,7 @@ fn a_signature_that_fails_keeps_no_other_certificate_waiting() {
     for signature in [IssuanceStep::Certificate(both[0]), IssuanceStep::Certificate(both[1]), PEER] {
         let ClusterDecision::Act(action) = decide(&s) else { panic!("{signature:?}") };
         assert!(matches!(action, ClusterAction::Sign(_, due) if due == signature), "{action:?}");
-        s.held.extend(action.non_blocking_key());
+        s.in_backoff.extend(action.non_blocking_key());
     }
     assert_eq!(signs(&s), None);
 }

@@ -150,7 +150,7 @@ fn the_cluster_id_is_recorded_once_and_only_from_the_seed_itself() {
 fn an_answer_of_another_cluster_at_the_seeds_address_is_told_and_never_recorded() {
     let mut seed = voter(0);
     seed.member.recorded.member_id = None;
-    seed.member.founds = ClusterId(CLUSTER.0 + 1);
+    seed.member.seed_cluster_id = ClusterId(CLUSTER.0 + 1);
     let r = report(&unformed(vec![seed]));
     assert_eq!(r.record.cluster_id, None);
     for condition in [&r.available, &r.progressing] {

@@ -31,7 +31,7 @@ fn both_ports_share_a_rollout_unless_the_copy_of_one_cannot_be_written() {
     assert_eq!(target(&s), reading("a", "a"));
 
     let ClusterDecision::Act(write) = decide(&s) else { panic!("the peers' copy is not written") };
-    s.held.extend(write.non_blocking_key());
+    s.in_backoff.extend(write.non_blocking_key());
     assert_eq!(target(&s), reading("b", "a"));
 
     s.cluster.tls.peer.as_mut().unwrap().copies.insert("b".into(), Some(by("o", "on")));

@@ -124,7 +124,7 @@ fn no_member_restarts_while_one_port_would_stay_broken() {
 fn a_person_restarts_members_in_memory_and_with_on_delete() {
     let (mut in_memory, mut on_delete) = (on_day(41, by("n", "n")), on_day(41, by("n", "n")));
     in_memory.members.iter_mut().for_each(|m| m.member.memory = true);
-    on_delete.cluster.rolls = false;
+    on_delete.cluster.is_rolling_update = false;
     for (s, message) in [(&mut in_memory, "Kill the etcd process"), (&mut on_delete, "delete their Pods")] {
         settle(s);
         assert!(restarting(s).is_empty());
@@ -219,7 +219,7 @@ fn a_repair_in_place_leaves_no_broken_copy_to_roll_back_to() {
     (m.pod, m.probe, m.no_progress_since, s.now) = (pod, silent(), Some(NOW), Time(DAY));
     let ClusterDecision::Act(ClusterAction::PutCertificates(first)) = decide(&s) else { panic!() };
     assert_eq!(first.secret, "b");
-    let refused = ClusterSituation { held: [BackoffKey::Secret("b".into())].into(), ..s.clone() };
+    let refused = ClusterSituation { in_backoff: [BackoffKey::Secret("b".into())].into(), ..s.clone() };
     let ClusterDecision::Act(ClusterAction::PutCertificates(other)) = decide(&refused) else { panic!() };
     assert_eq!(other.secret, "a");
     settle(&mut s);

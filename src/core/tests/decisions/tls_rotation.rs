@@ -474,7 +474,7 @@ fn a_lost_copy_comes_back_as_members_have_read_it_and_a_newer_authority_reaches_
 fn a_target_without_certificates_takes_none_away() {
     for rolls in [true, false] {
         let mut world = World::running(Port::Peer, by("o", "o"));
-        world.s.cluster.rolls = rolls;
+        world.s.cluster.is_rolling_update = rolls;
         world.s.cluster.recorded.target.as_mut().unwrap().blueprint.tls = MemberTls::default();
         assert_eq!(decide(&world.s), ClusterDecision::Settled);
         assert_eq!(report(&world.s).record.target.unwrap().blueprint.tls.peer.as_deref(), Some("a"));
@@ -498,7 +498,7 @@ fn clients_need_no_certificate_before_the_servers_have_one_that_does() {
 #[test]
 fn where_nobody_restarts_members_the_copy_that_their_pods_read_is_renewed_and_no_second_move_begins() {
     let mut world = World::running(Port::Peer, by("o", "o"));
-    world.s.cluster.rolls = false;
+    world.s.cluster.is_rolling_update = false;
     world.take(by("n", "n"));
     // Their specs follow at once, their Pods do not: also those of an earlier operator, which have no note.
     for _ in 0..30 {

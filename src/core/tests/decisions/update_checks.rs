@@ -39,9 +39,9 @@ fn no_member_gets_the_next_minor_on_an_unpadded_log() {
     edit(&mut s, |b| b.version = Some(EtcdVersion::new(3, 7, 3)));
     (s.padding, s.members[2].probe) = (1, unknown());
     assert_held(&s, "raft log is not padded");
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(next(&s), None, "nor for its next Pod");
-    (s.cluster.rolls, s.members[2]) = (true, dead(2));
+    (s.cluster.is_rolling_update, s.members[2]) = (true, dead(2));
     assert_eq!(next(&s), None);
     s.members[1].member.blueprint = target(&s);
     assert_eq!(next(&s), Some(2), "an earlier process has padded it");

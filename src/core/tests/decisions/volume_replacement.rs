@@ -299,7 +299,7 @@ fn a_volume_that_is_to_be_replaced_grows_only_if_its_member_is_down() {
 #[test]
 fn with_on_delete_the_status_names_the_members_to_delete() {
     let mut s = moving(3, olds(3), fast());
-    s.cluster.rolls = false;
+    s.cluster.is_rolling_update = false;
     assert_eq!(decide(&s), ClusterDecision::Settled);
     assert!(accepted(&s).is_some(), "RollingUpdate goes on with it");
     assert_says(&s, Reason::Reconciled, &["m0 m1 m2", "delete their EtcdMembers", "its volume are deleted"]);

@@ -144,7 +144,7 @@ impl Cache {
     /// What they show of the cluster; nothing before both of our own kinds were listed.
     pub(super) fn seen(&self) -> ObservedCluster {
         let objects = self.objects.unwrap_or([ObjectState::Unknown; _]);
-        let metadata_drift = self.metadata_drift && objects[CLIENT] == ObjectState::Right;
+        let metadata_drift = self.metadata_drift && objects[CLIENT] == ObjectState::UpToDate;
         let cluster = match (&self.cluster, &self.members) {
             (Some(Some(cluster)), Some(_)) => Presence::Present(cluster.observed()),
             (Some(None), Some(_)) => Presence::Absent,

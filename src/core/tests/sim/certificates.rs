@@ -131,7 +131,7 @@ impl World {
     /// Whether members have other certificates than the spec asks for.
     pub(crate) fn outdated_certificates(&self) -> Option<String> {
         // Where no member may be restarted, those that run keep what they have.
-        let cluster = self.server.cluster.as_ref().filter(|c| c.view.rolls)?;
+        let cluster = self.server.cluster.as_ref().filter(|c| c.view.is_rolling_update)?;
         Port::ALL.into_iter().find_map(|port| {
             let Source::Usable(source) = &cluster.view.tls.port(port)?.source else { return None };
             let alive = |ca: &&Ca| ca.until > self.now;

@@ -134,7 +134,7 @@ impl World {
             self.kill(&pod.view.uid);
             // A Pod that forms a cluster is nothing that a backup lives to see.
             let forms = pod.view.instruction.as_ref().is_some_and(|told| told.state() == "new");
-            if pods && !pod.view.deleting && !pod.view.ended && !pod.view.rewrites && !forms {
+            if pods && !pod.view.deleting && !pod.view.ended && !pod.view.is_recovery && !forms {
                 saved.push(Saved::Pod(pod));
             }
         }

@@ -238,7 +238,7 @@ impl World {
         self.log(|| format!("user: template {template}, restarts allowed: {rolls}"));
         self.server.edit_cluster(|c| {
             c.view.blueprint.pod = template.into();
-            c.view.rolls = rolls;
+            c.view.is_rolling_update = rolls;
         });
     }
 
@@ -443,7 +443,7 @@ impl World {
         let ran = self.etcd.processes.iter().any(|q| q.pod == p.view.uid);
         self.kill(&p.view.uid);
         // A Pod that is never started again ends with its process.
-        if ran && !p.view.rewrites {
+        if ran && !p.view.is_recovery {
             self.server.edit_pod(m, |p| {
                 p.view.started = false;
                 p.view.restarts += 1;
@@ -504,11 +504,11 @@ impl World {
             .server
             .cluster
             .as_ref()
-            .is_some_and(|c| c.view.blueprint.pod == CRASHES || (left && !c.view.rolls))
+            .is_some_and(|c| c.view.blueprint.pod == CRASHES || (left && !c.view.is_rolling_update))
         {
             self.log(|| "person: corrects the spec that etcd does not start with".into());
             self.server.edit_cluster(|c| {
-                (c.view.blueprint.pod, c.view.rolls) = ("t".into(), true);
+                (c.view.blueprint.pod, c.view.is_rolling_update) = ("t".into(), true);
             });
             return true;
         }

@@ -250,7 +250,7 @@ impl Server {
             auto_leader_transfer: true,
             min_ready: Duration::from_secs(10),
             restores: false,
-            rolls: true,
+            is_rolling_update: true,
             recover_from: None,
             recover_from_made: None,
             created: Default::default(),
@@ -345,7 +345,7 @@ impl Server {
             let cluster = Arc::make_mut(cluster);
             let spec = |view: &ClusterView| {
                 let tls = (view.tls.client.is_some(), view.tls.peer.is_some());
-                (view.blueprint.clone(), view.has_quota, view.replicas, view.rolls, tls)
+                (view.blueprint.clone(), view.has_quota, view.replicas, view.is_rolling_update, tls)
             };
             let before = spec(&cluster.view);
             change(cluster);

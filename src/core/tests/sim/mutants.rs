@@ -417,7 +417,7 @@ pub(crate) fn report(mutant: Option<Mutant>, s: &ClusterSituation) -> Report {
 fn impatient(s: &ClusterSituation) -> ClusterSituation {
     let mut s = s.clone();
     s.cluster.pending_timeout = std::time::Duration::from_secs(60);
-    etcd_operator_core::assess(&mut s);
+    etcd_operator_core::set_member_states(&mut s);
     s
 }
 

@@ -135,7 +135,7 @@ impl World {
             }
             ApiCall::DeletePod { m, uid, .. } => {
                 let runs = self.server.pod(*m).is_some_and(|p| {
-                    let helper = p.view.rewrites || p.view.restore.is_some();
+                    let helper = p.view.is_recovery || p.view.restore.is_some();
                     p.view.uid == *uid && !p.view.ended && p.mounted.is_some() && !helper
                 });
                 let stays = self.server.member(*m).is_some_and(|o| o.view.stays() && !o.view.dormant);
@@ -378,7 +378,7 @@ impl World {
     /// person has asked for its end: the cluster is deleted or paused, or a recovery fences it.
     fn check_ready(&mut self, m: M, uid: &Uid) {
         let ready =
-            self.server.pod(m).is_some_and(|p| p.view.uid == *uid && p.view.ready && !p.view.rewrites);
+            self.server.pod(m).is_some_and(|p| p.view.uid == *uid && p.view.ready && !p.view.is_recovery);
         let process = self.etcd.processes.iter().find(|p| p.pod == *uid);
         let votes = process.is_some_and(|p| {
             let instance = &self.etcd.instances[p.instance];
@@ -612,7 +612,7 @@ impl World {
                 // The spec leaves some settings to the operator.
                 let quota = if cluster.view.has_quota { wanted.quota } else { spec.quota };
                 let snapshot_count = spec.snapshot_count.and(wanted.snapshot_count);
-                (old && cluster.view.rolls)
+                (old && cluster.view.is_rolling_update)
                     || !spec.equals_without_tls(&Blueprint { quota, snapshot_count, ..wanted })
             })
         };

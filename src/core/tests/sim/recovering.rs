@@ -127,7 +127,7 @@ impl World {
     pub(crate) fn check_taken_up(&mut self, s: &ClusterSituation, next: &ClusterRecord) {
         let request = |r: &ClusterRecord| r.recovery.as_ref().map(|r| r.request.clone());
         let taken_up = request(next).is_some() && request(next) != request(&s.cluster.recorded);
-        let ready = |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ready && !pod.rewrites);
+        let ready = |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ready && !pod.is_recovery);
         if let Some(m) = s.members.iter().find(ready).filter(|_| taken_up) {
             self.violated(|| format!("a recovery is taken up while Pod {} is Ready", m.member.name));
         }

@@ -120,7 +120,7 @@ impl World {
             leaf(n, if old.until == NEVER { old } else { ca(n, NEVER) }, RIGHT_DOMAIN, NEVER)
         });
         let former = (0..n).map(|n| ca(n, NEVER).id).collect();
-        self.server.edit_cluster(|c| (c.view.rolls, c.view.tls.distrusted) = (true, former));
+        self.server.edit_cluster(|c| (c.view.is_rolling_update, c.view.tls.distrusted) = (true, former));
     }
 
     /// Whether a new connection from one member to another succeeds.
@@ -167,7 +167,7 @@ impl World {
         let cluster = self.server.cluster.as_ref().map(|c| &c.view);
         let ports = cluster.iter().flat_map(|c| Port::ALL.map(|port| c.tls.port(port))).flatten();
         let mut copies = ports.flat_map(|view| view.copies.values().flatten());
-        rotations.unguarded |= copies.any(expired) || cluster.is_some_and(|c| !c.rolls);
+        rotations.unguarded |= copies.any(expired) || cluster.is_some_and(|c| !c.is_rolling_update);
         rotations.unguarded |=
             self.main_instance().is_none_or(|n| self.etcd.instances[n].voters().count() < 2);
         self.rotations = Some(rotations);

@@ -112,7 +112,7 @@ impl World {
     pub(crate) fn let_the_switch_end(&mut self) {
         if self.tls_transitions.is_some() {
             self.server.edit_cluster(|c| {
-                c.view.rolls = true;
+                c.view.is_rolling_update = true;
                 c.view.tls.clients_use =
                     Some(if c.view.tls.client.is_some() { Stage::Tls } else { Stage::Plain });
             });

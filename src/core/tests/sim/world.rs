@@ -514,7 +514,7 @@ impl World {
             return false;
         }
         // Never started a second time.
-        if pod.view.rewrites && pod.view.started {
+        if pod.view.is_recovery && pod.view.started {
             self.server.edit_pod(m, |p| p.view.ended = true);
             return true;
         }
@@ -536,7 +536,7 @@ impl World {
     fn start_container(&mut self, m: M, ip: IpAddr) -> bool {
         let Some(pod) = self.server.pod(m).cloned() else { return false };
         // Without them etcd ends at its flags. The kubelet starts it again, but never the Pod of a recovery.
-        if pod.view.instruction.is_none() && pod.view.rewrites {
+        if pod.view.instruction.is_none() && pod.view.is_recovery {
             self.server.edit_pod(m, |p| p.view.ended = true);
             return true;
         }
@@ -557,7 +557,7 @@ impl World {
             Boot::Exits("walpb: crc mismatch")
         } else if !had_data && self.cannot_join(&pod.view.uid) {
             Boot::Exits("cannot fetch cluster info from peer urls")
-        } else if pod.view.rewrites {
+        } else if pod.view.is_recovery {
             self.before_force(m);
             let boot = self.etcd.force(m, &pod.view.uid, ip, volume, now);
             self.after_force(m);
@@ -587,7 +587,7 @@ impl World {
                 self.reads_certificates(m);
                 true
             }
-            Boot::Exits(_) if pod.view.rewrites => {
+            Boot::Exits(_) if pod.view.is_recovery => {
                 self.server.edit_pod(m, |p| p.view.ended = true);
                 true
             }

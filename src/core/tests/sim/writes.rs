@@ -51,7 +51,7 @@ impl Server {
                 let state = &mut self.objects[at];
                 let mine = *state != ObjectState::Foreign;
                 if mine {
-                    *state = ObjectState::Right;
+                    *state = ObjectState::UpToDate;
                 }
                 mine && self.cluster.is_some()
             }
@@ -236,7 +236,7 @@ impl Server {
                 };
                 let made = self.try_apply(&create, now, new_volume);
                 if made {
-                    self.edit_pod(*m, |o| o.view.rewrites = true);
+                    self.edit_pod(*m, |o| o.view.is_recovery = true);
                 }
                 made
             }
@@ -270,8 +270,8 @@ impl Server {
                     data_dir: Some(".".to_owned()),
                     quota: Some(blueprint.quota),
                     restarts: 0,
-                    rewrites: false,
-                    not_raised: None,
+                    is_recovery: false,
+                    revision_not_raised: None,
                     restoring_since: None,
                     last_exit: None,
                     restore: source.as_ref().map(|_| Restore::Waiting),
@@ -369,7 +369,7 @@ impl Server {
             peer_url: url_for(m, &self.target().unwrap_or_default().tls),
             seed,
             adopted: false,
-            founds: founded_by(m),
+            seed_cluster_id: founded_by(m),
             restored: None,
             waiting: false,
             dormant: false,

@@ -28,7 +28,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     let action = match s.objects.get(&CLIENT)? {
         ObjectState::Absent if is_pending(s) => ClusterAction::CloseService { exists: false },
         // Left by a former cluster of this name.
-        ObjectState::Right | ObjectState::Drifted if is_pending(s) && is_empty(s) => {
+        ObjectState::UpToDate | ObjectState::Drifted if is_pending(s) && is_empty(s) => {
             ClusterAction::CloseService { exists: true }
         }
         ObjectState::Closed if !enabling::is_off(s) => ClusterAction::OpenService,

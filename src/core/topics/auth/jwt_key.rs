@@ -57,7 +57,7 @@ pub(crate) fn replace(s: &ClusterSituation) -> Option<ClusterDecision> {
 
 /// A member that has started with another key than the copy has.
 fn lagging(s: &ClusterSituation, tag: &str) -> Option<String> {
-    let keys = access::in_force(s).jwt_keys;
+    let keys = access::effective_access(s).jwt_keys;
     let has_it = |is_voter: bool| keys.iter().find(|(m, own)| *own == tag && s.is_voter(m) == is_voter);
     let behind = || keys.iter().filter(|(_, own)| *own != tag).map(|(m, _)| m);
     if let (Some((joiner, _)), None, Some(voter)) =

@@ -3,7 +3,7 @@
 use crate::{condition::ReasonMessage, evidence::access, reason::Reason, situation::ClusterSituation};
 
 pub(crate) fn all(s: &ClusterSituation) -> impl Iterator<Item = ReasonMessage> {
-    let (access, tls) = (access::in_force(s), &s.cluster.tls);
+    let (access, tls) = (access::effective_access(s), &s.cluster.tls);
     let is_warned = s.cluster.warnings.iter().any(|warning| warning.reason == Reason::PasswordsUnencrypted);
     let passwords = (access.auth && access.plain_clients && tls.client.is_some() && !is_warned).then(|| {
         let message = "passwords and tokens may cross the network unencrypted, also root's, until all members take only TLS. Change the passwords afterwards";

@@ -75,8 +75,8 @@ pub(crate) fn foreign_cluster_at_seed(s: &ClusterSituation) -> Option<ReasonMess
     let facts = || {
         format!(
             "the first member {} reports cluster ID {answered}, but {} is expected. All changes have stopped. Find out which cluster runs at its address",
-            seed.member.name, seed.member.founds
+            seed.member.name, seed.member.seed_cluster_id
         )
     };
-    (answered != seed.member.founds).then(|| (Reason::ForeignClusterID, facts()))
+    (answered != seed.member.seed_cluster_id).then(|| (Reason::ForeignClusterID, facts()))
 }

@@ -97,19 +97,19 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
         // The mark is removed again from the PVC of a member that the record does not name.
         let given_up = r.phase == Phase::Rewriting && r.others.contains(name);
         let marks = given_up && s.member(name).is_some_and(lacks_mark);
-        return Some(if marks { RecoveryRole::Marks } else { RecoveryRole::Fenced });
+        return Some(if marks { RecoveryRole::MarksPvc } else { RecoveryRole::Fenced });
     }
     let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-    if r.not_raised.is_some() && pod.is_some_and(is_blocked) {
+    if r.revision_not_raised.is_some() && pod.is_some_and(is_blocked) {
         return Some(RecoveryRole::Fenced);
     }
-    let begun = pod.is_some_and(|pod| pod.rewrites);
+    let begun = pod.is_some_and(|pod| pod.is_recovery);
     let fenced = others(s, r).all(|m| {
         let stopped = !m.member.stays() && matches!(m.pod, Presence::Absent);
         stopped && r.others.contains(&m.member.name) && !lacks_mark(m)
     });
     match r.phase {
-        Phase::Rewriting if begun || fenced => Some(RecoveryRole::Rewrites),
+        Phase::Rewriting if begun || fenced => Some(RecoveryRole::ForcesNewCluster),
         // An earlier recovery may have made this member a cluster of its own, which would serve beside the real one.
         Phase::Rewriting => Some(RecoveryRole::Fenced),
         _ => s.is_left_behind(name).then_some(RecoveryRole::Fenced),
@@ -117,18 +117,18 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
 }
 
 fn is_blocked(pod: &PodView) -> bool {
-    matches!(pod.not_raised, Some(NotRaised::Blocked(_)))
+    matches!(pod.revision_not_raised, Some(NotRaised::Blocked(_)))
 }
 
 /// Why the recovery continues without raising the revision. That step needs the operator's image, and a missing image must
 /// not prolong an outage.
-fn not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
+fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
     let m = s.member(&r.survivor)?;
     let waited = |since| s.now.since(since) >= timeouts::HELPER_SLOW;
     let Some(pod) = m.pod.present() else {
         return m.refused.clone().filter(|_| waited(r.begun));
     };
-    match pod.not_raised.as_ref().filter(|_| pod.ours && !pod.deleting)? {
+    match pod.revision_not_raised.as_ref().filter(|_| pod.ours && !pod.deleting)? {
         NotRaised::Skipped(why) => pod.ready.then(|| why.clone()),
         NotRaised::Blocked(why) => waited(pod.created).then(|| why.clone()),
     }
@@ -171,14 +171,16 @@ fn act_in_role(s: &MemberSituation, role: RecoveryRole) -> MemberDecision {
         Presence::Present(pod) if pod.deleting => wait(Reason::PodTerminating),
         // A blocked Pod stays even if it has ended, until the cluster's status has recorded the cause.
         Presence::Present(pod)
-            if role == RecoveryRole::Rewrites && pod.rewrites && (!pod.ended || is_blocked(pod)) =>
+            if role == RecoveryRole::ForcesNewCluster
+                && pod.is_recovery
+                && (!pod.ended || is_blocked(pod)) =>
         {
             wait(Reason::Recovering)
         }
         Presence::Present(pod) => MemberDecision::Act(delete_pod(pod, Reason::Recovering)),
         Presence::Absent if role == RecoveryRole::Fenced => wait(Reason::Recovering),
         // Not left to the repair of metadata, which backs off, and fails as a whole if a user's label is refused.
-        Presence::Absent if role == RecoveryRole::Marks => match s.facts.pvc.present() {
+        Presence::Absent if role == RecoveryRole::MarksPvc => match s.facts.pvc.present() {
             Some(pvc) => MemberDecision::Act(MemberAction::LeavePvcBehind { pvc_uid: pvc.uid.clone() }),
             None => wait(Reason::Recovering),
         },
@@ -270,11 +272,11 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
         }
         // A Ready survivor serves linearizable reads, which it can do alone only after the flag has taken effect.
         Phase::Rewriting => {
-            if r.not_raised.is_none() {
-                r.not_raised = not_raised(s, &r);
+            if r.revision_not_raised.is_none() {
+                r.revision_not_raised = revision_not_raised(s, &r);
             }
             let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-            if pod.is_some_and(|pod| pod.ours && pod.rewrites && pod.ready) {
+            if pod.is_some_and(|pod| pod.ours && pod.is_recovery && pod.ready) {
                 r.phase = Phase::Returning;
             }
         }
@@ -384,7 +386,7 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
         reached: m.probe.status().map(|status| (status.term, status.raft_index)),
         others,
         left_behind,
-        not_raised: None,
+        revision_not_raised: None,
         begun: s.now,
         ended: None,
     })
@@ -433,7 +435,8 @@ fn is_lost(m: &MemberFacts) -> bool {
 /// linearizable read. A recovery Pod does not count, because it is a quorum by itself. A member that the operator cannot
 /// reach is preferred.
 fn sees_quorum(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let ready = |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.rewrites);
+    let ready =
+        |m: &&MemberFacts| m.pod.present().is_some_and(|pod| pod.ours && pod.ready && !pod.is_recovery);
     s.members.iter().filter(ready).max_by_key(|m| matches!(m.probe, Probe::Silent { .. }))
 }
 
@@ -485,7 +488,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
             )
         }
         Phase::Rewriting => {
-            let pod = s.member(&r.survivor).and_then(|m| m.pod.present()).filter(|pod| pod.rewrites);
+            let pod = s.member(&r.survivor).and_then(|m| m.pod.present()).filter(|pod| pod.is_recovery);
             if let Some(other) = others(s, r).find(|m| pod.is_none() && lacks_mark(m)) {
                 let other = &other.member.name;
                 return format!(
@@ -498,7 +501,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 Some((None, true)) => format!(
                     ". The Pod has started but is not Ready. If that lasts, check for an alarm: `kubectl etcd alarm list --pod {name}`. To continue with its data anyway: `kubectl etcd alarm disarm --pod {name}`"
                 ),
-                Some((None, false)) if r.not_raised.is_none() => format!(
+                Some((None, false)) if r.revision_not_raised.is_none() => format!(
                     ". The member first applies its log and raises the revision. If that lasts, see `kubectl logs {name} --all-containers`"
                 ),
                 _ => String::new(),
@@ -512,7 +515,7 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
         }
         Phase::Recovered => {
             let reached = r.reached.map(|(term, index)| format!(", term {term}, index {index}"));
-            let watchers = r.not_raised.as_ref().map_or_else(
+            let watchers = r.revision_not_raised.as_ref().map_or_else(
                 || "Watches fail with the error ErrCompacted, and clients must list again".to_owned(),
                 |why| format!("Restart all clients that watch, or they may miss writes. The revision was not raised: {why}"),
             );

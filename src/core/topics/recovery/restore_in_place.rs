@@ -63,7 +63,7 @@ fn is_stray(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let m = &m.member;
     m.restores
         && m.recorded.member_id.is_none()
-        && s.cluster.recorded.cluster_id.is_some_and(|id| id != m.founds)
+        && s.cluster.recorded.cluster_id.is_some_and(|id| id != m.seed_cluster_id)
 }
 
 /// The cluster's part of a restore: creates and deletes EtcdMembers.
@@ -103,7 +103,7 @@ pub(crate) fn member(s: &MemberSituation) -> Option<MemberDecision> {
         running => running.map(|pod| MemberDecision::Act(delete_pod(pod, Reason::RestoringInPlace))),
     };
     let decision = match s.recovery? {
-        RecoveryRole::Fenced | RecoveryRole::Marks | RecoveryRole::Rewrites => return None,
+        RecoveryRole::Fenced | RecoveryRole::MarksPvc | RecoveryRole::ForcesNewCluster => return None,
         RecoveryRole::Discarded => teardown::released(s).or_else(|| teardown::leave(&unformed())),
         RecoveryRole::Fills | RecoveryRole::Starts => storage::volume_missing(s)
             .or_else(|| from_snapshot::fill(s))
@@ -238,7 +238,7 @@ pub(crate) fn advance(s: &ClusterSituation, record: &mut ClusterRecord) {
         (RestoreStage::Growing, Some(m)) => {
             r.replaced = s.members.iter().map(|m| m.member.name.clone()).collect();
             r.replaced_at = Some(s.now);
-            record.cluster_id = Some(m.member.founds);
+            record.cluster_id = Some(m.member.seed_cluster_id);
             // The cluster grows like a new one, and is Degraded only if that is late.
             record.progress_deadline = Some(s.now + Duration::from_secs(s.cluster.progress_deadline_seconds));
             // That recovery concerned the members that are given up now.

@@ -25,7 +25,7 @@ pub fn is_needed(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// The other members whose failing Pods are about to be deleted too. They make room for this member only if it fails as well,
 /// because it may lose that room to their next Pods.
-pub fn failing_beside(s: &ClusterSituation, m: &MemberFacts) -> Vec<MemberName> {
+pub fn failing_pods_to_go(s: &ClusterSituation, m: &MemberFacts) -> Vec<MemberName> {
     let leaves = |m: &MemberFacts| m.trouble().is_some() && m.member.permit.is_some() && !is_up_to_date(m);
     let others = s.members.iter().filter(|other| other.member.name != m.member.name);
     others.filter(|other| leaves(m) && leaves(other)).map(|other| other.member.name.clone()).collect()
@@ -42,7 +42,7 @@ pub(crate) fn holds(s: &MemberSituation) -> Option<MemberDecision> {
             pod_uid: pod.uid.clone(),
             generation: s.facts.member.pod_generation,
             instruction: join_instruction(s)?,
-            leaving: s.failing_beside.clone(),
+            leaving: s.failing_pods_to_go.clone(),
         })),
     }
 }

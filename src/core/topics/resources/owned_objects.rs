@@ -37,7 +37,7 @@ fn one(s: &ClusterSituation, object: Owned) -> Option<ClusterDecision> {
         | ObjectState::Foreign
         | ObjectState::NotInstalled
         | ObjectState::SecretTaken
-        | ObjectState::Right => None,
+        | ObjectState::UpToDate => None,
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) fn replace(s: &MemberSituation) -> Option<MemberDecision> {
         return Some(delete(pod, Reason::PodEnded));
     }
     // A recovery Pod: its work is done, or it was created too late.
-    pod.rewrites.then(|| delete(pod, Reason::Recovering))
+    pod.is_recovery.then(|| delete(pod, Reason::Recovering))
 }
 
 /// Repairs the Pod's join instruction, voter label and selector labels.

@@ -20,7 +20,7 @@ pub fn method(s: &ClusterSituation, m: &MemberFacts) -> RestartMethod {
     };
     // The old spec may be what blocks the restart, while the permit keeps the correction from the other members. The Pod's
     // generation still shows that it is due.
-    let stays_due = permit.changes_spec() || (s.cluster.rolls && s.followed().is_some());
+    let stays_due = permit.changes_spec() || (s.cluster.is_rolling_update && s.followed().is_some());
     let edited = permit.generation < m.member.pod_generation;
     let cures = s.has_alarm(Alarm::NoSpace);
     // After a write with an unknown outcome, two members can have a permit. The second would not wait until the first is healthy.

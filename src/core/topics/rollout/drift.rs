@@ -80,7 +80,7 @@ fn renewal(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
 pub(crate) fn pods_to_delete(s: &ClusterSituation) -> Option<String> {
     let waits = |m: &&MemberFacts| {
         let is_unready = m.pod.present().is_some_and(|pod| !pod.ready && !pod.deleting);
-        !s.cluster.rolls && !m.member.memory && is_unready && has_outdated_pod(m)
+        !s.cluster.is_rolling_update && !m.member.memory && is_unready && has_outdated_pod(m)
     };
     let names: Vec<&str> = s.staying().filter(waits).map(|m| m.member.name.as_str()).collect();
     (!names.is_empty())
@@ -96,7 +96,7 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
-    renewal(s, m).filter(|_| s.cluster.rolls).or_else(asked)
+    renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked)
 }
 
 /// Whether a member is being restarted or, if its data is in memory, replaced to reach the target.

@@ -174,7 +174,7 @@ fn is_restarted(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// Whether the operator restarts members for the target.
 fn rolls(s: &ClusterSituation) -> bool {
-    s.cluster.rolls && s.followed().is_some()
+    s.cluster.is_rolling_update && s.followed().is_some()
 }
 
 fn revision(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> Revision {
@@ -199,7 +199,7 @@ fn revision(s: &ClusterSituation, wanted: &Blueprint, m: &MemberFacts) -> Revisi
 /// Why the member needs a new Pod.
 fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     if m.pod.present().is_none() || (m.awaits_restart() && !is_down(s, m)) {
-        return drift::to_update(s, m).filter(|_| s.cluster.rolls);
+        return drift::to_update(s, m).filter(|_| s.cluster.is_rolling_update);
     }
     let may_renew = rolls(s) && !m.awaits_restart();
     let grows = may_renew && volume_expansion::wants_restart(s, m);
@@ -234,6 +234,6 @@ fn may_end_nospace(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 /// A full tmpfs may be why the member is down, and a replacement with a successor would need all members to serve.
 fn has_outgrown_tmpfs(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
-    let grows = s.cluster.rolls && is_to_be_replaced(s, m) && needs_larger_tmpfs(m, s.target()?);
+    let grows = s.cluster.is_rolling_update && is_to_be_replaced(s, m) && needs_larger_tmpfs(m, s.target()?);
     grows.then_some(Reason::StorageChanged)
 }

@@ -11,7 +11,7 @@ pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
     // With OnDelete, only the user brings a new spec to a Pod.
     let updates =
         m.pod.present().is_some_and(|pod| predates_spec(m, pod) || pod.made_from < m.member.pod_generation);
-    let may_restart = (s.cluster.rolls || !updates) && !m.member.memory && !m.defragmenting;
+    let may_restart = (s.cluster.is_rolling_update || !updates) && !m.member.memory && !m.defragmenting;
     may_restart
         && s.to_defragment.contains(&m.member.name)
         && m.pod.present().is_some_and(|pod| pod.probe_reads_database)

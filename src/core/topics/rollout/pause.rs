@@ -19,7 +19,7 @@ const LONGEST_RETRY: Duration = Duration::from_secs(24 * 3_600);
 
 /// The last good spec with a pause that begins or ends now. None if neither happens. `next` gives the next target.
 pub(crate) fn turn(s: &ClusterSituation, next: impl Fn() -> Option<Blueprint>) -> Option<Box<LastGood>> {
-    let good = s.cluster.recorded.last_good.as_deref().filter(|_| s.cluster.rolls)?;
+    let good = s.cluster.recorded.last_good.as_deref().filter(|_| s.cluster.is_rolling_update)?;
     let input = Input::of(s)?;
     let (rollback, retry) = match input.decide(|entry| entry.hold.is_some()) {
         Some(Step::Pause(failed)) => {

@@ -54,7 +54,7 @@ fn in_place(s: &ClusterSituation) -> Option<ClusterDecision> {
     }
     // A StorageClass that cannot expand is a common reason to leave it. But a full volume must grow, because a replacement
     // needs all members to serve.
-    let replaced = |m: &MemberFacts| s.cluster.rolls && is_to_be_replaced(s, m) && !m.is_down();
+    let replaced = |m: &MemberFacts| s.cluster.is_rolling_update && is_to_be_replaced(s, m) && !m.is_down();
     let next = s.staying().find(|m| is_smaller(target, m) && !replaced(m))?;
     // The file system of an absent member cannot grow, and in an outage each volume may be part of the cure.
     let is_outage = s.has_alarm(Alarm::NoSpace) || !s.is_quorum(|m| !m.is_down());
@@ -68,7 +68,8 @@ fn without_restart<'a>(s: &'a ClusterSituation) -> Option<ClusterDecision> {
         let is_absent = m.pod == Presence::Absent;
         // The next Pod counts as the requested restart.
         let asked = is_absent && input::can_restart(m) && drift::is_restart_requested(s, m);
-        let differs = (!s.cluster.rolls || (m.member.dormant && is_absent)).then(|| drift::to_update(s, m));
+        let differs =
+            (!s.cluster.is_rolling_update || (m.member.dormant && is_absent)).then(|| drift::to_update(s, m));
         let reason = differs.flatten().or(asked.then_some(Reason::RestartRequested))?;
         Some(Update { member: m, reason, urgency: Urgency::NoRestart })
     };

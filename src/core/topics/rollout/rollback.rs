@@ -25,7 +25,7 @@ use crate::{
 
 /// What the next status records beside the target `next` and the mode `drift`.
 pub(crate) fn record(s: &ClusterSituation, next: &Blueprint, drift: Option<Drift>) -> Option<Box<LastGood>> {
-    let target = s.target().filter(|_| s.is_formed() && s.cluster.rolls)?;
+    let target = s.target().filter(|_| s.is_formed() && s.cluster.is_rolling_update)?;
     let recorded = s.cluster.recorded.last_good.clone();
     let is_new = recorded.is_none();
     let begin = |had: &Blueprint| {

@@ -39,7 +39,7 @@ pub(crate) fn is_step(s: &ClusterSituation, next: &ClusterDecision) -> bool {
 /// Which volume is being expanded.
 pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
     let m = s.staying().find(|m| is_growing(m))?;
-    let needs_pod = !s.cluster.rolls && m.pvc.present()?.resize_pending.is_some();
+    let needs_pod = !s.cluster.is_rolling_update && m.pvc.present()?.resize_pending.is_some();
     let advice = if needs_pod {
         "With OnDelete, delete its Pod if that lasts"
     } else {

@@ -134,7 +134,8 @@ fn is_known(s: &ClusterSituation) -> bool {
 /// A member that shares a node or a zone with a new member goes last. Until then the scheduler puts each successor where a
 /// member has just left, so the spread stays the same. Among the others the leader goes last.
 fn next(s: &ClusterSituation) -> Option<&MemberFacts> {
-    let wanted = under_way(s).filter(|wanted| s.cluster.rolls && does_not_fit(s, wanted).is_none())?;
+    let wanted =
+        under_way(s).filter(|wanted| s.cluster.is_rolling_update && does_not_fit(s, wanted).is_none())?;
     let shares = |m: &MemberFacts, domain: fn(&PodView) -> &Option<String>| {
         let of = |m: &MemberFacts| m.pod.present().and_then(|pod| domain(pod).clone());
         of(m).is_some() && s.voters().any(|new| !is_to_be_replaced(s, new) && of(new) == of(m))
@@ -220,7 +221,7 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
     let wanted = under_way(s)?;
     let left: Vec<&str> = affected(s, wanted).map(|m| m.member.name.as_str()).collect();
     let left = (!left.is_empty()).then(|| left.join(" "))?;
-    if !s.cluster.rolls {
+    if !s.cluster.is_rolling_update {
         return Some(format!(
             "these members still have their old volumes: {left}. With OnDelete, delete their EtcdMembers one at a time. Each member and its volume are deleted when its successor votes"
         ));

@@ -17,7 +17,7 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
         ObjectState::Absent => unless_held(s, ClusterAction::Create(*object)),
         ObjectState::Drifted => unless_held(s, ClusterAction::Repair(*object)),
         ObjectState::Unknown
-        | ObjectState::Right
+        | ObjectState::UpToDate
         | ObjectState::Closed
         | ObjectState::Foreign
         | ObjectState::NotInstalled

@@ -208,7 +208,7 @@ fn all(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
 fn stale_pods(s: &ClusterSituation, ports: &[Port]) -> Vec<StalePod> {
     let stale = |m: &MemberFacts| {
         let ours = m.pod.present().filter(|pod| pod.ours);
-        let pod = ours.filter(|pod| pod.ip.is_some() && pod.restore.is_none() && !pod.rewrites)?;
+        let pod = ours.filter(|pod| pod.ip.is_some() && pod.restore.is_none() && !pod.is_recovery)?;
         let verifies = ports.contains(&Port::Peer) || m.member.blueprint.tls.mutual;
         let (name, uid) = (m.member.name.clone(), pod.uid.clone());
         verifies.then_some(StalePod { name, uid, ready: pod.ready, restarts: pod.restarts })
@@ -236,7 +236,10 @@ pub(crate) fn is_next(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let own =
         recorded_pods(s).iter().find(|stale| stale.name == m.member.name && remains(s, stale).is_some());
     let may_restart = own.is_some_and(|own| !own.ready || awaited(s, own).is_none());
-    may_restart && s.cluster.rolls && !m.member.memory && Port::ALL.iter().all(|port| !has_expired(s, *port))
+    may_restart
+        && s.cluster.is_rolling_update
+        && !m.member.memory
+        && Port::ALL.iter().all(|port| !has_expired(s, *port))
 }
 
 /// The member that this Pod waits for. If one new Pod cannot start, the next may not either, and its open connections would
@@ -281,7 +284,7 @@ fn pending(s: &ClusterSituation) -> Option<String> {
     let members: Vec<&MemberFacts> = recorded_pods(s).iter().filter_map(|stale| remains(s, stale)).collect();
     let next = recorded_pods(s).iter().find(|stale| stale.ready && remains(s, stale).is_some());
     let stuck = next.and_then(|own| awaited(s, own)).filter(|m| m.is_stalled() || m.refused.is_some());
-    let how = match (members.first()?.member.memory, s.cluster.rolls, stuck) {
+    let how = match (members.first()?.member.memory, s.cluster.is_rolling_update, stuck) {
         (true, ..) => "Deleting a Pod destroys its in-memory data. Kill the etcd process in one Pod at a time, and the kubelet restarts etcd".to_owned(),
         (false, false, _) => "With OnDelete, delete their Pods one at a time".to_owned(),
         (false, true, None) => "The operator restarts them one at a time".to_owned(),

@@ -322,18 +322,22 @@ fn next(s: &ClusterSituation, port: Port) -> Option<RotationStep> {
     let verifies =
         port == Port::Peer || s.cluster.tls.mutual || before(s, port).is_some_and(|had| had.mutual);
     let wanted = if verifies || copy.id != source.id { wanted(copy) } else { copy.trusts.clone() };
-    let both = copy.trusts.union(&source.trusts).cloned().collect();
-    let steps = [(&view.secret, source, &wanted), (&view.secret, source, &both), (name, copy, &both)];
-    let step = steps.into_iter().find_map(|(from, certificates, trusts)| {
-        let step =
-            Certificates { trusts: unexpired(trusts, s.now).cloned().collect(), ..certificates.clone() };
-        let safe = match port {
-            // The operator presents the old certificate to members that do not accept its own.
-            Port::Client => step.accepts(copy, s.now) || !before(s, port).is_some_and(|had| had.mutual),
-            Port::Peer => keeps_peers(s, view, copy, &step),
-        };
-        (safe && (!is_kept(copy) || step.id == copy.id)).then_some((from, step))
-    });
+    let next_step = || {
+        let both = copy.trusts.union(&source.trusts).cloned().collect();
+        let steps = [(&view.secret, source, &wanted), (&view.secret, source, &both), (name, copy, &both)];
+        steps.into_iter().find_map(|(from, certificates, trusts)| {
+            let step =
+                Certificates { trusts: unexpired(trusts, s.now).cloned().collect(), ..certificates.clone() };
+            let safe = match port {
+                // The operator presents the old certificate to members that do not accept its own.
+                Port::Client => step.accepts(copy, s.now) || !before(s, port).is_some_and(|had| had.mutual),
+                Port::Peer => keeps_peers(s, view, copy, &step),
+            };
+            (safe && (!is_kept(copy) || step.id == copy.id)).then_some((from, step))
+        })
+    };
+    let is_done = copy.id == source.id && copy.trusts == source.trusts && copy.trusts == wanted;
+    let step = if is_done { None } else { next_step() };
     let (other, there) = view.other(name)?;
     // No Pod may be suspected of mounting an expired copy. And the operator trusts the CAs of both copies.
     let is_harmful = |unused: &Certificates| {

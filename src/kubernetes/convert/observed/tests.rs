@@ -442,7 +442,7 @@ fn the_cluster_that_a_member_founds_is_known_beforehand() {
             "metadata": {"namespace": namespace, "name": name},
             "spec": {"bootstrap": true, "clusterToken": format!("{namespace}-db-{uid}")},
         }));
-        assert_eq!(member(&seed).founds, etcd_operator_core::ids::ClusterId(id), "{name}");
+        assert_eq!(member(&seed).seed_cluster_id, etcd_operator_core::ids::ClusterId(id), "{name}");
     }
 }
 
@@ -457,7 +457,7 @@ fn a_pods_zone_is_its_own_label_and_not_known_without_it() {
 fn the_update_strategy_is_seen_and_no_part_of_what_members_are_made_from() {
     let of = |spec: Value| cluster(&cluster_object(json!({ "spec": spec })));
     let (plain, by_hand) = (of(json!({})), of(json!({"updateStrategy": {"type": "OnDelete"}})));
-    assert!(plain.rolls && !by_hand.rolls);
+    assert!(plain.is_rolling_update && !by_hand.is_rolling_update);
     assert_eq!(plain.blueprint, by_hand.blueprint);
     let slow = of(json!({"updateStrategy": {"minReadySeconds": 120}}));
     assert_eq!((plain.min_ready.as_secs(), slow.min_ready.as_secs()), (10, 120));

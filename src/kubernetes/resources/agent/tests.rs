@@ -283,7 +283,7 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
             "restartCount": 0, "state": state}]});
         let mut pod: Pod = serde_json::from_value(pod).unwrap();
         pod.prune();
-        crate::convert::observed::pod(&pod, &member).not_raised
+        crate::convert::observed::pod(&pod, &member).revision_not_raised
     };
     let no_image = json!({"waiting": {"reason": "ErrImagePull"}});
     let ended = |code: i32, message: &str| json!({"terminated": {"exitCode": code, "message": message}});

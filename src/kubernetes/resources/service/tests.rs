@@ -44,7 +44,7 @@ fn what_the_api_server_and_others_add_is_no_drift() {
         let wanted = super::service(&cluster(), kind, None).unwrap();
         let live = service(&stored(&wanted));
         assert_eq!(Service::repair(&live, &wanted), None, "{kind:?}");
-        assert_eq!(state(Some(&live), &wanted, "cluster-uid"), ObjectState::Right);
+        assert_eq!(state(Some(&live), &wanted, "cluster-uid"), ObjectState::UpToDate);
     }
 }
 
@@ -127,7 +127,7 @@ fn publishing_unready_addresses_is_ours_on_both() {
         // The API server leaves false out.
         json_patch::merge(&mut live, &json!({"spec": {"publishNotReadyAddresses": null}}));
         let absent = state(Some(&service(&live)), &wanted, "cluster-uid");
-        assert_eq!(absent == ObjectState::Right, kind == ServiceKind::Client);
+        assert_eq!(absent == ObjectState::UpToDate, kind == ServiceKind::Client);
     }
 }
 
@@ -138,7 +138,7 @@ fn a_service_is_ours_without_an_owner_only_if_it_has_our_labels() {
     live["metadata"]["ownerReferences"][0]["uid"] = json!("another cluster of this name");
     assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::Foreign);
     live["metadata"]["ownerReferences"] = Value::Null;
-    assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::Right);
+    assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::UpToDate);
     live["metadata"]["labels"] = Value::Null;
     assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::Foreign);
 }
@@ -161,7 +161,7 @@ fn what_the_spec_has_no_more_goes_from_a_service_by_one_patch_and_what_others_se
     let mut live = json!(wanted(Some(&before)));
     live["metadata"]["labels"]["example.com/team"] = json!("kept");
     for now in [wanted(Some(&after)), wanted(None)] {
-        assert_eq!(state(Some(&service(&live)), &now, "cluster-uid"), ObjectState::Right, "it can wait");
+        assert_eq!(state(Some(&service(&live)), &now, "cluster-uid"), ObjectState::UpToDate, "it can wait");
         assert!(!metadata_drift(&service(&live).metadata, &now.metadata).is_empty());
         let repair = Service::repair(&service(&live), &now).unwrap();
         json_patch::merge(&mut live, &repair);
@@ -186,7 +186,7 @@ fn what_can_wait_is_named_as_it_should_be_and_what_is_selected_by_cannot_wait() 
     live["metadata"]["labels"]["app.kubernetes.io/instance"] = json!("taken by a tool");
     let entries = metadata_drift(&service(&live).metadata, &wanted.metadata);
     assert_eq!(entries, ["label app.kubernetes.io/instance=c", "label team=blue"]);
-    assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::Right);
+    assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::UpToDate);
     live["metadata"]["annotations"]["note"] = json!("m");
     assert_eq!(
         metadata_drift(&service(&live).metadata, &wanted.metadata)[2].len(),
@@ -209,5 +209,5 @@ fn a_service_that_was_made_without_a_note_gets_one_and_loses_nothing() {
     let key = etcd_operator_api::labels::ADDITIONAL_METADATA;
     assert_eq!(repair, json!({"metadata": {"annotations": {key: note}}}));
     json_patch::merge(&mut live, &repair);
-    assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::Right);
+    assert_eq!(state(Some(&service(&live)), &wanted, "cluster-uid"), ObjectState::UpToDate);
 }

@@ -54,12 +54,12 @@ async fn the_policy_refuses_to_end_mtls_without_a_new_acknowledgement() {
     bench.cluster(json!({"version": "3.6.16", "tls": {"client": {"selfSigned": {}}}})).await;
     enforce(&bench, include_str!("../../../../deploy/policies/mtls.yaml")).await;
     // The API server takes up policies through a cache.
-    let in_force = async {
+    let effective_access = async {
         while !edit(&bench, &weaker[0], true).await.contains(REFUSED) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(SOON * 3, in_force).await.unwrap();
+    timeout(SOON * 3, effective_access).await.unwrap();
 
     for before in &mutual {
         assert_eq!(edit(&bench, before, false).await, "accepted");

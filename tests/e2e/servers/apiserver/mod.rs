@@ -167,7 +167,7 @@ async fn a_service_as_stored_has_not_drifted_and_every_edit_takes_one_repair() {
         let Ok(Created::New(stored)) = bench.writer.create(Failpoint::CreateObject, &wanted).await else {
             panic!("{kind:?}")
         };
-        assert_eq!(owned::state(Some(&stored), &wanted, &owner), ObjectState::Right, "{stored:?}");
+        assert_eq!(owned::state(Some(&stored), &wanted, &owner), ObjectState::UpToDate, "{stored:?}");
         let mut all = edits.to_vec();
         if kind == ServiceKind::Client {
             all.push(json!({"spec": {"type": "NodePort"}}));

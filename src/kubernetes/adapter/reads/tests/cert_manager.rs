@@ -66,7 +66,7 @@ async fn cert_manager_may_come_after_the_operator_and_its_secret_is_used_like_th
     tokio::time::sleep(Duration::from_secs(61)).await;
     assert_eq!(state(&kubernetes, &key), Some(ObjectState::Absent));
     assert_eq!(act(&kubernetes, &key, ClusterAction::Create(PEER)).await, Outcome::Done);
-    assert_eq!(state(&kubernetes, &key), Some(ObjectState::Right));
+    assert_eq!(state(&kubernetes, &key), Some(ObjectState::UpToDate));
     let made = api.get(&format!("{CERTIFICATES}/c-peer")).unwrap();
     assert_eq!((&made["kind"], &made["spec"]["issuerRef"]["name"]), (&json!("Certificate"), &json!("ca")));
 

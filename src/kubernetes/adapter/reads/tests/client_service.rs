@@ -43,7 +43,7 @@ async fn a_closed_service_selects_a_label_that_no_pod_has_until_it_is_opened() {
         assert_eq!(closed, (Outcome::Done, ObjectState::Closed));
         assert_eq!(api.get(SERVICE).unwrap()["spec"]["selector"][labels::AWAITS_AUTH], "true");
         let open = after(&kubernetes, &key, ClusterAction::OpenService).await;
-        assert_eq!(open, (Outcome::Done, ObjectState::Right));
+        assert_eq!(open, (Outcome::Done, ObjectState::UpToDate));
         assert!(selects_voters(&api));
     }
     assert!(labels::is_reserved(labels::AWAITS_AUTH), "additionalMetadata could put it on a Pod");
@@ -84,7 +84,7 @@ async fn the_service_leaves_out_one_member_at_a_time_and_that_is_no_drift() {
             assert_eq!(is_selected, member != Some(name), "{name} without {member:?}");
         }
         let seen = observe(&kubernetes, &key);
-        assert_eq!(seen.objects[&service], ObjectState::Right);
+        assert_eq!(seen.objects[&service], ObjectState::UpToDate);
         assert_eq!(seen.cluster.present().unwrap().client_service_excludes, member.map(Into::into));
     }
     assert!(selects_voters(&api));
