@@ -232,7 +232,7 @@ impl Kubernetes {
             return Ok(Outcome::Outdated);
         };
         // CRDs that are older than this operator prune the TLS fields. A member must never start without its certificates.
-        let others = self.0.stores.owned_by::<EtcdMember>(&key.uid);
+        let others = self.0.stores.members_of(&key.namespace, &key.uid);
         // If there are members, go by them: the spec is ahead of them while TLS is turned on or off.
         let asked = cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some() || tls.peer.is_some());
         let mut given = others.iter().filter_map(|member| member.spec.tls.as_ref());

@@ -14,7 +14,7 @@ impl Kubernetes {
     pub fn passwords(&self, key: &ClusterKey) -> Option<Vec<Password>> {
         let get = |name: &str| self.0.secrets.get(&key.namespace, name);
         let cluster = self.stored_cluster(key)?;
-        let is_withheld = withholds_password(&cluster, &self.0.stores.members_of(&key.uid));
+        let is_withheld = withholds_password(&cluster, &self.0.stores.members_of(&key.namespace, &key.uid));
         root_password::passwords(&cluster, get).map(|all| if is_withheld { Vec::new() } else { all })
     }
 

@@ -45,7 +45,7 @@ impl Kubernetes {
         let Some(snapshot) = self.0.stores.get::<EtcdSnapshot>(&key.namespace, &name) else {
             return Ok(Outcome::Outdated);
         };
-        let pods = self.0.stores.owned_by::<Pod>(&snapshot.uid().unwrap_or_default().into());
+        let pods = self.0.stores.owned_by::<Pod>(&*snapshot);
         let Some(pod) = pods.first() else { return Ok(Outcome::Outdated) };
         self.0.writer.delete::<Pod>(Failpoint::DeletePod, &Target::of(&**pod)?).await?;
         let message =
@@ -62,7 +62,7 @@ impl Kubernetes {
         // A snapshot that waits for its first or next attempt is not reading the database, nor is one on a node that is
         // gone.
         let runs = |snapshot: &EtcdSnapshot| {
-            let pods = self.0.stores.owned_by::<Pod>(&snapshot.uid().unwrap_or_default().into());
+            let pods = self.0.stores.owned_by::<Pod>(snapshot);
             snapshot.status.as_ref().and_then(|status| status.phase) == Some(SnapshotPhase::Started)
                 && pods
                     .iter()

@@ -24,7 +24,7 @@ impl Kubernetes {
             && self
                 .0
                 .stores
-                .members_of(&key.uid)
+                .members_of(&key.namespace, &key.uid)
                 .iter()
                 .all(|member| member.metadata.deletion_timestamp.is_none())
             && i32::try_from(ready) == Ok(cluster.spec.replicas)

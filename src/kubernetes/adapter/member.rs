@@ -291,7 +291,7 @@ impl Kubernetes {
         if fencing::rewriting(&record, &key.name).is_none() {
             return Ok(false);
         }
-        let cached = self.0.stores.members_of(&key.cluster.uid);
+        let cached = self.0.stores.members_of(&key.cluster.namespace, &key.cluster.uid);
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &cached).await?;
         let members: Vec<_> = members.iter().map(observed::member).collect();
         let Some(names) = fencing::must_have_no_pod(&record, &key.name, &key.uid, &members) else {

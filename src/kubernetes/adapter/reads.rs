@@ -60,7 +60,7 @@ impl KubeReads for Kubernetes {
     }
 
     fn one_endpoint(&self, key: &ClusterKey) -> Presence<(Uid, Endpoint)> {
-        let member = self.0.stores.members_of(&key.uid).into_iter().next();
+        let member = self.0.stores.members_of(&key.namespace, &key.uid).into_iter().next();
         let Some((cluster, member)) = self.stored_cluster(key).zip(member) else { return Presence::Absent };
         self.0.secrets.preload(key, secret_names::to_connect(&cluster, &member));
         if self.0.secrets.is_loading(key) {
@@ -74,7 +74,12 @@ impl KubeReads for Kubernetes {
         if self.0.stores.is_ready() {
             let cluster = self.stored_cluster(key);
             let is_new = cluster.as_deref().is_some_and(is_unformed) && self.labelled(key).is_empty();
-            self.subscribe_for(key, cluster.as_deref(), &self.0.stores.members_of(&key.uid), is_new);
+            self.subscribe_for(
+                key,
+                cluster.as_deref(),
+                &self.0.stores.members_of(&key.namespace, &key.uid),
+                is_new,
+            );
         }
     }
 
@@ -91,7 +96,8 @@ impl KubeReads for Kubernetes {
             });
         }
         let (cluster, labelled) = (self.stored_cluster(key), self.labelled(key));
-        let cached = self.cached_objects(key, cluster, labelled, self.0.stores.members_of(&key.uid));
+        let cached =
+            self.cached_objects(key, cluster, labelled, self.0.stores.members_of(&key.namespace, &key.uid));
         // The last object may have gone since the last `subscribe`, and the supervisor stops after this read.
         if cached.is_nothing() {
             self.0.secrets.unsubscribe(key);
@@ -138,7 +144,7 @@ impl KubeReads for Kubernetes {
                 Some(cluster) => this.live_labelled(&key, cluster).await?,
                 None => this.labelled(&key),
             };
-            let mut members = stores.members_of(&key.uid);
+            let mut members = stores.members_of(&key.namespace, &key.uid);
             if matches!(basis, Basis::Members | Basis::Loss(_) | Basis::Cluster) {
                 let live = reader.list_members(&key.namespace, &key.name, &key.uid, &members).await?;
                 members = live.into_iter().map(Arc::new).collect();
@@ -201,8 +207,7 @@ impl Kubernetes {
         let snapshot = cluster.as_deref().and_then(upgrade::awaited).map(|(name, _)| name);
         let snapshot: Option<Arc<etcd_operator_api::EtcdSnapshot>> =
             snapshot.and_then(|name| self.0.stores.get(&key.namespace, &name));
-        let agents = snapshot.iter().filter_map(|it| it.metadata.uid.clone());
-        let is_saving = (agents.flat_map(|uid| self.0.stores.owned_by::<Pod>(&uid.into())))
+        let is_saving = (snapshot.iter().flat_map(|it| self.0.stores.owned_by::<Pod>(&**it)))
             .any(|pod| helper_pod::agent(&pod, None).running || helper_pod::succeeded(&pod));
         let source = cluster.as_deref().and_then(restore_in_place::source_member);
         let of_clients = cluster.iter().flat_map(|cluster| clients::certificate_names(cluster));

@@ -75,7 +75,7 @@ impl Kubernetes {
         let (reader, namespace) = (&self.0.reader, &key.cluster.namespace);
         let cluster = reader.get::<EtcdCluster>(namespace, &key.cluster.name).await?;
         let record = cluster.as_ref().map(observed::cluster_record).unwrap_or_default();
-        let cached = self.0.stores.members_of(&key.cluster.uid);
+        let cached = self.0.stores.members_of(&key.cluster.namespace, &key.cluster.uid);
         let members = reader.list_members(namespace, &key.cluster.name, &key.cluster.uid, &cached).await?;
         let members: Vec<_> = members.iter().map(observed::member).collect();
         let Some(others) = fencing::before_restored_start(&record, &key.name, &members) else {

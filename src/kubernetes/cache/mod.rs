@@ -336,14 +336,15 @@ impl Stores {
         self.shared.removed::<K>(&(namespace.to_owned(), name.to_owned()), Some(uid));
     }
 
-    /// The objects of a kind whose controller has that UID, sorted by name.
-    pub(crate) fn owned_by<K: Stored>(&self, owner: &Uid) -> Vec<Arc<K>> {
-        open(&self.entries_owned_by::<K>(owner))
-    }
-
-    /// Like [`Stores::owned_by`], but with names and without decoding.
-    pub(crate) fn entries_owned_by<K: Stored>(&self, owner: &Uid) -> Vec<(String, CacheEntry)> {
-        self.shared.store::<K>().entries_owned_by(owner.as_str())
+    /// The objects of a kind that this object controls, sorted by name.
+    pub(crate) fn owned_by<K: Stored>(&self, owner: &impl kube::Resource) -> Vec<Arc<K>> {
+        let (namespace, uid) = (owner.meta().namespace.as_deref(), owner.meta().uid.as_deref());
+        open(
+            &self
+                .shared
+                .store::<K>()
+                .entries_owned_by(namespace.unwrap_or_default(), uid.unwrap_or_default()),
+        )
     }
 
     /// The objects of a kind that belong to the cluster of that name, sorted by name.
@@ -371,8 +372,8 @@ impl Stores {
     }
 
     /// The EtcdMembers of an owner from [`Stores::owners`], sorted by name.
-    pub fn members_of(&self, owner: &Uid) -> Vec<Arc<EtcdMember>> {
-        self.owned_by(owner)
+    pub fn members_of(&self, namespace: &str, owner: &Uid) -> Vec<Arc<EtcdMember>> {
+        open(&self.shared.store::<EtcdMember>().entries_owned_by(namespace, owner.as_str()))
     }
 
     /// The UIDs that need a supervisor under this name: the EtcdCluster's, and those of deleted EtcdClusters whose

@@ -212,8 +212,10 @@ impl<K: Watched> Store<K> {
         self.read().objects.iter().map(|(path, slot)| (key(path), slot.head.clone())).collect()
     }
 
-    pub(crate) fn entries_owned_by(&self, uid: &str) -> Vec<(String, CacheEntry)> {
-        self.read().find(Term::Owner(uid.to_owned())).map(named_entry).collect()
+    /// Kubernetes stores an owner reference into another namespace, but it makes no owner.
+    pub(crate) fn entries_owned_by(&self, namespace: &str, uid: &str) -> Vec<(String, CacheEntry)> {
+        let is_beside = |(path, _): &(&Path, &Slot)| split(path).0 == namespace;
+        self.read().find(Term::Owner(uid.to_owned())).filter(is_beside).map(named_entry).collect()
     }
 
     pub(crate) fn entries_in_namespace(&self, namespace: &str) -> Vec<(String, CacheEntry)> {

@@ -105,15 +105,15 @@ async fn members_are_found_by_the_uid_of_their_cluster_through_every_change() {
     let bench = Bench::new(1);
     bench.members(vec![Init, InitApply(member("b", "c", "one")), InitApply(member("a", "c", "one"))]).await;
     bench.members(vec![Apply(member("z", "c", "two"))]).await;
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["a", "b"]);
-    assert_eq!(names(&bench.stores.members_of(&"two".into())), ["z"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["a", "b"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"two".into())), ["z"]);
     assert_eq!(bench.stores.owners("ns", "c"), BTreeSet::from(["one".into(), "two".into()]));
 
     let mut moved = member("a", "c", "two");
     moved["metadata"]["resourceVersion"] = json!("2");
     bench.members(vec![Apply(moved), Delete(member("z", "c", "two"))]).await;
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["b"]);
-    assert_eq!(names(&bench.stores.members_of(&"two".into())), ["a"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["b"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"two".into())), ["a"]);
 }
 
 #[tokio::test]
@@ -125,6 +125,17 @@ async fn a_member_that_names_another_cluster_does_not_give_its_owner_a_second_na
     assert_eq!(bench.stores.owners("ns", "c"), BTreeSet::from(["uid-of-c".into()]));
     assert!(bench.stores.owners("ns", "typo").is_empty());
     assert!(bench.stores.owners("ns", "d").is_empty());
+}
+
+#[tokio::test]
+async fn a_copy_of_a_member_in_another_namespace_is_no_member() {
+    let (bench, mut copy) = (Bench::new(1), member("copy", "c", "uid-of-c"));
+    copy["metadata"]["namespace"] = json!("elsewhere");
+    bench.feed::<EtcdCluster>(0, None, vec![Apply(cluster("ns", "c"))]).await;
+    bench.members(vec![Apply(member("a", "c", "uid-of-c")), Apply(copy)]).await;
+    assert_eq!(names(&bench.stores.members_of("ns", &"uid-of-c".into())), ["a"]);
+    let owner = bench.stores.get::<EtcdCluster>("ns", "c").unwrap();
+    assert_eq!(names(&bench.stores.owned_by::<EtcdMember>(&*owner)), ["a"]);
 }
 
 // `kubectl delete --cascade=orphan` leaves members whom no EtcdCluster would let go.
@@ -142,7 +153,7 @@ async fn members_that_nobody_owns_are_found_together_and_by_nobody_else() {
     let owners: Vec<Uid> = bench.stores.owners("ns", "c").into_iter().collect();
     assert_eq!((owners.len(), owners.contains(&"now".into())), (2, true));
     let nobody = owners.iter().find(|uid| uid.as_str() != "now").unwrap();
-    assert_eq!(names(&bench.stores.members_of(nobody)), ["a", "x"]);
+    assert_eq!(names(&bench.stores.members_of("ns", nobody)), ["a", "x"]);
     bench.members(vec![Delete(orphan("a", "c")), Delete(orphan("x", "c"))]).await;
     assert_eq!(bench.stores.owners("ns", "c"), BTreeSet::from(["now".into()]));
 }
@@ -156,7 +167,7 @@ async fn a_relist_removes_what_was_deleted_and_queues_only_what_changed() {
     let mut new = member("d", "c", "one");
     new["metadata"]["resourceVersion"] = json!("9");
     bench.members(vec![Init, InitApply(a), InitApply(new), InitDone]).await;
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["a", "d"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["a", "d"]);
     let told: HashSet<String> = bench.stores.queue().next().await.into_iter().map(|t| t.name).collect();
     assert_eq!(told, HashSet::from(["b".to_owned(), "d".to_owned()]));
 }
@@ -198,7 +209,7 @@ async fn an_object_that_does_not_decode_stops_no_other_and_recovers() {
     let events = vec![Init, InitApply(bad.clone()), InitApply(member("good", "c", "one")), InitDone];
     bench.members(events).await;
     assert!(bench.stores.is_ready());
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["good"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["good"]);
     let unreadable = bench.stores.unreadable();
     assert_eq!((unreadable.len(), unreadable[0].0.1.as_str()), (1, "bad"));
     bench.stores.queue().next().await;
@@ -208,7 +219,7 @@ async fn an_object_that_does_not_decode_stops_no_other_and_recovers() {
     assert!(silence.is_err(), "the same trouble is not news");
 
     bench.members(vec![Apply(member("bad", "c", "one"))]).await;
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["bad", "good"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["bad", "good"]);
     assert_eq!(bench.stores.unreadable(), []);
 }
 
@@ -235,9 +246,9 @@ async fn an_object_that_becomes_unreadable_does_not_look_deleted() {
     let mut bad = member("a", "c", "one");
     bad["spec"]["replicas"] = json!("many");
     bench.members(vec![Apply(bad.clone())]).await;
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["a"]);
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["a"]);
     bench.members(vec![Init, InitApply(bad), InitDone]).await;
-    assert_eq!(names(&bench.stores.members_of(&"one".into())), ["a"], "after a relist too");
+    assert_eq!(names(&bench.stores.members_of("ns", &"one".into())), ["a"], "after a relist too");
 }
 
 #[tokio::test]
@@ -275,7 +286,7 @@ async fn a_thousand_clusters_leave_nothing_behind_in_the_indexes() {
     let all: Vec<Value> =
         (0..1_000).map(|i| member(&format!("m{i}"), &format!("c{i}"), &format!("o{i}"))).collect();
     bench.members(all.iter().cloned().map(Apply).collect()).await;
-    assert_eq!(bench.stores.members_of(&"o7".into()).len(), 1);
+    assert_eq!(bench.stores.members_of("ns", &"o7".into()).len(), 1);
     let mut gone: Vec<_> = all.into_iter().map(Delete).collect();
     let last = gone.split_off(999);
     bench.members(gone).await;

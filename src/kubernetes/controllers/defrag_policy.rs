@@ -7,15 +7,12 @@ use etcd_operator_api::{
     ConcurrencyPolicy, DefragPhase, DefragRun, EtcdCluster, EtcdDefrag, EtcdDefragPolicy,
     EtcdDefragPolicyStatus, Reason, conditions, labels, readiness::Readiness,
 };
-use etcd_operator_core::{
-    ids::Uid,
-    kinds::{
-        defrag_policy::{
-            DefragState, PolicyDecision, PolicyDefrag, PolicyReport, PolicyView, Run, SelectedCluster,
-            expired, next,
-        },
-        snapshot::ClusterState,
+use etcd_operator_core::kinds::{
+    defrag_policy::{
+        DefragState, PolicyDecision, PolicyDefrag, PolicyReport, PolicyView, Run, SelectedCluster, expired,
+        next,
     },
+    snapshot::ClusterState,
 };
 use etcd_operator_failpoints::Failpoint;
 use k8s_openapi::{api::core::v1::LocalObjectReference, apimachinery::pkg::apis::meta::v1::Time};
@@ -103,7 +100,7 @@ impl Reconciler for DefragPolicyReconciler {
 impl DefragPolicyReconciler {
     /// The EtcdDefrags that the policy owns, by name.
     fn runs(&self, policy: &EtcdDefragPolicy) -> Vec<Arc<EtcdDefrag>> {
-        let mut runs = self.0.stores.owned_by::<EtcdDefrag>(&Uid::from(policy.uid().unwrap_or_default()));
+        let mut runs = self.0.stores.owned_by::<EtcdDefrag>(policy);
         runs.retain(|run| run.metadata.deletion_timestamp.is_none());
         runs.sort_by_key(|run| run.name_any());
         runs

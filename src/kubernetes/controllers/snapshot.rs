@@ -8,7 +8,6 @@ use etcd_operator_api::{
     labels,
 };
 use etcd_operator_core::{
-    ids::Uid,
     kinds::snapshot::{Cause, ClusterState, SnapshotDecision, SnapshotView, explain, next},
     reason::Reason,
     time::Time,
@@ -96,8 +95,7 @@ impl ControllerContext {
         snapshot: &K,
     ) -> Result<Requeue, ApiFailure> {
         // Includes a terminating Pod: its agent may write until the Pod is gone.
-        let uid = snapshot.uid().map(Uid::from);
-        let pod = uid.and_then(|uid| self.stores.owned_by::<Pod>(&uid).into_iter().next());
+        let pod = self.stores.owned_by::<Pod>(snapshot).into_iter().next();
         let (now, mut view) = (self.now(), self.view(snapshot, pod.as_deref()));
         if self.stores.is_divided() && matches!(next(&view, now), SnapshotDecision::CreatePod) {
             view.into_member = self.is_on_volume_of_member(snapshot).await?;
@@ -189,7 +187,7 @@ impl ControllerContext {
         // The cluster may have been replaced since the decision, and the agent needs its cluster ID.
         let cluster = cluster.filter(|cluster| cluster_state(cluster) == ClusterState::Formed);
         let (Some(cluster), Some(image)) = (cluster, &self.image) else { return Ok(Requeue::Now) };
-        let members = self.stores.owned_by::<EtcdMember>(&cluster.uid().unwrap_or_default().into());
+        let members = self.stores.owned_by::<EtcdMember>(&*cluster);
         let pod = (K::BUILD_POD)(snapshot, &cluster, &members, image);
         let pod = pod.map_err(|error| ApiFailure::Other(error.to_string()))?;
         let name = pod.name_any();

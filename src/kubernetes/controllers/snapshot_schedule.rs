@@ -11,15 +11,12 @@ use etcd_operator_api::{
     EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, Reason, SnapshotPhase,
     StoredSnapshot, conditions, labels, names, readiness::Readiness,
 };
-use etcd_operator_core::{
-    ids::Uid,
-    kinds::{
-        continuous::ContinuousView,
-        snapshot::ClusterState,
-        snapshot_schedule::{
-            FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot,
-            failed_deletion, next,
-        },
+use etcd_operator_core::kinds::{
+    continuous::ContinuousView,
+    snapshot::ClusterState,
+    snapshot_schedule::{
+        FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot,
+        failed_deletion, next,
     },
 };
 use etcd_operator_failpoints::Failpoint;
@@ -171,7 +168,7 @@ impl ScheduleReconciler {
     }
 
     fn pods(&self, schedule: &EtcdSnapshotSchedule) -> Vec<Arc<Pod>> {
-        schedule.uid().map(|uid| self.0.stores.owned_by::<Pod>(&Uid::from(uid))).unwrap_or_default()
+        self.0.stores.owned_by::<Pod>(schedule)
     }
 
     fn view(

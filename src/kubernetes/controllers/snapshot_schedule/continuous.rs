@@ -75,7 +75,7 @@ impl ScheduleReconciler {
         let cluster = runs.then(|| self.cluster(schedule)).flatten();
         let cluster = cluster.filter(|cluster| cluster_state(cluster) == ClusterState::Formed);
         let wanted = cluster.as_ref().map(|cluster| {
-            let members = self.0.stores.owned_by::<EtcdMember>(&cluster.uid().unwrap_or_default().into());
+            let members = self.0.stores.owned_by::<EtcdMember>(&**cluster);
             let image = self.0.image.as_deref().ok_or(resources::BuildError::NoOperatorImage)?;
             resources::recorder_pod(schedule, cluster, &members, image)
         });

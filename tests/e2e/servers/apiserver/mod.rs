@@ -460,7 +460,7 @@ async fn the_stores_show_what_happens_and_wake_whom_it_concerns() {
     }
     assert!(told.iter().all(|t| t.cluster.as_deref() == Some("db")), "{told:?}");
     assert!(told.iter().any(|t| t.kind == Kind::Member && t.owner_uid.as_ref() == Some(&uid)));
-    assert_eq!(stores.members_of(&uid).len(), 1);
+    assert_eq!(stores.members_of(&bench.namespace, &uid).len(), 1);
     assert!(stores.get::<Pod>(&bench.namespace, "db-x7k2p").is_some());
 
     // A stripped label makes the watch lose sight of the Pod; the API server still has it.
@@ -472,7 +472,7 @@ async fn the_stores_show_what_happens_and_wake_whom_it_concerns() {
     }
     let reader = Reader::new(bench.client.clone(), calls());
     assert!(reader.get::<Pod>(&bench.namespace, "db-x7k2p").await.unwrap().is_some());
-    let shown = stores.members_of(&uid);
+    let shown = stores.members_of(&bench.namespace, &uid);
     assert_eq!(reader.list_members(&bench.namespace, "db", &uid, &[]).await.unwrap().len(), 1);
     assert_eq!(reader.list_members(&bench.namespace, "other", &uid, &[]).await.unwrap().len(), 0);
     assert_eq!(reader.list_members(&bench.namespace, "other", &uid, &shown).await.unwrap().len(), 1);
