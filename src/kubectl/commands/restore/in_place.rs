@@ -91,6 +91,10 @@ async fn replace(
         (kubernetes.api::<EtcdCluster>(&cluster.namespace().unwrap_or_default()), cluster.name_any());
     loop {
         let read = wait::current(kubernetes, cluster).await?;
+        // An earlier attempt may have been applied.
+        if to.is_none() && read.spec.restore_in_place.is_none() {
+            return Ok(read);
+        }
         if read.spec.restore_in_place.as_ref() != from {
             return Err(Failure::refused("spec.restoreInPlace was edited meanwhile, and is left as it is"));
         }
@@ -182,7 +186,7 @@ pub(super) async fn run(
     };
     // A blocked request acts once its cause is gone, so its withdrawal waits for an API server that does not answer.
     let patience = if was_blocked.load(Ordering::Relaxed) { PATIENCE } else { Duration::ZERO };
-    let read = read_within(kubernetes, shown, patience).await;
+    let read = retried(patience, async || wait::current(kubernetes, shown).await).await;
     let restored = read.as_ref().ok().and_then(|cluster| progress(cluster, request));
     outcome["restoreInPlace"] = json!(restored);
     outcome["ready"] = json!(why.is_none() || restored.is_some_and(|it| it.phase == Phase::Restored));
@@ -197,7 +201,9 @@ pub(super) async fn run(
         return screen.println(kubernetes.qualify(&text));
     }
     let fate = if is_to_be_withdrawn(&cluster, request, timed_out.then_some(timeout)) {
-        replace(kubernetes, shown, request, None).await.map_err(may_be_set)?;
+        retried(patience, async || replace(kubernetes, shown, request, None).await)
+            .await
+            .map_err(may_be_set)?;
         let served = is_available(&requested);
         let step = async |cluster: &EtcdCluster| returning(cluster, request, served);
         match watch(kubernetes, shown, RETURN, screen, step).await? {
@@ -214,19 +220,15 @@ pub(super) async fn run(
     Err(Failure::Refused(why + &fate))
 }
 
-/// Reads the cluster, and retries each second for this long while the API server fails.
-async fn read_within(
-    kubernetes: &Kubernetes,
-    cluster: &EtcdCluster,
-    patience: Duration,
-) -> Result<EtcdCluster, Failure> {
+/// Repeats a request each second for this long while the API server fails.
+async fn retried<T>(patience: Duration, request: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let deadline = Instant::now() + patience;
     loop {
-        match wait::current(kubernetes, cluster).await {
+        match request().await {
             Err(Failure::Api { .. }) if Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
-            read => return read,
+            answer => return answer,
         }
     }
 }
