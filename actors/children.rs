@@ -17,7 +17,7 @@ use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::{
     context::Context,
-    member::{MemberActor, MemberArgs, MemberRef},
+    member::{MemberActor, MemberArgs, MemberChild},
     messages::{GuardMsg, MemberMsg, SupervisorMsg},
     quorum_guard::{GuardArgs, QuorumGuard},
 };
@@ -51,7 +51,7 @@ pub(crate) struct Children {
     /// What the guard knows of the members on unschedulable nodes.
     unschedulable: Vec<Uid>,
     /// Boxed, because a B-tree allocates eleven values at once.
-    members: BTreeMap<Uid, Box<Slot<MemberRef>>>,
+    members: BTreeMap<Uid, Box<Slot<MemberChild>>>,
     guards_started: u64,
     fault: Option<(String, Time)>,
 }
@@ -134,7 +134,7 @@ impl Children {
                 let spawn = MemberActor::spawn_linked(None, MemberActor, args, self.supervisor.get_cell());
                 let (actor, _) = Box::pin(spawn).await?;
                 let slot = self.members.entry(uid.clone()).or_insert_with(|| Box::new(Slot::new()));
-                slot.child = Some((actor.get_id(), MemberRef::new(actor, uid.clone())));
+                slot.child = Some((actor.get_id(), MemberChild::new(actor, uid.clone())));
             }
         }
         self.members.retain(|uid, slot| {
@@ -223,7 +223,7 @@ impl Children {
     }
 
     /// None if that actor has exited.
-    pub(crate) fn member_by_actor(&mut self, actor: ActorId) -> Option<&mut MemberRef> {
+    pub(crate) fn member_by_actor(&mut self, actor: ActorId) -> Option<&mut MemberChild> {
         self.running_members().find(|member| member.actor.get_id() == actor)
     }
 
@@ -236,7 +236,7 @@ impl Children {
         self.running_members().for_each(|member| member.send_input(memory, cached, now));
     }
 
-    fn running_members(&mut self) -> impl Iterator<Item = &mut MemberRef> {
+    fn running_members(&mut self) -> impl Iterator<Item = &mut MemberChild> {
         self.members.values_mut().filter_map(|slot| Some(&mut slot.child.as_mut()?.1))
     }
 

@@ -222,11 +222,11 @@ impl SupervisorState {
     fn on_member_report(&mut self, actor: ActorId, report: MemberReport) {
         let (now, Scope { key, context, memory, me, .. }) = (self.scope.now(), &mut self.scope);
         let Some(member) = self.children.member_by_actor(actor) else { return };
-        let is_news = member.on_report(report, memory, now);
-        // Only a reconcile frees the view of an idle cluster again, and the connection of a late probe.
-        if is_news || (member.awaits_input() && memory.is_view_dropped()) {
+        let is_news = member.feed.on_report(report, &member.uid, memory);
+        // An input loads the view of an idle cluster, and a late probe opens a connection. Only a reconcile frees them again.
+        if is_news || (member.feed.awaits_input() && memory.is_view_dropped()) {
             me.wake();
-        } else if member.awaits_input() {
+        } else if member.feed.awaits_input() {
             member.send_input(memory, &context.reads.cluster(key), now);
         }
     }

@@ -18,12 +18,11 @@
 //! A member becomes a voter in these steps. The first member skips 3 and 5: it starts as the only voter.
 //!
 //! 1. The supervisor creates an EtcdMember (`core::cluster`), and spawns its actor once the cache has it.
-//! 2. The member actor creates its PVC (`core::member`).
+//! 2. The member actor creates its PVC (`core::member`). Before its turn to join, it also creates a Pod that waits.
 //! 3. It sends the guard a request for `Change::Add`. The guard lists, probes, judges (`core::guard`) and adds a learner.
-//! 4. The member actor records the member list, creates its Pod, and probes it.
-//! 5. Once etcd answers, it requests `Change::Promote`. The guard waits until the learner has caught up, and promotes it.
-//!
-//! The member actor learns of its new role from its next input, because the guard reports the list before it answers.
+//! 4. The member actor writes the new list into its spec, starts etcd in its Pod, and probes it.
+//! 5. Once etcd answers, it requests `Change::Promote`, and asks again until the learner has caught up.
+//! 6. Its next probe shows the new role. It labels the Pod as a voter once the supervisor has raised the PDB.
 
 mod children;
 mod clock;

@@ -3,7 +3,7 @@
 //!
 //! After each result or timer it reports to the supervisor, which answers with the input of the next reconcile.
 
-mod member_ref;
+mod child;
 mod probe;
 
 use std::{sync::Arc, time::Duration};
@@ -35,12 +35,15 @@ use crate::{
     tasks::{Tasks, bounded},
     timer::Timer,
 };
-pub(crate) use member_ref::MemberRef;
+pub(crate) use child::MemberChild;
 use probe::{MIN_PROBE_INTERVAL, Prober};
 
 /// Probe interval while a decision waits for the result. Otherwise a serving member is probed at each
 /// resync, because the watch already delivers the result of the Pod's readiness probe.
 const AWAITED_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The requeue delay after an input with an outdated EtcdMember. The newer version usually brings its own input sooner.
+const AFTER_STALE_INPUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct MemberActor;
 
@@ -126,22 +129,25 @@ impl MemberActorState {
     }
 
     fn on_input(&mut self, mut input: Box<MemberInput>) {
-        if !self.reconciler.is_current(&input) {
+        if !self.reconciler.is_answered_by(&input) {
             return;
         }
         let now = self.now();
         self.args.context.metrics.observe_queue_time("member", now.since(input.situation.now));
         self.reconciler.observe(&mut input, now);
         // A write is conditional on the cached EtcdMember, so the decision must be about that very version.
-        let is_outdated =
-            !self.args.context.reads.has_member_version(&self.args.key, &input.resource_version);
-        if !is_outdated && !self.reconciler.has_news() {
-            match self.reconcile(&input) {
-                Some(delay) => self.timer.set(&self.me, delay, MemberMsg::Tick),
-                None => self.timer.cancel(),
-            }
+        let delay = if !self.args.context.reads.has_member_version(&self.args.key, &input.resource_version) {
+            Some(AFTER_STALE_INPUT)
+        } else if self.reconciler.has_news() {
+            None
+        } else {
+            self.reconcile(&input)
+        };
+        match delay {
+            Some(delay) => self.timer.set(&self.me, delay, MemberMsg::Tick),
+            None => self.timer.cancel(),
         }
-        if is_outdated || self.reconciler.has_news() {
+        if self.reconciler.has_news() {
             self.report();
         }
     }
@@ -219,7 +225,7 @@ impl MemberActorState {
 
     fn probe_interval(&self, s: &MemberSituation) -> Duration {
         // The guard probes a learner itself before each promotion.
-        if s.facts.probe.status().is_some_and(|status| status.is_learner) {
+        if !s.awaited && s.facts.probe.status().is_some_and(|status| status.is_learner) {
             return AWAITED_PROBE_INTERVAL.max(self.reconciler.probe_interval());
         }
         let steady = if s.awaited { AWAITED_PROBE_INTERVAL } else { RESYNC_INTERVAL };

@@ -3,35 +3,22 @@
 use std::sync::Arc;
 
 use etcd_operator_core::{
-    ids::Uid,
-    memory::ClusterMemory,
-    observed::ObservedCluster,
-    reconcile::{MemberFeed, MemberReport},
-    time::Time,
+    ids::Uid, memory::ClusterMemory, observed::ObservedCluster, reconcile::MemberFeed, time::Time,
 };
 use ractor::ActorRef;
 
 use crate::messages::MemberMsg;
 
 /// A message to an actor that has exited is lost. Its successor starts with an input of its own.
-pub(crate) struct MemberRef {
+pub(crate) struct MemberChild {
     pub actor: ActorRef<MemberMsg>,
-    uid: Uid,
-    feed: MemberFeed,
+    pub uid: Uid,
+    pub feed: MemberFeed,
 }
 
-impl MemberRef {
+impl MemberChild {
     pub(crate) fn new(actor: ActorRef<MemberMsg>, uid: Uid) -> Self {
         Self { actor, uid, feed: MemberFeed::default() }
-    }
-
-    /// Returns whether the cluster is to be reconciled.
-    pub(crate) fn on_report(&mut self, report: MemberReport, memory: &mut ClusterMemory, now: Time) -> bool {
-        self.feed.on_report(report, &self.uid, memory, now)
-    }
-
-    pub(crate) fn awaits_input(&self) -> bool {
-        self.feed.is_asked()
     }
 
     /// Sends the input, if the actor has asked for it or it has changed.

@@ -6,7 +6,7 @@ use super::{
     guard::GuardPart,
     idle,
     member::MemberMemory,
-    member_timers::{MemberTimers, Reports},
+    member_timers::{MemberTimers, Observations},
     sizes::Sizes,
     supervisor::SupervisorPart,
 };
@@ -173,7 +173,7 @@ impl ClusterMemory {
         Some(ClusterSituation {
             sizes_outdated: self
                 .sizes
-                .are_outdated(&s, observed, |uid| self.members.get(uid).map_or(0, |m| m.signals)),
+                .are_outdated(&s, observed, |uid| self.members.get(uid).map_or(0, |m| m.signals_at_probe)),
             padding: self.padding.left(&s),
             to_defragment: defrag::pending(own.defrag.as_deref(), &s),
             pdb_awaited_since: self.pdb_awaited_since,
@@ -187,7 +187,7 @@ impl ClusterMemory {
         let id = self.guard.list.at(&observed.member.peer_url).map(|listed| listed.id);
         let sends =
             |other: &ObservedMember| Some(self.members.get(&other.member.uid)?.sends_snapshot_to(id?, other));
-        let reports = Reports {
+        let observations = Observations {
             own,
             node: self.supervisor.nodes.of_members.get(uid),
             defragmenting: self.guard.defragmenting.as_ref() == Some(uid),
@@ -195,10 +195,10 @@ impl ClusterMemory {
                 .guard
                 .last_defragmented
                 .as_deref()
-                .filter(|it| it.member == *uid && own.signals < it.signal),
+                .filter(|it| it.member == *uid && own.signals_at_probe < it.signal),
             receiving: cluster.members.iter().any(|other| sends(other) == Some(true)),
         };
-        self.timers.entry(uid.clone()).or_default().facts(observed, &reports, now)
+        self.timers.entry(uid.clone()).or_default().facts(observed, &observations, now)
     }
 
     /// The input of a decision about the EtcdMember with this UID. None if the cache does not have it.
@@ -302,8 +302,8 @@ impl ClusterMemory {
     /// Records the memory that a member's actor has reported. Returns whether a decision has waited for its probe.
     pub fn on_member_report(&mut self, member: &Uid, memory: MemberMemory) -> bool {
         let before = self.members.get(member);
-        let signals = before.map_or(0, |before| before.signals);
-        let was_awaited = signals < memory.signals && self.awaits_probe(member, signals);
+        let signals = before.map_or(0, |before| before.signals_at_probe);
+        let was_awaited = signals < memory.signals_at_probe && self.awaits_probe(member, signals);
         if before.is_none_or(|before| **before != memory) {
             *self.member_mut(member) = memory;
         }
@@ -315,7 +315,7 @@ impl ClusterMemory {
         self.members.get(member).map(|memory| MemberMemory::clone(memory)).unwrap_or_default()
     }
 
-    /// The same, for an observer that has no actors.
+    /// The supervisor's copy of a member's memory. An observer that has no actors records its probes there.
     pub fn member_mut(&mut self, member: &Uid) -> &mut MemberMemory {
         self.invalidate();
         self.members.entry(member.clone()).or_default()
@@ -337,7 +337,7 @@ impl ClusterMemory {
         self.last = None;
     }
 
-    /// Whether the situation depends on a newer probe of this member than one that began after so many signals.
+    /// Whether the situation needs a newer probe of this member. `signals` is their number when its last probe began.
     fn awaits_probe(&self, member: &Uid, signals: u64) -> bool {
         let is_defragmented = self
             .guard

@@ -1,7 +1,6 @@
 //! What the guard has reported.
 
-use super::ClusterMemory;
-use crate::{etcd::Probe, guard::GuardReport, ids::Uid, situation::ObservedList};
+use crate::{etcd::Probe, ids::Uid, situation::ObservedList};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct GuardPart {
@@ -22,25 +21,4 @@ pub(super) struct Defragmented {
     pub pod: Uid,
     pub probe: Probe,
     pub signal: u64,
-}
-
-impl ClusterMemory {
-    /// Records a report of the guard. Returns whether it changes anything.
-    pub fn on_guard_report(&mut self, report: GuardReport) -> bool {
-        match report {
-            // An unchanged list keeps the time of its first read, so that earlier comparisons with it stay valid.
-            GuardReport::List(list) if self.guard.list.list() == list.list() => false,
-            GuardReport::List(list) => self.set(|all| &mut all.guard.list, list),
-            GuardReport::ListError(why) => self.set(|all| &mut all.guard.list_failure, why),
-            GuardReport::Defragmenting(member) => self.set(|all| &mut all.guard.defragmenting, member),
-            GuardReport::Defragmented(pod, probe) => {
-                self.guard.signals += 1;
-                let (member, signal) = (self.guard.defragmenting.take(), self.signals());
-                self.guard.last_defragmented =
-                    member.map(|member| Box::new(Defragmented { member, pod, probe: *probe, signal }));
-                self.invalidate();
-                true
-            }
-        }
-    }
 }

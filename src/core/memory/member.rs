@@ -34,7 +34,7 @@ pub struct MemberMemory {
     /// The last probe, and the Pod that was probed.
     probed: Option<(Uid, Probe)>,
     /// The number of signals when that probe began.
-    pub(super) signals: u64,
+    pub(super) signals_at_probe: u64,
     first_reads: FirstReads,
     pub(super) serving_since: Option<Time>,
     /// The last reading of the peer connections, and its Pod.
@@ -129,7 +129,7 @@ impl MemberMemory {
 
     /// Records that the last probe began after so many [signals](super::ClusterMemory::signals).
     pub fn probed_after(&mut self, signals: u64) {
-        self.signals = signals;
+        self.signals_at_probe = signals;
     }
 
     /// The last probe of this Pod.

@@ -37,7 +37,7 @@ pub(super) struct MemberTimers {
 }
 
 /// What the actors have recorded about one member.
-pub(super) struct Reports<'a> {
+pub(super) struct Observations<'a> {
     pub own: &'a MemberMemory,
     pub node: Option<&'a NodeView>,
     pub defragmenting: bool,
@@ -47,7 +47,7 @@ pub(super) struct Reports<'a> {
     pub receiving: bool,
 }
 
-impl Reports<'_> {
+impl Observations<'_> {
     /// The member's probe, and since when it has served. A probe counts only for the Pod that was probed, and only until that Pod
     /// terminates. Silence during a defragmentation counts as unknown.
     fn probe(&self, observed: &ObservedMember) -> (Option<Probe>, Option<Time>) {
@@ -69,10 +69,10 @@ impl MemberTimers {
     pub(super) fn facts(
         &mut self,
         observed: &ObservedMember,
-        reports: &Reports<'_>,
+        observations: &Observations<'_>,
         now: Time,
     ) -> MemberFacts {
-        let (pod, own) = (observed.pod.present(), reports.own);
+        let (pod, own) = (observed.pod.present(), observations.own);
         if let Some(pod) = pod {
             if self.restarts.replace(pod.restarts).is_some_and(|before| before < pod.restarts) {
                 self.restarted = now;
@@ -80,8 +80,8 @@ impl MemberTimers {
             self.last_up = Some(LastUp::after(self.last_up.as_ref(), pod));
         }
         self.crash_loop = pod.map(|pod| CrashLoop::after(self.crash_loop.take(), pod, now));
-        let (probe, serving_since) = reports.probe(observed);
-        self.track_progress(observed, probe.as_ref(), reports.receiving, now);
+        let (probe, serving_since) = observations.probe(observed);
+        self.track_progress(observed, probe.as_ref(), observations.receiving, now);
         let attempts = Some(&own.attempts).filter(|attempts| !attempts.are_outdated(&observed.member));
         let refused = attempts.and_then(|attempts| attempts.refused.clone());
         self.refused_since = (pod.is_none() && refused.is_some()).then(|| self.refused_since.unwrap_or(now));
@@ -89,7 +89,7 @@ impl MemberTimers {
             dry_run: attempts.and_then(|attempts| attempts.dry_run(&observed.member, pod)).cloned(),
             peers: own.peers(observed).cloned(),
             serving_since: serving_since.map(|since| since.max(self.restarted)),
-            receiving: reports.receiving,
+            receiving: observations.receiving,
             state: Default::default(),
             member: observed.member.clone(),
             pod: observed.pod.clone(),
@@ -103,10 +103,10 @@ impl MemberTimers {
             last_up: self.last_up.clone(),
             crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
             no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
-            defragmenting: reports.defragmenting,
+            defragmenting: observations.defragmenting,
             metadata_drift: observed.metadata_drift.clone(),
         };
-        self.node_lost = is_on_lost_node(&facts, reports.node).then(|| self.node_lost.unwrap_or(now));
+        self.node_lost = is_on_lost_node(&facts, observations.node).then(|| self.node_lost.unwrap_or(now));
         self.stranded =
             (is_stranded(&facts) || self.node_lost.is_some()).then(|| self.stranded.unwrap_or(now));
         (facts.stranded, facts.node_lost) = (self.stranded, self.node_lost);

@@ -11,6 +11,7 @@ pub mod idle;
 mod member;
 mod member_timers;
 mod observer;
+mod record;
 mod sizes;
 mod supervisor;
 

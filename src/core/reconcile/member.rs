@@ -67,7 +67,9 @@ pub struct MemberReconciler {
     name: MemberName,
     memory: MemberMemory,
     /// How many inputs it has asked for.
-    reports: u64,
+    input_request: u64,
+    /// When the last probe ended.
+    probed_at: Time,
     /// Whether the cluster's next decision may depend on something that is not reported yet.
     has_news: bool,
     /// See [`MemberSituation::awaited`].
@@ -100,7 +102,8 @@ impl MemberReconciler {
         Self {
             name,
             memory,
-            reports: 0,
+            input_request: 0,
+            probed_at: Time(0),
             has_news: false,
             is_awaited: false,
             writes: WriteLoop::default(),
@@ -133,6 +136,7 @@ impl MemberReconciler {
             self.pace.changed();
         }
         self.memory.probed_after(signals);
+        self.probed_at = now;
         let differs = differs | peers.is_some_and(|peers| self.memory.read_peers(pod, peers, now));
         // A decision that waits may depend on the age of an unchanged result.
         self.has_news |= differs || self.is_awaited;
@@ -143,20 +147,33 @@ impl MemberReconciler {
     /// transfer has changed.
     pub fn on_peers(&mut self, pod: Uid, peers: &PeerMetrics, now: Time) -> (MemberReport, bool) {
         let differs = self.memory.read_peers(pod, peers, now);
-        (MemberReport { number: self.reports, memory: self.memory.clone(), is_news: false }, differs)
+        (
+            MemberReport {
+                input_request: self.input_request,
+                probed_at: self.probed_at,
+                memory: self.memory.clone(),
+                is_news: false,
+            },
+            differs,
+        )
     }
 
-    /// A report that asks for an input. Until that arrives, nothing is decided.
+    /// A report that asks for an input. Until that arrives, only a live read that is under way leads to an action.
     pub fn report(&mut self, now: Time) -> MemberReport {
         self.record_refusals(now);
-        self.reports += 1;
+        self.input_request += 1;
         let is_news = std::mem::take(&mut self.has_news);
-        MemberReport { number: self.reports, memory: self.memory.clone(), is_news }
+        MemberReport {
+            input_request: self.input_request,
+            probed_at: self.probed_at,
+            memory: self.memory.clone(),
+            is_news,
+        }
     }
 
     /// Whether this input includes the last report. Otherwise a newer one is on its way.
-    pub fn is_current(&self, input: &MemberInput) -> bool {
-        input.report == self.reports
+    pub fn is_answered_by(&self, input: &MemberInput) -> bool {
+        input.input_request == self.input_request
     }
 
     /// Whether a report is due, because the supervisor's inputs lack something.

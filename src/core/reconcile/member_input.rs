@@ -25,7 +25,9 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct MemberReport {
     /// How many inputs the actor has asked for. A report with the same number as the last one asks for none.
-    pub(super) number: u64,
+    pub(super) input_request: u64,
+    /// When its last probe ended.
+    pub(super) probed_at: Time,
     pub(super) memory: MemberMemory,
     /// Whether the cluster's next decision may depend on it.
     pub(super) is_news: bool,
@@ -47,41 +49,36 @@ pub struct MemberInput {
     pub probe_triggers: u64,
     /// The probe interval, if the cluster is idle.
     pub idle_interval: Option<Duration>,
-    /// The number of the last report that it includes.
-    pub(super) report: u64,
+    /// The last [`MemberReport::input_request`] that it answers.
+    pub(super) input_request: u64,
 }
 
 /// The supervisor's side, for one run of one member's actor.
 #[derive(Debug, Clone, Default)]
 pub struct MemberFeed {
-    /// The number of the last report that asked for an input, and its time.
-    asked: (u64, Time),
+    /// These two are from the last report.
+    input_request: u64,
+    probed_at: Time,
     /// A hash of the last input that was sent.
     sent: Option<u64>,
 }
 
 impl MemberFeed {
     /// Records a report. Returns whether the cluster is to be reconciled.
-    pub fn on_report(
-        &mut self,
-        report: MemberReport,
-        member: &Uid,
-        memory: &mut ClusterMemory,
-        now: Time,
-    ) -> bool {
-        if report.number != self.asked.0 {
-            *self = Self { asked: (report.number, now), sent: None };
+    pub fn on_report(&mut self, report: MemberReport, member: &Uid, memory: &mut ClusterMemory) -> bool {
+        if report.input_request != self.input_request {
+            *self = Self { input_request: report.input_request, probed_at: report.probed_at, sent: None };
         }
         memory.on_member_report(member, report.memory) | report.is_news
     }
 
     /// Whether the actor waits for an input.
-    pub fn is_asked(&self) -> bool {
+    pub fn awaits_input(&self) -> bool {
         self.sent.is_none()
     }
 
-    /// The input that is to be sent now. None if the actor has an equal one, and needs no other: an actor that waits for a
-    /// time has a timer, except for the probes of an idle cluster.
+    /// The input to send. None if it is unchanged, the actor has not asked for it, and no probe of an idle cluster is due. An
+    /// actor that waits for any other time has a timer.
     pub fn next(
         &mut self,
         member: &Uid,
@@ -100,10 +97,10 @@ impl MemberFeed {
             signals: memory.signals(),
             probe_triggers: probe_triggers(cached, member, memory.signals()),
             idle_interval: cluster.filter(|_| is_idle).map(|cluster| idle::intervals(cluster).1),
-            report: self.asked.0,
+            input_request: self.input_request,
         });
         let is_probe_due =
-            input.idle_interval.is_some_and(|every| now.since(self.asked.1) >= earliest(every));
+            input.idle_interval.is_some_and(|every| now.since(self.probed_at) >= earliest(every));
         let hash = Some(input.hash_without_time());
         (std::mem::replace(&mut self.sent, hash) != hash || is_probe_due).then_some(input)
     }
@@ -120,7 +117,7 @@ impl MemberInput {
     fn hash_without_time(&mut self) -> u64 {
         let (s, mut hasher) = (&mut self.situation, DefaultHasher::new());
         let now = std::mem::take(&mut s.now);
-        // That of a member without a probe has the time at which the situation was built.
+        // `Probe::Unknown` holds the time at which the situation was built.
         let unknown = matches!(s.facts.probe, Probe::Unknown { .. })
             .then(|| std::mem::replace(&mut s.facts.probe, Probe::Unknown { since: s.now }));
         (&*s, &self.resource_version, self.probe_triggers, self.idle_interval).hash(&mut hasher);

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Longest interval between reconciles of an object that is not settled.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
 
-/// From when work that repeats at this interval counts as due. Timers have jitter, so they may fire up to 20% early.
+/// From when work that repeats at this interval counts as due. Jitter makes a timer up to 20% early, and the rest is a margin.
 pub fn earliest(interval: Duration) -> Duration {
     interval.mul_f64(0.75)
 }

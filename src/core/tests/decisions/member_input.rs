@@ -34,13 +34,14 @@ impl Pair {
         let member = MemberReconciler::new(own.name.clone(), memory.member_memory(&own.uid));
         let mut pair =
             Self { memory, cached: observed(&s), feed: MemberFeed::default(), member, uid: own.uid.clone() };
+        pair.member.on_probed("pod0".into(), 0, s.members[0].probe.clone(), None, NOW);
         pair.report();
         pair.input(NOW).unwrap();
         pair
     }
 
     fn report(&mut self) -> bool {
-        self.feed.on_report(self.member.report(NOW), &self.uid, &mut self.memory, NOW)
+        self.feed.on_report(self.member.report(NOW), &self.uid, &mut self.memory)
     }
 
     fn input(&mut self, now: Time) -> Option<Box<MemberInput>> {
@@ -53,7 +54,7 @@ impl Pair {
 }
 
 #[test]
-fn an_input_is_sent_when_it_has_changed_or_is_asked_for() {
+fn an_input_is_sent_when_it_has_changed_or_awaits_input_for() {
     let mut pair = Pair::new();
     pair.edit(|cached| cached.members[1].resource_version = "2".into());
     assert!(pair.input(NOW + MINUTE).is_none());
@@ -70,9 +71,9 @@ fn an_input_from_before_the_last_report_is_not_decided_on() {
     let on_its_way = pair.input(NOW).unwrap();
     let pod = on_its_way.endpoint.clone().unwrap().pod_uid;
     pair.member.on_probed(pod, 0, Probe::Silent { at: NOW }, None, NOW);
-    assert!(pair.report() && !pair.member.is_current(&on_its_way));
+    assert!(pair.report() && !pair.member.is_answered_by(&on_its_way));
     let answer = pair.input(NOW).unwrap();
-    assert!(pair.member.is_current(&answer) && answer.situation.facts.probe.is_silent());
+    assert!(pair.member.is_answered_by(&answer) && answer.situation.facts.probe.is_silent());
 }
 
 #[test]
@@ -81,6 +82,8 @@ fn an_idle_member_gets_an_unchanged_input_when_its_probe_is_due() {
     pair.memory.set_idle(true);
     let every = pair.input(NOW).unwrap().idle_interval.unwrap();
     assert!(pair.input(NOW + every / 2).is_none());
+    pair.feed.on_report(pair.member.report(NOW + every / 2), &pair.uid, &mut pair.memory);
+    assert!(pair.input(NOW + every / 2).is_some(), "a report without a probe");
     assert!(pair.input(NOW + every).is_some());
 }
 
@@ -88,6 +91,6 @@ fn an_idle_member_gets_an_unchanged_input_when_its_probe_is_due() {
 fn the_metrics_of_an_idle_member_ask_for_no_input() {
     let mut pair = Pair::new();
     let (report, _) = pair.member.on_peers("pod0".into(), &Default::default(), NOW);
-    assert!(!pair.feed.on_report(report, &pair.uid, &mut pair.memory, NOW) && !pair.feed.is_asked());
+    assert!(!pair.feed.on_report(report, &pair.uid, &mut pair.memory) && !pair.feed.awaits_input());
     assert!(pair.input(NOW).unwrap().situation.facts.peers.is_some());
 }

@@ -490,7 +490,7 @@ impl Operator {
             None if !actor.mailbox.is_empty() && !w.is_prompt() => {}
             None => {
                 // Its timer has fired, unless it has asked already.
-                if !actor.feed.is_asked() {
+                if !actor.feed.awaits_input() {
                     self.report(w, m);
                 }
                 self.receive(w);
@@ -517,14 +517,14 @@ impl Operator {
                 confirmed.into_iter().for_each(|action| self.run(w, m, &mut actor, action));
                 (true, actor.pending.is_none())
             }
-            ToMember::Input(input, _) if !actor.reconciler.is_current(&input) => (false, false),
+            ToMember::Input(input, _) if !actor.reconciler.is_answered_by(&input) => (false, false),
             ToMember::Input(mut input, _) => {
                 actor.reconciler.observe(&mut input, w.now);
                 let is_outdated =
                     self.cache.member(m).is_none_or(|o| o.rv.to_string() != input.resource_version);
                 let waits = is_outdated || actor.reconciler.has_news();
                 let moved = waits || self.reconcile_member(w, m, &mut actor, &input, whole.as_deref());
-                (moved, is_outdated || actor.reconciler.has_news() || (moved && actor.pending.is_none()))
+                (moved, actor.reconciler.has_news() || (moved && !waits && actor.pending.is_none()))
             }
         };
         self.actors.insert(m, actor);

@@ -49,7 +49,7 @@ impl Operator {
                 Report::Guard(report) => has_news |= self.memory.on_guard_report(report),
                 Report::Member(m, uid, report) => {
                     let Some(actor) = self.actors.get_mut(&m).filter(|it| it.uid == uid) else { continue };
-                    actor.feed.on_report(*report, &uid, &mut self.memory, w.now);
+                    actor.feed.on_report(*report, &uid, &mut self.memory);
                 }
                 Report::MemberRead(m, uid, live) => {
                     let Some(actor) = self.actors.get_mut(&m).filter(|it| it.uid == uid) else { continue };
