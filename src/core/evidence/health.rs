@@ -116,6 +116,14 @@ pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
     })
 }
 
+/// Whether the leadership has just moved, and a link may be the cause. The member that was cut off then serves again some seconds
+/// before [`broken_links`] has that link.
+pub(crate) fn has_bypassed_link(s: &ClusterSituation) -> bool {
+    s.leader_transferred.is_some_and(|at| s.now.since(at) < LINK_TIMEOUT)
+        && (s.voters().any(|m| is_up(m) && !m.probe.serves())
+            || directions(s).any(|link| link.state().is_none_or(|state| state == LinkState::Down)))
+}
+
 /// Whether neither end has been down for long. Such a member is a visible loss, and its node must be free to drain.
 pub(crate) fn has_both_ends(s: &ClusterSituation, link: &BrokenLink) -> bool {
     [&link.from, &link.to].iter().all(|end| s.member(end).is_some_and(|m| !(m.is_down() && m.is_stalled())))

@@ -54,6 +54,18 @@ fn one_direction_may_be_down_for_a_minute_after_a_member_has_started() {
 }
 
 #[test]
+fn a_link_that_the_leadership_was_moved_for_allows_no_eviction_at_once() {
+    let closes = |down: &[(u64, u64)], transferred| {
+        let mut s = healthy(3);
+        (s.members[2].serving_since, s.leader_transferred) = (Some(NOW), transferred);
+        read(&mut s, down, NOW);
+        matches!(decide(&s), ClusterDecision::Act(ClusterAction::PutPdb { min_available: 3, .. }))
+    };
+    assert_eq!([None, Some(NOW)].map(|transferred| closes(&[(1, 2), (2, 1)], transferred)), [false, true]);
+    assert!(!closes(&[], Some(NOW)), "a transfer for a slow disk");
+}
+
+#[test]
 fn the_links_of_a_member_that_shuts_down_are_not_broken() {
     let mut s = broken();
     pod_of(&mut s.members[2]).deleting = true;

@@ -95,10 +95,8 @@ fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
     if lost_copy::lacks_jwt_key(s) {
         return Some("no member can start without a JWT key");
     }
-    health::broken_links(s)
-        .iter()
-        .any(|link| health::has_both_ends(s, link))
-        .then_some("a link between voters is broken")
+    let is_broken = health::broken_links(s).iter().any(|link| health::has_both_ends(s, link));
+    (is_broken || health::has_bypassed_link(s)).then_some("a link between voters is broken")
 }
 
 /// The member that a drain may evict although the PDB allows no eviction: every broken link ends at it, and its node is cordoned.
