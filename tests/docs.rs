@@ -331,18 +331,20 @@ fn every_link_to_a_heading_leads_to_one() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// mdBook makes the book of `docs` alone, and turns each README.md into an index.html without changing the links to it.
+/// Pages that only lead to another, because messages of a release print their names.
+const MOVED: [&str; 2] = ["migration-charts.md", "versions.md"];
+
+/// mdBook makes the book of the pages that the summary lists. Decision records and stories are read in the repository.
 #[test]
 fn the_book_has_every_page_and_no_link_that_works_only_on_github() {
     let docs = root().join("docs");
-    let whole = docs.canonicalize().expect("docs is there");
-    let summary = docs.join("SUMMARY.md");
-    let listed = linked(&summary);
-    for page in pages().into_iter().filter(|page| page.starts_with(&docs) && *page != summary) {
+    let listed = linked(&docs.join("SUMMARY.md"));
+    let is_left_out = |page: &Path| MOVED.iter().chain(&["SUMMARY.md"]).any(|name| page.ends_with(name));
+    for page in pages().into_iter().filter(|page| page.parent() == Some(&docs) && !is_left_out(page)) {
         assert!(listed.contains(&page), "docs/SUMMARY.md does not list {}", page.display());
         for file in linked(&page) {
-            let inside = file.canonicalize().is_ok_and(|file| file.starts_with(&whole));
-            assert!(inside && !file.ends_with("README.md"), "{}: {}", page.display(), file.display());
+            let is_picture = file.parent() == Some(&docs) && file.extension().is_some_and(|it| it == "svg");
+            assert!(listed.contains(&file) || is_picture, "{}: {}", page.display(), file.display());
         }
     }
 }

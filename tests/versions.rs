@@ -41,9 +41,9 @@ fn the_manual_and_the_chart_name_the_tested_versions() {
         ("README.md", format!("Kubernetes {} or newer", minor(oldest))),
         ("README.md", range),
         ("docs/install.md", format!("Kubernetes {} or newer", minor(oldest))),
-        ("docs/versions.md", format!("| oldest | {oldest} | {} |", listed("OLDEST_ETCD"))),
-        ("docs/versions.md", format!("| newest | {newest} | {} |", listed("ETCD"))),
-        ("docs/versions.md", format!("| every change | {} |", version("KUBERNETES"))),
+        ("docs/maintenance.md", format!("| oldest | {oldest} | {} |", listed("OLDEST_ETCD"))),
+        ("docs/maintenance.md", format!("| newest | {newest} | {} |", listed("ETCD"))),
+        ("docs/maintenance.md", format!("| every change | {} |", version("KUBERNETES"))),
         ("deploy/helm/etcd-operator/Chart.yaml", format!("kubeVersion: \">={}.0-0\"", minor(oldest))),
         ("hack/demo", format!("needs {} or newer", minor(oldest))),
     ] {

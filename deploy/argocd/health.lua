@@ -1,4 +1,4 @@
--- Argo CD's health check for every kind of etcd-operator.cozystack.io. See docs/gitops.md.
+-- Argo CD's health check for every kind of etcd-operator.cozystack.io. See docs/fleets.md.
 local status = obj.status or {}
 local conditions = {}
 for _, condition in ipairs(status.conditions or {}) do

@@ -1,4 +1,4 @@
-# An etcd cluster for Kamaji's tenants. docs/kamaji.md has the steps.
+# An etcd cluster for Kamaji's tenants. docs/recipes.md has the steps.
 apiVersion: v1
 kind: Secret
 metadata: {name: tenants-root, namespace: kamaji-system}

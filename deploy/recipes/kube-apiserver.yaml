@@ -1,4 +1,4 @@
-# A Kubernetes API server with its own user and prefix in etcd. docs/kube-apiserver.md has the steps.
+# A Kubernetes API server with its own user and prefix in etcd. docs/recipes.md has the steps.
 apiVersion: v1
 kind: Secret
 metadata:

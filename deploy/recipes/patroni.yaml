@@ -1,4 +1,4 @@
-# Two PostgreSQL servers whose leader Patroni elects in etcd. docs/patroni.md has the steps.
+# Two PostgreSQL servers whose leader Patroni elects in etcd. docs/recipes.md has the steps.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -142,7 +142,7 @@ options! {
         /// that: see status.derivedQuotaBytes.
         #[schemars(range(min = 0))]
         quota_backend_bytes "quotaBackendBytes": i64, "quota-backend-bytes" 5..=7;
-        "from 0, which means etcd's default; [absent](concepts.md#quota-and-storage), what the volume holds", else "2 GiB";
+        "from 0, which means etcd's default; [absent](space.md#quota-and-storage), what the volume holds", else "2 GiB";
 
         /// `--auto-compaction-mode`.
         auto_compaction_mode "autoCompactionMode": AutoCompactionMode, "auto-compaction-mode" 5..=7;
@@ -158,7 +158,7 @@ options! {
         /// to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.
         #[schemars(range(min = 1))]
         snapshot_count "snapshotCount": i64, "snapshot-count" 5..=7;
-        "from 1; [absent](concepts.md#quota-and-storage), what the volume holds", else "100000 in 3.5, 10000 since 3.6";
+        "from 1; [absent](space.md#quota-and-storage), what the volume holds", else "100000 in 3.5, 10000 since 3.6";
 
         /// `--heartbeat-interval`, in milliseconds: about the round trip between members. Absent means etcd's
         /// 100.

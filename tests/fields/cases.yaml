@@ -138,16 +138,16 @@ intended:
     says: it does the same for each `topologyKey` of your spread constraints and preferred anti-affinity
   - edits: [EtcdCluster.storage*, "*.maxWals=*"]
     lines: ["*uotaB*", "*--quota-backend-bytes=*"]
-    page: docs/concepts.md
+    page: docs/space.md
     says: a derived quota rises once a database exceeds 80% of it
   # `outcome.rs` checks the count that the members then run with.
   - edits: [EtcdCluster.storage*, "*.maxRequestBytes=*", "*.maxWals=*", "*.quotaBackendBytes=*"]
     lines: ["*napshotCount=*", "*--snapshot-count=*"]
-    page: docs/concepts.md
+    page: docs/space.md
     says: never rises above `derivedSnapshotCount`
   - edits: [EtcdCluster.storage.whenDeleted=*]
     lines: ["+*.annotations.argocd.argoproj.io/*"]
-    page: docs/disasters.md
+    page: docs/production.md
     says: annotations stop Argo CD from pruning them, even after a change back
   - edits: [EtcdCluster.options.*, EtcdCluster.image*]
     lines: ["*=TLS1.2", "*=map", "*.imageTagSuffix=", "*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]

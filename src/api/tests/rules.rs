@@ -274,7 +274,7 @@ fn every_manifest_in_the_manual_is_admitted_whole() {
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs")).unwrap() {
         let page = entry.unwrap().path();
         // That page has the values of other charts, which its end-to-end tests apply.
-        let is_ours = page.is_file() && !page.ends_with("migration-charts.md");
+        let is_ours = page.is_file() && !page.ends_with("migration.md");
         let text = if is_ours { std::fs::read_to_string(&page).unwrap() } else { continue };
         let blocks = text.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
         for document in blocks.flat_map(|block| block.split("\n---\n")) {

@@ -1,4 +1,4 @@
-//! The file format of a prefix snapshot, which docs/prefixes.md describes.
+//! The file format of a prefix snapshot, which docs/backup-formats.md describes.
 
 use std::sync::Arc;
 

@@ -67,8 +67,8 @@ reasons! {
     /// etcd has no quorum and accepts no writes. The operator removes no member and starts no new cluster.
     ///
     /// Bring back the Pods and nodes of the missing members. Only if they are gone for good, [recover from one
-    /// member](troubleshooting.md#quorum-is-lost) with `kubectl etcd recover <cluster>`. That loses the writes that only the
-    /// other members had. If no member has data, [restore a backup](backup.md#restore) with `kubectl etcd restore <cluster>
+    /// member](restore.md#recover-a-lost-quorum) with `kubectl etcd recover <cluster>`. That loses the writes that only the
+    /// other members had. If no member has data, [restore a backup](restore.md#restore-into-a-new-cluster) with `kubectl etcd restore <cluster>
     /// --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning QuorumLost,
     /// etcd is down: no member answers the operator, and no Pod is Ready.
@@ -301,7 +301,7 @@ reasons! {
     Warning CompactionNeedsRoot,
     /// Nothing compacts the cluster, and old revisions will fill its quota within 30 days. The message has the estimate.
     ///
-    /// Set [options.autoCompactionRetention](compaction.md).
+    /// Set [options.autoCompactionRetention](space.md#compaction).
     Warning HistoryNotCompacted,
     /// The cluster has auth.allowPlaintext, so passwords may be readable on the network.
     ///
@@ -338,7 +338,7 @@ reasons! {
     Warning ClientServiceFieldIgnored,
     /// deletionProtection is set, but the API server does not enforce it, or the operator cannot check that.
     ///
-    /// Install [what the message names as missing](disasters.md#deletion-protection).
+    /// Install [what the message names as missing](production.md#deletion-protection).
     Warning DeletionNotProtected,
     /// A database takes more than 80% of its quota. At the quota, etcd accepts no writes.
     ///
@@ -392,7 +392,7 @@ reasons! {
     /// delete a cluster that has never formed, and create it again.
     Warning RestoreFailed,
     /// The cluster's data is being replaced with the snapshot in restoreInPlace. The message has the [current
-    /// phase](restore-in-place.md#phases) and what the operator waits for.
+    /// phase](restore.md#follow-or-cancel-it) and what the operator waits for.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`. To keep the old data, remove spec.restoreInPlace before the phase
     /// Growing.
@@ -401,7 +401,7 @@ reasons! {
     ///
     /// Fix the cause that the message names before the request expires, or remove restoreInPlace.
     Warning RestoreHeldBack,
-    /// A restore could not go on, and [has expired](restore-in-place.md#a-blocked-request-expires). It never acts.
+    /// A restore could not go on, and [has expired](restore.md#a-blocked-request-expires). It never acts.
     ///
     /// Remove restoreInPlace or the EtcdPrefixRestore. If it comes from Git, remove it there, or the next sync asks again.
     /// Otherwise use `kubectl edit etcdcluster <cluster>`. If you still want the restore, fix the cause and ask again.
@@ -436,7 +436,7 @@ reasons! {
     Warning PrefixRestoreRetried,
     /// The keys were not restored. The message says why, and whether the prefix may hold some of them.
     ///
-    /// Fix the cause, and [create another EtcdPrefixRestore](prefixes.md#if-a-restore-is-interrupted).
+    /// Fix the cause, and [create another EtcdPrefixRestore](restore.md#if-a-prefix-restore-is-interrupted).
     Warning PrefixRestoreFailed,
 
     // Defragmentation.
@@ -507,7 +507,7 @@ reasons! {
     // Recovery from lost quorum.
 
     /// The cluster is being recovered from the member that the annotation recover-from names. The message has the [current
-    /// phase](troubleshooting.md#quorum-is-lost) and what the operator waits for.
+    /// phase](restore.md#recover-a-lost-quorum) and what the operator waits for.
     ///
     /// Follow it with `kubectl etcd wait <cluster>`.
     Warning Recovering,
@@ -517,7 +517,7 @@ reasons! {
     /// The recovery was cancelled before any data was changed, because the annotation was removed, the request expired or the quorum returned.
     /// The stopped members start again.
     Normal RecoveryCancelled,
-    /// The operator [refuses the recovery](troubleshooting.md#quorum-is-lost) that the annotation recover-from requests. The
+    /// The operator [refuses the recovery](restore.md#recover-a-lost-quorum) that the annotation recover-from requests. The
     /// message says why.
     ///
     /// Change or remove the annotation.
@@ -526,7 +526,7 @@ reasons! {
     // Reasons that halt all changes until a user intervenes.
 
     /// EtcdMembers, Pods or PVCs of a former cluster with this name exist, and the operator [cannot adopt
-    /// them](disasters.md#when-the-operator-does-not-adopt). It forms no new cluster beside them.
+    /// them](restore.md#when-the-operator-does-not-adopt). It forms no new cluster beside them.
     ///
     /// Take the steps in the message. `kubectl etcd volumes <cluster>` lists the PVCs.
     Warning FormerCluster,
@@ -559,7 +559,7 @@ reasons! {
     /// All EtcdMembers of the cluster are gone, and their volumes with them. The operator starts no new cluster under this
     /// name.
     ///
-    /// Put the PVCs back, and the operator adopts them. Or [restore a backup](backup.md#restore) with `kubectl etcd restore
+    /// Put the PVCs back, and the operator adopts them. Or [restore a backup](restore.md#restore-into-a-new-cluster) with `kubectl etcd restore
     /// <cluster> --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning AllMembersLost,
     /// Reconciliation is paused, so no member is repaired and no edit is applied. The operator only renews certificates.
@@ -577,13 +577,13 @@ reasons! {
     /// The member's PVC is gone, and its data with it. The operator replaces the member if the others hold a quorum.
     ///
     /// With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one, take the steps of
-    /// [QuorumLost](troubleshooting.md#quorum-is-lost).
+    /// [QuorumLost](restore.md#recover-a-lost-quorum).
     Warning VolumeMissing,
     /// The member's PVC is not the volume recorded for it, so its Pod does not start. The operator replaces the member if the
     /// others hold a quorum.
     ///
     /// Find out what replaced the PVC. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without one,
-    /// take the steps of [QuorumLost](troubleshooting.md#quorum-is-lost).
+    /// take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
     Warning VolumeReplaced,
     /// The member's PVC is being deleted, and its data lasts only as long as the Pod. The operator replaces the member while
     /// it still serves.
@@ -659,27 +659,27 @@ reasons! {
     /// etcd cannot go from the running version to the one in the spec. The cluster continues unchanged.
     ///
     /// Set the version that the message names with `kubectl edit etcdcluster <cluster>`, or confirm a
-    /// [downgrade](versions.md#downgrading) as the message says.
+    /// [downgrade](maintenance.md#downgrading) as the message says.
     Warning VersionStepRefused,
-    /// The operator could not enable or cancel etcd's [downgrade](versions.md#downgrading), and retries. The Event has
+    /// The operator could not enable or cancel etcd's [downgrade](maintenance.md#downgrading), and retries. The Event has
     /// etcd's error.
     Warning DowngradeCallFailed,
     /// The member kept its data in its Pod's memory, and the Pod is gone. The operator replaces the member if the others hold
     /// a quorum.
     ///
-    /// Without a quorum, save a snapshot from a member that still runs, and [restore](backup.md#restore) that snapshot or a
+    /// Without a quorum, save a snapshot from a member that still runs, and [restore](restore.md#restore-into-a-new-cluster) that snapshot or a
     /// backup into a new cluster. Deleting the other Pods destroys the last copies of the data.
     Warning MemoryLost,
     /// The member's data directory is empty, but it had data before. The member never votes again, and the operator replaces
     /// it if the others hold a quorum.
     ///
     /// Find out what emptied PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`.
-    /// Without one, take the steps of [QuorumLost](troubleshooting.md#quorum-is-lost).
+    /// Without one, take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
     Warning DataDirectoryEmpty,
     /// etcd cannot read the member's data. The operator replaces the member if the others hold a quorum.
     ///
     /// Check the disk of PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without
-    /// one, keep that PVC, and take the steps of [QuorumLost](troubleshooting.md#quorum-is-lost).
+    /// one, keep that PVC, and take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
     Warning DataDamaged,
     /// The member's node has been gone for longer than --replace-lost-node-after. The operator replaces the member if the
     /// others hold a quorum.
@@ -709,7 +709,7 @@ reasons! {
     /// Raise options.quotaBackendBytes with `kubectl edit etcdcluster <cluster>`, and storage.size if it lacks room for twice
     /// that. Or delete keys and run
     /// `kubectl etcd compact <cluster>`, which destroys the history of all keys. The operator then [defragments and disarms
-    /// the alarm](troubleshooting.md#a-database-is-full). If no operator runs, do that with `kubectl etcd defrag <cluster>`
+    /// the alarm](space.md#a-database-is-full). If no operator runs, do that with `kubectl etcd defrag <cluster>`
     /// and `kubectl etcd alarm disarm <cluster>`.
     Warning NoSpaceAlarm,
     /// No node fits the member's Pod. The message is from the scheduler.

@@ -1,4 +1,4 @@
-//! Kubernetes objects are lost and the volumes are not: the rows of docs/disasters.md.
+//! Kubernetes objects are lost and the volumes are not: the rows of docs/restore.md.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The etcd of Milvus, of APISIX and of kamaji-etcd moves in by the commands of `docs/migration-charts.md`, beside a running
+//! The etcd of Milvus, of APISIX and of kamaji-etcd moves in by the commands of `docs/migration.md`, beside a running
 //! operator. Then all members restart and are replaced, under a client that holds a lease and one that writes.
 
 use std::fs;
@@ -22,7 +22,7 @@ use crate::support::writer::Writer;
 use crate::support::{LIMIT, SETTLE, Scene, VERSION, etcd, snapshots, tls};
 use crate::takeover::{ready, settled};
 
-const PAGE: &str = include_str!("../../../../docs/migration-charts.md");
+const PAGE: &str = include_str!("../../../../docs/migration.md");
 const BITNAMI: &str = include_str!("../../../../src/migrate/fixtures/bitnami.yaml");
 const MEMBERS: [&str; 3] = ["db-0", "db-1", "db-2"];
 

@@ -99,14 +99,17 @@ async fn migrated(source: Source, secure: bool) -> (Scene, Writer, u64) {
     let mut scene = Scene::without_operator("migrate").await;
     let namespace = scene.namespace.name().to_owned();
     sources::make(&scene, source, secure).await;
-    let (page, service, heir) = match source {
-        Source::OldApi => (include_str!("../../../../docs/migration.md"), "db", "db-client"),
-        Source::StatefulSet => (include_str!("../../../../docs/migration-statefulset.md"), "store", "store"),
-        Source::Bitnami => (include_str!("../../../../docs/migration-statefulset.md"), "db", "db-client"),
+    let (section, service, heir) = match source {
+        Source::OldApi => ("From etcd.aenix.io", "db", "db-client"),
+        Source::StatefulSet => ("From a StatefulSet", "store", "store"),
+        Source::Bitnami => ("From a StatefulSet", "db", "db-client"),
     };
+    let mut sections = include_str!("../../../../docs/migration.md").split("\n## ");
+    let section = sections.find(|it| it.starts_with(section)).unwrap();
     // The chart's own steps come right before the common ones.
-    let heading = if source == Source::Bitnami { "## The Bitnami chart" } else { "## Steps" };
-    let mut lines = commands(page.split_once(heading).unwrap().1);
+    let steps =
+        if source == Source::StatefulSet { section.split_once("### Steps").unwrap().1 } else { section };
+    let mut lines = commands(steps);
     for line in lines.iter_mut().filter(|line| line.contains("--statefulset")) {
         line.push_str(match (secure, source) {
             (true, _) => " --auth-secret db-root",

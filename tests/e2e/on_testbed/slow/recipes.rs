@@ -1,4 +1,4 @@
-//! The manifests in `deploy/recipes`, by the commands of their pages. The testbed has no registry, so the consumers' Pods mount
+//! The manifests in `deploy/recipes`, by the commands of their page. The testbed has no registry, so the consumers' Pods mount
 //! this machine's programs.
 
 use std::fs;
@@ -17,7 +17,7 @@ use crate::support::tools::tool;
 use crate::support::{LIMIT, SETTLE, Scene, VERSION, tls};
 use crate::takeover::settled;
 
-/// Writes the recipe for the scene's namespace, and returns the commands of its page.
+/// Writes the recipe for the scene's namespace, and returns the commands of its section.
 async fn prepare(scene: &Scene, recipe: &str) -> Vec<String> {
     let (namespace, path) = (scene.namespace.name(), format!("deploy/recipes/{recipe}.yaml"));
     let read = |path: &str| {
@@ -34,7 +34,9 @@ async fn prepare(scene: &Scene, recipe: &str) -> Vec<String> {
     }));
     let file = scene.testbed.folder(namespace).unwrap().join("recipe.json");
     fs::write(&file, documents.join("\n")).unwrap();
-    commands(&read(&format!("docs/{recipe}.md")).replace(&path, file.to_str().unwrap()))
+    let page = read("docs/recipes.md");
+    let section = page.split("\n## ").find(|section| section.contains(&path)).unwrap();
+    commands(&section.replace(&path, file.to_str().unwrap()))
 }
 
 fn mount_programs(pod: &mut Value, postgres: &str) {

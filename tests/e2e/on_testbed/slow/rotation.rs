@@ -1,4 +1,4 @@
-//! The steps of docs/rotation.md, under a writer and a continuous backup.
+//! The steps of docs/security.md, under a writer and a continuous backup.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,4 +1,4 @@
-//! How etcd reads `--initial-cluster`. The operator's join flags and `docs/backup.md` depend on this.
+//! How etcd reads `--initial-cluster`. The operator's join flags and `docs/restore.md` depend on this.
 
 use std::fs;
 

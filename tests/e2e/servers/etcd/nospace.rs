@@ -91,7 +91,7 @@ async fn a_member_that_is_killed_during_its_defragmentation_keeps_every_key_and_
 
         server.restart_as(version(minor));
         server.until("serves", Probe::serves).await;
-        assert_eq!(has_copy(&server), minor == "3.7", "docs/maintenance.md says which etcd keeps the copy");
+        assert_eq!(has_copy(&server), minor == "3.7", "docs/space.md says which etcd keeps the copy");
         EtcdMaintenance::defragment(&adapter, &target, limit).await.unwrap();
         let all = GetOptions::new().with_prefix().with_count_only();
         assert_eq!(server.raw().await.get("key", Some(all)).await.unwrap().count(), 16, "{minor}");
