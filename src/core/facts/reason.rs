@@ -68,7 +68,7 @@ reasons! {
     ///
     /// Bring back the Pods and nodes of the missing members. Only if they are gone for good, [recover from one
     /// member](restore.md#recover-a-lost-quorum) with `kubectl etcd recover <cluster>`. That loses the writes that only the
-    /// other members had. If no member has data, [restore a backup](restore.md#restore-into-a-new-cluster) with `kubectl etcd restore <cluster>
+    /// other members had. If no member has data, [restore a backup](restore.md#restore-in-place) with `kubectl etcd restore <cluster>
     /// --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning QuorumLost,
     /// etcd is down: no member answers the operator, and no Pod is Ready.
@@ -559,7 +559,7 @@ reasons! {
     /// All EtcdMembers of the cluster are gone, and their volumes with them. The operator starts no new cluster under this
     /// name.
     ///
-    /// Put the PVCs back, and the operator adopts them. Or [restore a backup](restore.md#restore-into-a-new-cluster) with `kubectl etcd restore
+    /// Put the PVCs back, and the operator adopts them. Or [restore a backup](restore.md#restore-in-place) with `kubectl etcd restore
     /// <cluster> --in-place --skip-snapshot`, which loses all writes since the backup.
     Warning AllMembersLost,
     /// Reconciliation is paused, so no member is repaired and no edit is applied. The operator only renews certificates.
