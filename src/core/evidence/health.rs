@@ -40,7 +40,7 @@ impl<'a> Direction<'a> {
         Some((peers.to(self.to.probe.status()?.member_id).since_start(self.to.serving_since?), peers.at))
     }
 
-    fn state(&self) -> Option<LinkState> {
+    pub(crate) fn state(&self) -> Option<LinkState> {
         self.read().map(|(link, _)| link.state)
     }
 
@@ -114,14 +114,6 @@ pub fn broken_links(s: &ClusterSituation) -> Vec<BrokenLink> {
             && !stops(link.to)
             && (s.now.since(link.began) >= LINK_TIMEOUT || both_ways())
     })
-}
-
-/// Whether the leadership has just moved, and a link may be the cause. The member that was cut off then serves again some seconds
-/// before [`broken_links`] has that link.
-pub(crate) fn has_bypassed_link(s: &ClusterSituation) -> bool {
-    s.leader_transferred.is_some_and(|at| s.now.since(at) < LINK_TIMEOUT)
-        && (s.voters().any(|m| is_up(m) && !m.probe.serves())
-            || directions(s).any(|link| link.state().is_none_or(|state| state == LinkState::Down)))
 }
 
 /// Whether neither end has been down for long. Such a member is a visible loss, and its node must be free to drain.

@@ -6,7 +6,8 @@ use crate::{
     action::{MemberDecision, wait},
     etcd::quorum,
     guard::Change,
-    links::Link,
+    health,
+    links::{Link, LinkState},
     reason::Reason,
     running::is_up,
     situation::{ClusterSituation, LeaderTransfer, MemberFacts, MemberSituation},
@@ -42,6 +43,15 @@ fn is_fit(s: &ClusterSituation, m: &MemberFacts) -> bool {
 
 fn link(from: &MemberFacts, to: &MemberFacts) -> Option<Link> {
     Some(from.peers.as_ref()?.to(to.member.recorded.member_id?))
+}
+
+/// Whether the leadership is to move or has just moved, and a link may be the cause. The member that was cut off then serves
+/// again some seconds before its link counts as broken.
+pub(crate) fn bypasses_link(s: &ClusterSituation) -> bool {
+    let is_in_doubt = s.voters().any(|m| is_up(m) && !m.probe.serves())
+        || health::directions(s).any(|link| link.state().is_none_or(|state| state == LinkState::Down));
+    let has_moved = s.leader_transferred.is_some_and(|at| s.now.since(at) < health::LINK_TIMEOUT);
+    is_in_doubt && (has_moved || transferee(s).is_some())
 }
 
 /// The voter that would serve better than the leader: it reaches a member that the leader does not, or has a much faster disk.

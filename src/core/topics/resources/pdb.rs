@@ -24,7 +24,10 @@ use crate::{
     record::ClusterRecord,
     running::known,
     situation::{ClusterSituation, MemberFacts},
-    topics::membership::{adoption::is_unconfirmed, pause::scales_to_zero},
+    topics::{
+        leadership,
+        membership::{adoption::is_unconfirmed, pause::scales_to_zero},
+    },
     view::{PdbState, PodView},
 };
 
@@ -96,7 +99,7 @@ fn hidden_weakness(s: &ClusterSituation) -> Option<&'static str> {
         return Some("no member can start without a JWT key");
     }
     let is_broken = health::broken_links(s).iter().any(|link| health::has_both_ends(s, link));
-    (is_broken || health::has_bypassed_link(s)).then_some("a link between voters is broken")
+    (is_broken || leadership::bypasses_link(s)).then_some("a link between voters is broken")
 }
 
 /// The member that a drain may evict although the PDB allows no eviction: every broken link ends at it, and its node is cordoned.
