@@ -586,3 +586,12 @@ fn the_leader_hands_over_to_the_voter_that_reaches_a_member_which_it_does_not() 
     };
     script::run(3, steps, &[|at| at.has_quorum() && at.process().is_some_and(|p| p.apart)]);
 }
+
+#[test]
+fn a_drain_follows_a_transfer_for_a_dead_link() {
+    converges(
+        EDITS.start,
+        4_282,
+        &[|at| at.w.load.as_ref().is_some_and(|load| load.links.dropped.is_some()) && at.has_permit()],
+    );
+}
