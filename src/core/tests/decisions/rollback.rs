@@ -721,6 +721,22 @@ fn a_minor_is_taken_back_while_the_old_pod_of_the_last_member_serves() {
 }
 
 #[test]
+fn a_minor_stays_if_all_pods_are_lost_while_the_last_member_starts_it() {
+    let mut s = healthy(3);
+    s.members[0].member.recorded.version = blueprint().version;
+    edit(&mut s, |b| (b.version, b.pod) = (NEXT_MINOR, "bad".into()));
+    step(&mut s);
+    step(&mut s);
+    assert_eq!(restart(&mut s), 0);
+    (1..3).for_each(|n| s.members[n].member.recorded.version = NEXT_MINOR);
+    (0..3).for_each(|n| stop(&mut s, n, Some(PodFailure::Unschedulable("no node".into()))));
+    pass(&mut s, 900);
+    record(&mut s);
+    assert!(s.rollback().is_some());
+    assert_eq!(target(&s), Blueprint { version: NEXT_MINOR, ..blueprint() });
+}
+
+#[test]
 fn a_rollback_ends_if_the_minor_starts_after_all() {
     let mut s = healthy(1);
     s.members[0].member.recorded.version = blueprint().version;

@@ -8,7 +8,7 @@ use crate::{
     disk::SNAPSHOT_COUNT_3_5,
     ids::MemberName,
     reason::Reason,
-    running::{all_serve, is_up_to_date},
+    running::{all_serve, is_up_to_date, known},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
     time::Time,
@@ -73,18 +73,20 @@ pub(super) fn way_back(
 ) -> Option<EtcdVersion> {
     let minor = good.version?.minor_release();
     let is_newer = |version: &EtcdVersion| version.minor_release() > minor;
+    let answered = s.voters().filter_map(|m| m.member.recorded.version).find(is_newer);
+    // The last member may have run unseen, in a Pod that is gone. Only a serving member shows that it has not.
+    let is_unseen = answered.is_some() && s.voters().all(|m| known(s, m) && !m.probe.serves());
     let moved_to = |m: &MemberFacts| {
         let may_start =
             failed.is_some_and(|failed| m.member.name != *failed) && downgrade::may_run(m) > Some(minor);
         let has_run = is_up_to_date(m) && m.pod.present().is_some_and(PodView::has_run);
-        let has_started = may_start || has_run || running(m).as_ref().is_some_and(is_newer);
+        let has_started = may_start || has_run || is_unseen || running(m).as_ref().is_some_and(is_newer);
         let is_lowered = |version: &EtcdVersion| *version < minor && has_run && m.probe.serves();
         m.member.blueprint.version.filter(|version| (is_newer(version) && has_started) || is_lowered(version))
     };
     if !stores_newer(s, minor) && s.voters().any(|m| moved_to(m).is_none()) {
         return good.version;
     }
-    let answered = s.voters().filter_map(|m| m.member.recorded.version).find(is_newer);
     answered.or_else(|| s.voters().find_map(moved_to)).or(good.version)
 }
 
