@@ -130,16 +130,20 @@ pub(crate) fn of_pod(live: &ObjectMeta, member: &EtcdMember, cluster: &EtcdClust
     of_member_object(live, member, (member.spec.storage.medium == StorageMedium::Memory).then_some(cluster))
 }
 
-/// Whether a member's PVC should outlive the cluster. A seed's PVC has no data until the cluster has formed, so the next
-/// EtcdCluster could not use it.
+/// A seed's PVC has no data until the cluster has formed. If it outlived its member, the operator would adopt an empty volume.
+fn has_data(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
+    cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some()) || is_adopted(member)
+}
+
+/// Whether a member's PVC should outlive the cluster.
 pub(crate) fn retains_pvc(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
-    let formed = cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-    cluster.spec.storage.retains() && (formed || is_adopted(member))
+    cluster.spec.storage.retains() && has_data(member, cluster)
 }
 
 /// The owners of a member's PVC.
 pub(crate) fn of_pvc(live: &ObjectMeta, member: &EtcdMember, cluster: &EtcdCluster) -> Vec<OwnerReference> {
-    if retains_pvc(member, cluster) { Vec::new() } else { of_member_object(live, member, Some(cluster)) }
+    let second = has_data(member, cluster).then_some(cluster);
+    if retains_pvc(member, cluster) { Vec::new() } else { of_member_object(live, member, second) }
 }
 
 fn of_member_object(

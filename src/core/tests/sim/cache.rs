@@ -236,7 +236,8 @@ impl Cache {
                 && v.of == member.uid
                 && cluster.map(|c| &c.view.recorded).is_some_and(|r| {
                     r.last_recovered() != v.view.recovered
-                        || (r.cluster_id.is_some() && v.view.cluster_id.is_none())
+                        || (r.cluster_id.is_some()
+                            && (v.view.cluster_id.is_none() || (v.by_member && !v.by_cluster)))
                 })
         };
         let metadata_drift = [

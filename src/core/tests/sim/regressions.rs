@@ -334,7 +334,7 @@ fn a_restore_fences_members_whose_restart_is_permitted() {
 fn the_operator_restarts_during_a_crash_loop() {
     converges(
         EDITS.start,
-        39,
+        25,
         &[|at| {
             let crashes = at.pod().and_then(|pod| pod.killed).map_or(0, |(_, times)| times);
             matches!(at.event, Event::OperatorStarted)

@@ -346,11 +346,13 @@ impl Server {
         let recovered = stays.map(|c| c.view.recorded.last_recovered());
         let waits = self.member(m).is_some_and(|o| o.view.waiting);
         let tls = self.member(m).map(|o| o.view.blueprint.tls.clone());
+        let has_data = self.cluster.as_ref().is_some_and(|c| c.view.recorded.cluster_id.is_some())
+            || self.member(m).is_some_and(|o| o.view.adopted);
         self.edit_pvc(m, |v| {
             (v.view.recovered, v.tls) = (recovered.unwrap_or(v.view.recovered), tls);
             v.view.cluster_id = v.view.cluster_id.or(recorded).or((!waits).then(|| founded_by(m)));
-            let has_record = v.view.cluster_id.is_some();
-            (v.of, v.by_member, v.by_cluster) = (of, owned || !has_record, owned && has_record);
+            let outlives = has_data && v.view.cluster_id.is_some();
+            (v.of, v.by_member, v.by_cluster) = (of, owned || !outlives, owned && outlives);
         });
     }
 

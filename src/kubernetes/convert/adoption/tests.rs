@@ -128,12 +128,12 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
         retained.annotations.as_ref().unwrap()["argocd.argoproj.io/sync-options"].contains("Prune=false")
     );
     assert_eq!(owners_of(&follow(&retained, &deletes)), ["member", "c"]);
-    let unformed = cluster("c", json!({"spec": retains()}));
-    assert_eq!(
-        owners_of(&pvc_of(&member_of(&unformed, true), &unformed)),
-        ["member", "c"],
-        "it has no data yet"
-    );
+    for unformed in [json!({}), retains()].map(|spec| cluster("c", json!({ "spec": spec }))) {
+        let seed = member_of(&unformed, true);
+        let empty = pvc_of(&seed, &unformed);
+        assert_eq!(owners_of(&empty), ["member"], "it has no data yet");
+        assert_eq!(owners_of(&volume_record::wanted(&empty, &seed, &deletes, false)), ["member", "c"]);
+    }
     assert_eq!(
         ObservedClusterSpec::from(&retaining.spec),
         ObservedClusterSpec::from(&deletes.spec),
