@@ -135,7 +135,7 @@ fn sample(peaks: &mut BTreeMap<&'static str, (f64, f64)>) {
     }
 }
 
-async fn create<K>(api: Api<K>, manifest: Value) -> Result<()>
+pub(crate) async fn create<K>(api: Api<K>, manifest: Value) -> Result<()>
 where
     K: Clone + std::fmt::Debug + Serialize + DeserializeOwned,
 {
@@ -235,7 +235,7 @@ async fn drop_keys(clusters: &Clusters, keys: i64) -> Result<()> {
 
 /// Takes a snapshot that has the name of its cluster, and returns its size. The first try must succeed: a second one would hide
 /// an agent that ran out of memory.
-async fn save(clusters: &Clusters, name: &str, destination: Value) -> Result<i64> {
+pub(crate) async fn save(clusters: &Clusters, name: &str, destination: Value) -> Result<i64> {
     let spec = json!({"clusterRef": {"name": name}, "destination": destination});
     create(clusters.api::<EtcdSnapshot>(), json!({"metadata": {"name": name}, "spec": spec})).await?;
     let ended = |snapshot: Option<&EtcdSnapshot>| {

@@ -2,7 +2,8 @@
 //! rollout while a client writes, member replacement, reporting an outage, and idling.
 //!
 //! Run as `make bench-life`. `BENCH_REST_MINUTES` sets how long the clusters are left alone (10), `BENCH_RUNS`
-//! how often one grows and shrinks (3). `BENCH_ONLY=outages` measures only how soon the status reports an outage.
+//! how often one grows and shrinks (3). `BENCH_ONLY=outages` measures only how soon the status reports an outage, and
+//! `BENCH_ONLY=recoveries` only [`crate::recoveries`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::support::client::Writer;
 use crate::support::process::load;
 use crate::support::report::{Table, Unit, list, median};
-use crate::support::{Clusters, Stage, VERSION, data_dir, number, say};
+use crate::support::{Clusters, Stage, VERSION, number, say};
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, EtcdMember, StorageMedium, StorageSpec, labels};
 use etcd_operator_testbed::{Context as _, Error, Result, object};
 use k8s_openapi::api::core::v1::Pod;
@@ -23,18 +24,24 @@ use serde_json::{Value, json};
 const FLEET: u32 = 12;
 
 /// etcd takes no change before every voter has been connected for 5 s; who has just grown waits for that.
-const SETTLE: Duration = Duration::from_secs(10);
+pub(crate) const SETTLE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn bench() -> Result<Table> {
     let mut table = Table::default();
     let stage = Stage::open().await?;
     let before = load();
-    if !std::env::var("BENCH_ONLY").is_ok_and(|only| only == "outages") {
+    let only = std::env::var("BENCH_ONLY").unwrap_or_default();
+    if !["outages", "recoveries"].contains(&only.as_str()) {
         grow_and_shrink(&stage, &mut table).await?;
         through_life(&stage, &mut table).await?;
         rest(&stage, &mut table).await?;
     }
-    crate::support::outages::measure(&stage, &mut table).await?;
+    if only != "outages" {
+        crate::recoveries::measure(&stage, &mut table).await?;
+    }
+    if only != "recoveries" {
+        crate::support::outages::measure(&stage, &mut table).await?;
+    }
     table.note(format!("the machine's load was {before} at the start, {} at the end", load()));
     stage.close().await?;
     Ok(table)
@@ -69,11 +76,10 @@ async fn grow_and_shrink(stage: &Stage, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// A pause and its end, a changed spec on its way to three members, a data directory that is wiped, and a member in memory
-/// that loses its Pod.
+/// A pause and its end, a changed spec on its way to three members, and a member in memory that loses its Pod.
 async fn through_life(stage: &Stage, table: &mut Table) -> Result<()> {
     let runs = number("BENCH_RUNS", 3).max(1);
-    let (mut resumed, mut rolled, mut wiped, mut lost) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut resumed, mut rolled, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     let mut writes = Vec::new();
     for run in 1..=runs {
         let clusters = Clusters::none(stage, "life").await?;
@@ -88,41 +94,32 @@ async fn through_life(stage: &Stage, table: &mut Table) -> Result<()> {
         rolled.push(clusters.ready("db", 3, clusters.edit("db", resources).await?).await?);
         writes.push(writer.done());
         drop(writer);
-        tokio::time::sleep(SETTLE).await;
-        wiped.push(wipe(stage, &clusters).await?);
         lost.push(lose_memory(&clusters).await?);
         clusters.clear().await?;
-        let shown = [&resumed, &rolled, &wiped, &lost].map(|times| list(&times[times.len() - 1..]));
+        let shown = [&resumed, &rolled, &lost].map(|times| list(&times[times.len() - 1..]));
         say(&format!(
-            "run {run} of {runs}: resumed in {} s, rolled in {} s, a wiped member replaced in {} s, one in memory in {} s",
-            shown[0], shown[1], shown[2], shown[3]
+            "run {run} of {runs}: resumed in {} s, rolled in {} s, a member in memory replaced in {} s",
+            shown[0], shown[1], shown[2]
         ));
     }
     table.time(format!("resume from a pause to three, median of {runs}"), 18.0, median(&resumed));
     table.time(format!("roll three members, median of {runs}"), 30.0, median(&rolled));
     let failed = writes.iter().map(|w| w.failed).sum::<u32>();
     table.add(format!("writes in {runs} rolls that failed twice"), 0.0, f64::from(failed), Unit::Count);
-    table.time(format!("replace a wiped member, median of {runs}"), 30.0, median(&wiped));
     table.time(format!("replace a member in memory, median of {runs}"), 8.0, median(&lost));
-    let (resumed, rolled, wiped, lost) = (list(&resumed), list(&rolled), list(&wiped), list(&lost));
-    table.note(format!("\ntimes in seconds: resume {resumed}; roll {rolled}; wiped {wiped}; memory {lost}"));
+    let (resumed, rolled, lost) = (list(&resumed), list(&rolled), list(&lost));
+    table.note(format!("\ntimes in seconds: resume {resumed}; roll {rolled}; memory {lost}"));
     table.note(format!("writes in each roll: {writes:?}"));
     Ok(())
 }
 
-/// How long three members are not three after the data directory of one that follows was wiped.
-async fn wipe(stage: &Stage, clusters: &Clusters) -> Result<Duration> {
-    let leader = leader(stage, clusters, "db").await?;
-    let of_db = ListParams::default().labels(&format!("{}=db", labels::CLUSTER));
-    let all = clusters.api::<EtcdMember>().list(&of_db).await.context("listing EtcdMembers")?.items;
-    let victim = all.iter().map(|m| m.name_any()).find(|name| *name != leader);
-    let victim = victim.ok_or_else(|| Error::new("nobody follows"))?;
-    data_dir::wipe(&victim);
-    replaced(clusters, "db", &victim, Instant::now()).await
-}
-
 /// How long after `since` the member of this name is gone and the cluster has three voters again.
-async fn replaced(clusters: &Clusters, cluster: &str, victim: &str, since: Instant) -> Result<Duration> {
+pub(crate) async fn replaced(
+    clusters: &Clusters,
+    cluster: &str,
+    victim: &str,
+    since: Instant,
+) -> Result<Duration> {
     let gone =
         |member: Option<&EtcdMember>| member.is_none().then_some(()).ok_or_else(|| "it is there".to_owned());
     let what = "the member that lost its data is gone";
@@ -164,7 +161,7 @@ async fn without_leader(stage: &Stage, clusters: &Clusters) -> Result<Duration> 
 }
 
 /// The name of the member that leads, by its own word.
-async fn leader(stage: &Stage, clusters: &Clusters, cluster: &str) -> Result<String> {
+pub(crate) async fn leader(stage: &Stage, clusters: &Clusters, cluster: &str) -> Result<String> {
     let selector = format!("{}={cluster},{}={}", labels::CLUSTER, labels::ROLE, labels::ROLE_VOTER);
     let pods = clusters.api::<Pod>().list(&ListParams::default().labels(&selector)).await;
     for pod in pods.context("listing the voters' Pods")?.items {

@@ -5,6 +5,7 @@ mod continuous;
 mod data;
 mod disruption;
 mod life;
+mod recoveries;
 mod support;
 mod tools;
 

@@ -18,7 +18,7 @@ use crate::plugin::plugin;
 use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, VERSION, etcd, snapshots, tls};
 
-const KEY: &str = include_str!("../../fixtures/age/old.txt");
+pub(crate) const KEY: &str = include_str!("../../fixtures/age/old.txt");
 
 pub(crate) async fn run(scene: &Scene, line: &str) -> String {
     let (result, text) = plugin(scene, &line.split(' ').map(str::to_owned).collect::<Vec<_>>()).await;

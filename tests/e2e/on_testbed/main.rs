@@ -33,6 +33,7 @@ mod healing;
 mod in_memory;
 mod invalid_specs;
 mod leader_election;
+mod manual;
 mod member_loss;
 mod migrate;
 mod network_partition;
