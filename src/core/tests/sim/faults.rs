@@ -392,7 +392,10 @@ impl World {
     fn pod_is_coming(&self, m: M) -> bool {
         let creates = |call: &ApiCall| matches!(call, ApiCall::CreatePod { m: of, .. } if *of == m);
         self.late_writes.iter().any(|(_, call)| creates(call))
-            || self.operator.as_ref().is_some_and(|op| op.about_to_write().iter().any(creates))
+            || self
+                .operator
+                .as_ref()
+                .is_some_and(|op| op.is_confirming(m) || op.about_to_write().iter().any(creates))
     }
 
     /// Somebody uses etcdctl: adds a learner that nobody accounts for, or removes a member.

@@ -61,6 +61,13 @@ impl Operator {
         has_news
     }
 
+    /// Whether this member has read its objects from the API server, and has yet to act on them.
+    pub(crate) fn is_confirming(&self, m: M) -> bool {
+        let mut inbox = self.actors.get(&m).into_iter().flat_map(|actor| &actor.mailbox);
+        self.mailbox.iter().any(|report| matches!(report, Report::MemberRead(of, ..) if *of == m))
+            || inbox.any(|message| matches!(message, ToMember::Confirm(..)))
+    }
+
     /// Sends this member its input, if it has asked for it or it has changed.
     pub(crate) fn send_input(&mut self, w: &World, m: M) {
         let seen = self.seen();
