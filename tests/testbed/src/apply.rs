@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;
 use kube::discovery::{Scope, pinned_kind};
 use kube::{Api, Client, ResourceExt};
 use serde::Deserialize;
 
-use crate::error::{Context, Error, Result};
-use crate::eventually::object;
+use crate::error::{Context, Result};
+use crate::eventually::eventually;
 
-/// A definition that is not established after this long has a fault.
-const ESTABLISHED_LIMIT: Duration = Duration::from_secs(30);
+/// A definition whose kind is not served after this long has a fault.
+const SERVED_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) async fn apply(client: &Client, yaml: &str) -> Result<()> {
     for document in serde_yaml_ng::Deserializer::from_str(yaml) {
@@ -38,26 +37,21 @@ pub(crate) async fn apply(client: &Client, yaml: &str) -> Result<()> {
         let params = PatchParams::apply("testbed").force();
         api.patch(&name, &params, &Patch::Apply(&object)).await.context(&doing)?;
         if kind.kind == "CustomResourceDefinition" {
-            served(client, &name).await?;
+            served(client, &object).await?;
         }
     }
     Ok(())
 }
 
-async fn served(client: &Client, name: &str) -> Result<()> {
-    let api = Api::<CustomResourceDefinition>::all(client.clone());
-    let what = format!("CustomResourceDefinition {name} established");
-    object(api, name, &what, ESTABLISHED_LIMIT, |crd| {
-        let conditions = crd.and_then(|c| c.status.as_ref()?.conditions.as_ref()).into_iter().flatten();
-        let mut seen = Vec::new();
-        for condition in conditions {
-            if condition.type_ == "Established" && condition.status == "True" {
-                return Ok(());
-            }
-            seen.push(format!("{}={}", condition.type_, condition.status));
-        }
-        Err(if seen.is_empty() { "no condition".into() } else { seen.join(", ") })
+/// Discovery lists a kind only some time after its definition is established.
+async fn served(client: &Client, crd: &DynamicObject) -> Result<()> {
+    let spec = &crd.data["spec"];
+    let [group, version, kind] = [&spec["group"], &spec["versions"][0]["name"], &spec["names"]["kind"]]
+        .map(|field| field.as_str().unwrap_or_default());
+    let kind = GroupVersionKind::gvk(group, version, kind);
+    let what = format!("CustomResourceDefinition {} served", crd.name_any());
+    eventually(&what, SERVED_LIMIT, async || {
+        pinned_kind(client, &kind).await.map(drop).map_err(|e| e.to_string())
     })
     .await
-    .map_err(|e| Error::new(e.to_string()))
 }
