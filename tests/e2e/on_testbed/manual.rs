@@ -105,7 +105,8 @@ async fn getting_started() {
 async fn maintain(part: &str, version: &str) {
     let (scene, _store) = with_agent("manual-change").await;
     let mut cluster = spec::to_upgrade("db", 3, version);
-    cluster.spec.storage.storage_class_name = Some("testbed-net".into());
+    cluster.spec.storage =
+        serde_json::from_value(json!({"size": "4Gi", "storageClassName": "testbed-net"})).unwrap();
     scene.create(&cluster).await;
     converged(&scene, "db", 3, LIMIT).await;
     put(&scene, "kept").await;
@@ -145,6 +146,9 @@ async fn maintenance_of_nodes() {
     maintain(split(MAINTENANCE, "Draining nodes").1, &spec::version()).await;
 }
 
+/// What the page says to add for an encrypted backup.
+const IDENTITY: (&str, &str) = ("etcd restore db", "etcd restore db --identity-secret age");
+
 /// A cluster with a key and a continuous, encrypted backup.
 async fn backed_up(replicas: i32) -> (Scene, ObjectStore) {
     let (scene, store) = with_agent("manual-restore").await;
@@ -177,7 +181,7 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
             }
             _ => lose(&scene, "db", &names[..2]).await,
         }
-        follow(&scene, &script, &[("-11m", &before), ("db-x7k2p", &names[2])]).await;
+        follow(&scene, &script, &[("-11m", &before), ("db-x7k2p", &names[2]), IDENTITY]).await;
         if script.contains("recover") {
             gone(&scene, &names[0]).await;
             assert_eq!(recovered(&scene, "db").await.survivor, names[2]);
@@ -187,12 +191,22 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
     scene.finish().await;
 }
 
+/// The files that the page expects on the PVC `snapshots`.
+async fn save_files(scene: &Scene) {
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "testbed-net",
+        "resources": {"requests": {"storage": "1Gi"}}});
+    create::<PersistentVolumeClaim>(scene, json!({"metadata": {"name": "snapshots"}, "spec": claim})).await;
+    for (name, prefix, path) in [("db-1", None, Some("prod")), ("blue-1", Some("/blue/"), None)] {
+        let to = json!({"pvc": {"claimName": "snapshots", "subPath": path}});
+        let spec = json!({"clusterRef": {"name": "db"}, "prefix": prefix, "destination": to});
+        create::<EtcdSnapshot>(scene, json!({"metadata": {"name": name}, "spec": spec})).await;
+        complete(scene, name).await;
+    }
+}
+
 #[tokio::test]
 async fn restore_of_copies_and_lost_objects() {
     let (scene, store) = backed_up(1).await;
-    let claim = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "testbed-net",
-        "resources": {"requests": {"storage": "1Gi"}}});
-    create::<PersistentVolumeClaim>(&scene, json!({"metadata": {"name": "snapshots"}, "spec": claim})).await;
     let folder = scene.testbed.folder(&format!("{}-files", scene.namespace.name())).unwrap();
     std::fs::write(folder.join("key.txt"), KEY).unwrap();
     let setup = format!(
@@ -203,24 +217,20 @@ async fn restore_of_copies_and_lost_objects() {
         ObjectStore::SECRET
     );
     std::os::unix::fs::symlink(store.file("prod"), folder.join("prod")).unwrap();
-    for (name, prefix, path) in [("db-1", None, Some("prod")), ("blue-1", Some("/blue/"), None)] {
-        let to = json!({"pvc": {"claimName": "snapshots", "subPath": path}});
-        let spec = json!({"clusterRef": {"name": "db"}, "prefix": prefix, "destination": to});
-        create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": name}, "spec": spec})).await;
-        complete(&scene, name).await;
-    }
     let recorded = moment().await.to_string();
     windows(&scene, &store, &put(&scene, "later").await).await;
     for (heading, script) in scripts(split(RESTORE, "Restore into a new cluster").1) {
         let member = scene.members().await[0].name_any();
         if heading == "The cluster is deleted" {
             follow(&scene, "kubectl delete etcdcluster db db2 --cascade=foreground", &[]).await;
+        } else if script.contains("kind: EtcdPrefixRestore") {
+            save_files(&scene).await;
         }
         let values = [
             ("my-backups", ObjectStore::BUCKET),
             ("2026-12-18T09:41:00Z", &recorded),
             ("<name>", &member),
-            ("--into", "--identity-secret age --into"),
+            IDENTITY,
         ];
         follow(&scene, &format!("{setup}\n{script}"), &values).await;
         if script.contains("db2") {
