@@ -104,9 +104,12 @@ async fn getting_started() {
 /// Follows a part of the maintenance page, with a cluster of three that keeps its key.
 async fn maintain(part: &str, version: &str) {
     let (scene, _store) = with_agent("manual-change").await;
-    let mut cluster = spec::to_upgrade("db", 3, version);
-    cluster.spec.storage =
-        serde_json::from_value(json!({"size": "4Gi", "storageClassName": "testbed-net"})).unwrap();
+    let cluster = spec::cluster_with("db", 3, |spec| {
+        spec.version = version.to_owned();
+        spec.storage.storage_class_name = Some("testbed-net".into());
+        // Little to pad before the upgrade.
+        spec.options.get_or_insert_default().snapshot_count = Some(100);
+    });
     scene.create(&cluster).await;
     converged(&scene, "db", 3, LIMIT).await;
     put(&scene, "kept").await;
@@ -179,12 +182,13 @@ async fn restore_after_a_wrong_delete_and_a_lost_quorum() {
                 };
                 scene.wait_within("db", "the restore is blocked", LIMIT, is_held).await;
             }
-            _ => lose(&scene, "db", &names[..2]).await,
+            // The survivor is the youngest follower, so that no two recoveries name the same one.
+            _ => lose(&scene, "db", &[names[0].clone(), names[2].clone()]).await,
         }
-        follow(&scene, &script, &[("-11m", &before), ("db-x7k2p", &names[2]), IDENTITY]).await;
+        follow(&scene, &script, &[("-11m", &before), ("db-x7k2p", &names[1]), IDENTITY]).await;
         if script.contains("recover") {
             gone(&scene, &names[0]).await;
-            assert_eq!(recovered(&scene, "db").await.survivor, names[2]);
+            assert_eq!(recovered(&scene, "db").await.survivor, names[1]);
         }
         has_key(&scene, "db", 3, "/blue/kept").await;
     }
