@@ -150,7 +150,7 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
     ];
     domains.into_iter().filter(|(_, _, usable)| usable * spare(s) >= replicas).find_map(|(kind, domain, _)| {
         let message = format!(
-            "losing {kind} {} would cost the quorum, although there are enough other {kind}s. To move one of its voters, delete that EtcdMember. Its volume is deleted once its successor votes",
+            "losing {kind} {} would cost the quorum, although there are enough other {kind}s. To move a voter away, delete the voter's EtcdMember. Its volume is deleted once its successor votes",
             crowded(s, domain)?
         );
         Some((Reason::SingleFailureDomain, message))

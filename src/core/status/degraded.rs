@@ -80,7 +80,7 @@ fn link_broken(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let links: Vec<String> = links.map(|link| format!("from {} to {}", link.from, link.to)).collect();
     let message = || {
         format!(
-            "connections between voters fail: {}. Losing the leader may cost the quorum, so evictions are refused, except for one end on a cordoned node. Check the network on port 2380, DNS, and the SANs of the peer certificate",
+            "connections between voters fail: {}. Losing the leader may cost the quorum, so evictions are refused, except for one follower on a cordoned node if every failing connection involves that follower. Check the network on port 2380, DNS, and the SANs of the peer certificate",
             links.join(", ")
         )
     };

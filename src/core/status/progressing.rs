@@ -221,7 +221,7 @@ fn settled_message(case: &StatusInput<'_>) -> String {
     }
     let outdated: Vec<&str> = outdated.iter().map(|m| m.member.name.as_str()).collect();
     format!(
-        "these members run an older spec: {}. The operator does not restart these members until the next edit. They differed when it took the cluster over, and a requested restart keeps their spec",
+        "these members run an older spec: {}. The operator does not restart these members until the next edit. They already differed when the operator took the cluster over. A requested restart keeps their older spec",
         outdated.join(" ")
     )
 }

@@ -61,7 +61,7 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
     let names: Vec<&str> =
         s.cluster.clients.iter().filter(has_both).map(|client| client.name.as_str()).collect();
     let message = format!(
-        "the certificates of these clients log in without their password, so a new password does not end a leak: {}. Set commonName: false on those that send their password, and true on the others",
+        "the certificates of these clients log in without their password, so a new password does not lock out a leaked certificate: {}. In spec.clients, set commonName: false on clients that send their password, and true on the others",
         names.join(" ")
     );
     (!names.is_empty()).then_some((Reason::CertificateBypassesPassword, message))

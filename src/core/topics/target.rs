@@ -77,7 +77,7 @@ fn until_measured(s: &ClusterSituation, next: &Resolution) -> Option<Resolution>
         target: old.clone(),
         derived: recorded.derived,
         volume_replacement: recorded.volume_replacement.clone(),
-        held: vec![(Reason::InProgress, "the change waits until the databases are measured".into())],
+        held: vec![(Reason::InProgress, "the change waits until the database sizes are measured".into())],
     })
 }
 

@@ -38,16 +38,16 @@ pub(super) fn awaits_tls(s: &ClusterSituation) -> bool {
 pub(super) fn waits(s: &ClusterSituation) -> Option<&'static str> {
     if awaits_tls(s) {
         return Some(
-            "authentication is turned on when all members take only the client TLS of the spec. If clients are moving to TLS, set the annotation etcd-operator.cozystack.io/clients-use=tls once they have",
+            "authentication stays off until all members take only the client TLS of the spec. If clients are moving to TLS, set the annotation etcd-operator.cozystack.io/clients-use=tls once all clients use TLS",
         );
     }
     if is_under_way(s) && clients::condition(s).is_some_and(|ready| ready.status != ConditionStatus::True) {
         return Some(
-            "authentication is turned on when each client has its credentials. See the condition ClientsReady",
+            "authentication stays off until each client has its credentials. See the condition ClientsReady",
         );
     }
     let lacks_users = s.cluster.users.is_some() && !s.cluster.root.as_ref()?.users_ready;
     (lacks_users && is_under_way(s)).then_some(
-        "authentication is turned on when etcd has all users of the spec. See the condition UsersReady",
+        "authentication stays off until etcd has all users of the spec. See the condition UsersReady",
     )
 }

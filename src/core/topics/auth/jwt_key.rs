@@ -78,7 +78,7 @@ fn lagging(s: &ClusterSituation, tag: &str) -> Option<String> {
 
 fn remedy(s: &ClusterSituation) -> String {
     if s.members.iter().any(|m| m.member.memory) {
-        return "Members in memory cannot change their key. Put the former key back, or copy the data to a new cluster".to_owned();
+        return "With storage.medium Memory, members cannot change their JWT key. Put the former key back, or copy the data to a new cluster".to_owned();
     }
     format!("Run `kubectl etcd restart {}` while all members serve", s.cluster.name)
 }
@@ -96,7 +96,7 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
         (_, Signed::Foreign(name)) => (
             Reason::ForeignObject,
             format!(
-                "Secret {name} does not belong to this cluster, so members read the JWT key unchecked. Give that Secret another name"
+                "Secret {name} does not belong to this cluster, so members read a JWT key that the operator has not checked. Move that Secret to another name"
             ),
         ),
         (_, Signed::Present(_)) if new_key(view).is_some() => (

@@ -187,7 +187,7 @@ pub(crate) fn foreign_members_message(s: &ClusterSituation) -> Option<ReasonMess
     let message = || match obstacle(s).filter(|_| s.members.is_empty()) {
         Some(message) => message,
         None => format!(
-            "these objects have this cluster's name, but are not members of the running cluster: {}. Unless reconciliation is paused, the operator takes their Pods out of the client Service. The headless Service still selects them. Decide which data to keep before you delete anything. The manual has the steps for both choices under Disasters",
+            "these objects have this cluster's name, but are not members of the running cluster: {}. Unless reconciliation is paused, the operator takes their Pods out of the client Service. The headless Service still selects them. Decide which data to keep before you delete anything. The manual has the steps for both choices on the page Restore and recover",
             objects(all.iter().copied())
         ),
     };
@@ -334,7 +334,7 @@ fn nothing_to_adopt(s: &ClusterSituation) -> String {
         );
     }
     format!(
-        "{all} are left of a former cluster {cluster}, without their PVCs. Put the PVCs back, and the operator adopts them. To start without the former data, delete these objects"
+        "{all} remain from a former cluster {cluster}, without their PVCs. Put the PVCs back, and the operator adopts them. To start without the former data, delete these objects"
     )
 }
 

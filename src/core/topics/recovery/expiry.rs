@@ -69,7 +69,7 @@ pub(super) fn record(
             let patience = patience(s.cluster.progress_deadline_seconds);
             request.blocked_since = Some(since);
             request.expired = (now.since(since) >= patience)
-                .then(|| format!("it was blocked for {} s, last by this: {why}", patience.as_secs()));
+                .then(|| format!("it was blocked for {} s. Last cause: {why}", patience.as_secs()));
         }
     }
     request

@@ -229,7 +229,7 @@ pub(crate) fn records(s: &ClusterSituation) -> (Option<Recovery>, Option<Refused
     };
     if let Some(why) = self::request(s).and_then(|request| request.expired) {
         return refuse(format!(
-            "recover-from has expired, and no data was changed. To retry, run `kubectl etcd recover {}`, or add a new word to the annotation. The request expired because {why}",
+            "recover-from has expired, and no data was changed. To retry, run `kubectl etcd recover {}`, or change the annotation, such as to '<member> again'. The request expired because {why}",
             s.cluster.name
         ));
     }

@@ -85,7 +85,7 @@ impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Hold::Leaving => write!(f, "it is leaving"),
-            Hold::PodNotReplaceable => write!(f, "its Pod is terminating, unknown or not its own"),
+            Hold::PodNotReplaceable => write!(f, "its Pod is terminating, unknown, or not this member's Pod"),
             Hold::OutsideWindow => write!(f, "the maintenance window is closed"),
             Hold::DowngradeNotEnabled => write!(f, "etcd has not prepared the downgrade yet"),
             Hold::LogNotPadded => write!(f, "etcd's raft log is not padded yet"),

@@ -212,7 +212,7 @@ fn log_too_long(all: &[(&MemberFacts, EtcdVersion)], wanted: EtcdVersion) -> Opt
     let count = all.iter().filter_map(|(m, _)| m.member.blueprint.snapshot_count).max()?;
     (count > SNAPSHOT_COUNT_3_5).then(|| {
         format!(
-            "members have a snapshotCount of {count}, and etcd {wanted} can crash on the older entries of so long a log. Set options.snapshotCount to {SNAPSHOT_COUNT_3_5} or less. The upgrade begins when all members have that"
+            "members have a snapshotCount of {count}, and etcd {wanted} can crash on the older entries of a raft log that long. Set options.snapshotCount to {SNAPSHOT_COUNT_3_5} or less. The upgrade begins when all members have that setting"
         )
     })
 }

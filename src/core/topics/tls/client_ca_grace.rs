@@ -72,7 +72,7 @@ pub(crate) fn in_grace(s: &ClusterSituation) -> Vec<ClientCa> {
 pub(crate) fn warnings(s: &ClusterSituation) -> Vec<ReasonMessage> {
     let named = record(s).into_iter().filter(|ca| s.cluster.tls.distrusted.contains(&ca.id));
     let still = |ca: ClientCa| {
-        let until = if ca.former { "all of them have restarted" } else { "the Secrets no longer have it" };
+        let until = if ca.former { "all members have restarted" } else { "the Secrets no longer have it" };
         (
             Reason::FormerCATrusted,
             format!("members trust the CA {}, which distrust-ca names, until {until}", ca.subject),

@@ -289,7 +289,7 @@ fn pending(s: &ClusterSituation) -> Option<String> {
         (false, false, _) => "With OnDelete, delete their Pods one at a time".to_owned(),
         (false, true, None) => "The operator restarts them one at a time".to_owned(),
         (false, true, Some(m)) => format!(
-            "The operator waits for member {} to be Ready. To continue without that member, delete the Pods of the members named first, one at a time, which may interrupt the quorum",
+            "The operator waits for member {} to be Ready. To continue without that member, delete the Pods of the members that still need the new CA, one at a time. That may interrupt the quorum",
             m.member.name
         ),
     };
@@ -314,13 +314,13 @@ pub(crate) fn refuses_clients(s: &ClusterSituation) -> Option<ReasonMessage> {
     if has_expired(s, Port::Client) {
         let secret = &s.cluster.tls.client.as_ref()?.secret;
         let message = format!(
-            "the members' server certificate or its CA has expired, so new client connections fail. The operator replaces the certificates as soon as Secret {secret} and the peers' Secret are valid. See SpecWarnings"
+            "the members' server certificate or its CA has expired, so new client connections fail. The operator replaces the certificates as soon as Secret {secret} and the peers' Secret are valid. See the condition SpecWarnings"
         );
         return Some((Reason::CertificateExpired, message));
     }
     if let Some((secret, _)) = client_ca_expires_first(s).filter(|(_, own)| own.has_expired(s.now)) {
         let message = format!(
-            "the CA of Secret {secret} has expired, so new connections of its clients fail. See SpecWarnings"
+            "the CA of Secret {secret} has expired, so new connections of its clients fail. See the condition SpecWarnings"
         );
         return Some((Reason::CertificateExpired, message));
     }
