@@ -71,7 +71,7 @@ async fn one_after_the_other(stage: &Stage, table: &mut Table) -> Result<()> {
     requests.sort_unstable();
     let middle = requests.get(requests.len() / 2).copied().unwrap_or_default();
     // A write that meets a kubelet's is refused and made again, so a single run may need one more.
-    table.add(format!("requests for one cluster, median of {runs}"), 45.0, count(middle), Unit::Count);
+    table.add(format!("requests for one cluster, median of {runs}"), 46.0, count(middle), Unit::Count);
     table.time("CPU of the operator for one cluster", 0.1, cpu / runs);
     table.note(format!("\ntimes in seconds: {}", list(&times)));
     let last = last.unwrap_or_default();
@@ -121,7 +121,7 @@ async fn beside_a_statefulset(stage: &Stage, table: &mut Table, slow: bool) -> R
     }
     requests.sort_unstable();
     let middle = requests.get(requests.len() / 2).copied().unwrap_or_default();
-    table.add(format!("{kind}: requests, median of {runs}"), 45.0, count(middle), Unit::Count);
+    table.add(format!("{kind}: requests, median of {runs}"), 46.0, count(middle), Unit::Count);
     Ok(())
 }
 
@@ -193,7 +193,7 @@ async fn all_at_once(stage: &Stage, table: &mut Table) -> Result<()> {
     table.time(format!("{FLEET} clusters at once, the last one ready"), 35.0, worst(&times));
     let each = count(requests.total()) / f64::from(FLEET);
     // A write that meets another's is refused and made again, so a crowd may need one or two more.
-    table.add(format!("requests for each of {FLEET} clusters at once"), 47.0, each, Unit::Count);
+    table.add(format!("requests for each of {FLEET} clusters at once"), 48.0, each, Unit::Count);
     table.time(format!("CPU of the operator for each of {FLEET} at once"), 0.1, cpu / FLEET);
     let memory = stage.process.memory("VmRSS")?;
     table.add(format!("memory of the operator with {FLEET} clusters (RSS)"), 20.0, memory, Unit::Megabytes);

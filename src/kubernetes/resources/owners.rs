@@ -142,7 +142,9 @@ pub(crate) fn retains_pvc(member: &EtcdMember, cluster: &EtcdCluster) -> bool {
 
 /// The owners of a member's PVC.
 pub(crate) fn of_pvc(live: &ObjectMeta, member: &EtcdMember, cluster: &EtcdCluster) -> Vec<OwnerReference> {
-    let second = has_data(member, cluster).then_some(cluster);
+    // A status that has lost its cluster ID takes no owner away.
+    let is_owner = references(live).iter().any(|owner| Some(&owner.uid) == cluster.metadata.uid.as_ref());
+    let second = (is_owner || has_data(member, cluster)).then_some(cluster);
     if retains_pvc(member, cluster) { Vec::new() } else { of_member_object(live, member, second) }
 }
 

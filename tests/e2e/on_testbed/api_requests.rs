@@ -46,13 +46,12 @@ async fn three_members_come_up_with_one_write_for_each_transition() {
         ("create pods", 3),
         // Each of the two that join is admitted, and records what etcd said when it took it.
         ("patch etcdmembers", 4),
-        // Each volume that is older than the cluster ID gets its record.
-        ("patch persistentvolumeclaims", early),
+        // Each volume that is older than the cluster ID gets its record. The first gets its second owner.
+        ("patch persistentvolumeclaims", early + 1),
         // Each is told once that it has data. The two that join then get the voter's label. A Pod that waits is released.
         ("patch pods", 5 + waited),
     ];
-    let expected = expected.into_iter().filter(|(_, n)| *n > 0);
-    let expected: BTreeMap<String, usize> = expected.map(|(what, n)| (what.to_owned(), n)).collect();
+    let expected: BTreeMap<String, usize> = expected.map(|(what, n)| (what.to_owned(), n)).into();
     let mut counts = written.counts();
     let mut status = |what: &str| counts.remove(what).unwrap_or_default();
     // The target, the cluster ID, two voters, three voters.

@@ -132,7 +132,9 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
         let seed = member_of(&unformed, true);
         let empty = pvc_of(&seed, &unformed);
         assert_eq!(owners_of(&empty), ["member"], "it has no data yet");
-        assert_eq!(owners_of(&volume_record::wanted(&empty, &seed, &deletes, false)), ["member", "c"]);
+        let used = volume_record::wanted(&empty, &seed, &deletes, false);
+        assert_eq!(owners_of(&used), ["member", "c"]);
+        assert_eq!(owners_of(&volume_record::wanted(&used, &seed, &unformed, false)), ["member", "c"]);
     }
     assert_eq!(
         ObservedClusterSpec::from(&retaining.spec),

@@ -29,7 +29,6 @@ const ACCOUNT: &str = "system:serviceaccount:etcd-operator-system:etcd-operator"
 const IN_RESERVE: &[(&str, &str)] = &[
     ("update etcdclusters/finalizers", "never asked for: an admission plugin looks whether it is granted"),
     ("update etcdmembers/finalizers", "the same"),
-    ("patch persistentvolumeclaims", "only for a volume of ours whose labels were stripped"),
     ("create pods/eviction", "only when a changed spec restarts a member of three or more"),
     ("list resourcequotas", "only before a restart that the quorum depends on, under a full ResourceQuota"),
     ("list limitranges", "the same"),
