@@ -515,6 +515,14 @@ impl World {
             });
             return true;
         }
+        // Before the retry, which the operator would not begin.
+        for i in &mut self.etcd.instances {
+            if i.members.iter().any(|l| l.m == FOREIGN) {
+                i.members.retain(|l| l.m != FOREIGN);
+                self.log(|| "person: removes the unexplained member".into());
+                return true;
+            }
+        }
         let rollback = |c: &ClusterObj| {
             let rollback = c.view.recorded.last_good.as_ref().and_then(|good| good.rollback.as_ref());
             // The operator needs a minute to see that this member fails with the last good spec too.
@@ -543,13 +551,6 @@ impl World {
         if foreign {
             self.server.pvcs.retain(|v| v.view.ours);
             return true;
-        }
-        for i in &mut self.etcd.instances {
-            if i.members.iter().any(|l| l.m == FOREIGN) {
-                i.members.retain(|l| l.m != FOREIGN);
-                self.log(|| "person: removes the unexplained member".into());
-                return true;
-            }
         }
         let alone = self.server.members.first().filter(|_| self.server.members.len() == 1);
         let doomed = alone.and_then(|o| self.server.pvc(o.m)).is_some_and(|v| v.view.deleting);
