@@ -139,15 +139,19 @@ fn failure(s: &ClusterSituation, rollout: &Rollout<'_>) -> Option<Rejection> {
     let refused = |m: &MemberFacts| {
         rollout.port == Port::Peer && links(s, m).flatten().any(|(up, lasts)| !up && lasts >= LINK_TIMEOUT)
     };
+    // A certificate that its Secret no longer has gets no benefit of the doubt: its successor waits for the verdict.
+    let is_replaced =
+        |view: &PortView| matches!(&view.source, Source::Usable(source) if source.id != rollout.new.id);
+    let is_replaced = s.cluster.tls.port(rollout.port).is_some_and(is_replaced);
     let stuck = |m: &MemberFacts| {
         // The kubelet probes a plaintext port. So a Ready member has its peers, and rejects only the operator.
         let fails =
             |pod: &PodView| (pod.started || pod.restarts > 0) && pod.ready == (rollout.port == Port::Client);
         // Each retry of a spec replaces the Pod, so the time in one Pod may never be up.
         let went_back = s.rollback().is_some_and(|(_, rollback)| rollback.member == m.member.name);
-        let fails_with_last_good = went_back && m.has_failed() && !has_left_good(s, m);
+        let is_blamed = m.has_failed() && (is_replaced || (went_back && !has_left_good(s, m)));
         m.pod.present().is_some_and(fails)
-            && (fails_with_last_good || stalled_for(s, m) >= LONGEST_START + time_to_load(s))
+            && (is_blamed || stalled_for(s, m) >= LONGEST_START + time_to_load(s))
     };
     let m = s.members.iter().find(|m| rollout.is_canary(m) && (refused(m) || stuck(m)))?;
     // The cause may have been something else, such as DNS. Each attempt costs two restarts.

@@ -112,6 +112,19 @@ fn a_member_that_refuses_the_operator_with_a_new_server_certificate_gets_the_old
 }
 
 #[test]
+fn a_canary_that_fails_rejects_a_certificate_at_once_if_the_secret_is_corrected() {
+    let mut world = World::running(Port::Peer, by("o", "o"));
+    world.take(wrong("o"));
+    let n = until_the_canary(&mut world);
+    world.take(renewed(by("o", "o")));
+    let s = &mut world.s;
+    steps::crash_loop(s, n);
+    steps::pod_of(&mut s.members[n]).restarts = 3;
+    s.members[n].peers = None;
+    assert_eq!(Vec::from_iter(report(s).record.rejected.into_iter().map(|it| it.id)), ["wrong"]);
+}
+
+#[test]
 fn a_canary_that_fails_with_the_last_good_spec_too_rejects_its_certificate_at_once() {
     let mut world = World::running(Port::Peer, by("o", "o"));
     world.take(wrong("o"));
