@@ -7,17 +7,13 @@ use crate::{
     record::MemberRecord,
     situation::{MemberFacts, ObservedList},
     time::Time,
-    view::{MemberView, PodFailure, PodView, Presence, PvcView},
+    view::{MemberView, PodView, Presence, PvcView},
 };
-
-/// With `volumeBindingMode: Immediate`, every new Pod is unschedulable until its volume is provisioned.
-const PROVISIONING: Duration = Duration::from_secs(30);
 
 /// How much longer it is normal that the member's Pod waits for its new volume. None if it does not, or has waited too long.
 pub(crate) fn provisioning_left(m: &MemberFacts, now: Time) -> Option<Duration> {
-    let waits = |pod: &&PodView| matches!(&pod.trouble, Some(PodFailure::Unschedulable(why)) if why.awaits_provisioning);
-    m.pod.present().filter(waits)?;
-    PROVISIONING.checked_sub(now.since(m.member.created)).filter(|left| !left.is_zero())
+    let until = m.pod.present()?.trouble.as_ref()?.normal_until(m.member.created)?;
+    (now < until).then(|| until.since(now))
 }
 
 /// Whether the PVC with a member's data is gone, being deleted, or replaced by another PVC.

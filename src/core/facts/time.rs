@@ -53,6 +53,8 @@ pub mod timeouts {
     /// How long the process waits for a shard's actors to stop. It then exits without releasing the Lease. The Pod's
     /// `terminationGracePeriodSeconds` must leave time for this and for the release.
     pub const ACTORS_STOP: Duration = Duration::from_secs(25);
+    /// How long a Pod may wait for a new volume before the status warns.
+    pub const PROVISIONING: Duration = Duration::from_secs(30);
     /// How long a helper Pod may take to start before the status warns. The kubelet waits as long for a volume.
     pub const HELPER_SLOW: Duration = Duration::from_secs(120);
     /// How long a helper Pod may take to start before it is created again: enough for a new node and two images.

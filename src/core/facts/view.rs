@@ -13,7 +13,7 @@ use crate::{
     record::{ClusterRecord, MemberRecord},
     scheduler::Unschedulable,
     spec::{Blueprint, Permit, RefusedField, SpecWarning},
-    time::Time,
+    time::{Time, timeouts::PROVISIONING},
     version::EtcdVersion,
 };
 
@@ -514,6 +514,13 @@ impl PodFailure {
             PodFailure::CrashLooping(_) => Reason::PodCrashLooping,
             PodFailure::Restore(_) => Reason::RestoreFailed,
         }
+    }
+
+    /// Until when this is part of a normal start that began at `start`. With `volumeBindingMode: Immediate`, every Pod with a
+    /// new PVC is unschedulable until its volume is provisioned.
+    pub(crate) fn normal_until(&self, start: Time) -> Option<Time> {
+        matches!(self, PodFailure::Unschedulable(why) if why.awaits_provisioning)
+            .then(|| start + PROVISIONING)
     }
 
     /// Whether the container has not been started.

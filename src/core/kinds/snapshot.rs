@@ -117,7 +117,7 @@ impl AgentView {
     /// What keeps the Pod from running. The kubelet reports a volume that does not attach only in Events, so a slow start
     /// counts too.
     pub fn obstacle(&self, now: Time) -> Option<PodFailure> {
-        self.trouble.clone().or_else(|| {
+        self.trouble.clone().filter(|_| self.normal_until().is_none_or(|until| until <= now)).or_else(|| {
             let pending = self.pending.as_ref().filter(|pending| now >= pending.since + HELPER_SLOW)?;
             Some(PodFailure::CannotStart(format!(
                 "the Pod has not started within {} minutes: it waits for {}. See the Pod's events",
@@ -125,6 +125,10 @@ impl AgentView {
                 pending.waits_for
             )))
         })
+    }
+
+    fn normal_until(&self) -> Option<Time> {
+        self.trouble.as_ref()?.normal_until(self.pending.as_ref()?.since)
     }
 
     /// Whether the Pod fails, and was built before a spec change that may fix it.
@@ -143,7 +147,7 @@ impl AgentView {
     /// When to reconcile again without a watch event. None if no deadline lies ahead.
     pub fn due(&self, now: Time) -> Option<Time> {
         let start = self.pending.iter().flat_map(|p| [p.since + HELPER_SLOW, p.since + HELPER_START]);
-        start.chain(self.given_up()).filter(|due| *due > now).min()
+        start.chain(self.normal_until()).chain(self.given_up()).filter(|due| *due > now).min()
     }
 }
 
@@ -453,6 +457,19 @@ mod tests {
         for age in [119, 599] {
             assert_eq!(pending(age).due(NOW), Some(NOW + Duration::from_secs(1)), "no event would come");
         }
+    }
+
+    #[test]
+    fn a_pod_that_waits_for_its_new_volume_is_reported_only_after_half_a_minute() {
+        let unbound = "0/3 nodes are available: pod has unbound immediate PersistentVolumeClaims";
+        let pod = |why: &str, age| AgentView {
+            trouble: Some(PodFailure::Unschedulable(why.into())),
+            ..pending(age)
+        };
+        assert_eq!(reported(&view(Some(pod(unbound, 29)))).1, Reason::SnapshotStarting);
+        assert_eq!(pod(unbound, 29).due(NOW), Some(NOW + Duration::from_secs(1)), "no event would come");
+        assert_eq!(reported(&view(Some(pod(unbound, 30)))).1, Reason::PodUnschedulable);
+        assert_eq!(reported(&view(Some(pod("a taint", 0)))).1, Reason::PodUnschedulable);
     }
 
     #[test]
