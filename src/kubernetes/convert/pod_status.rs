@@ -28,6 +28,11 @@ pub(crate) fn is_running(container: &ContainerStatus) -> bool {
     container.state.as_ref().is_some_and(|state| state.running.is_some())
 }
 
+/// The kubelet waits only a second for its watch of a Secret or ConfigMap. Then it reports this error, and tries again.
+fn awaits_cache(message: &str) -> bool {
+    ["failed to sync secret cache", "failed to sync configmap cache"].iter().any(|it| message.contains(it))
+}
+
 /// What keeps a Pod from running. ContainerCreating does not count, however long it takes.
 pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<PodFailure> {
     let status = pod.status.as_ref()?;
@@ -52,7 +57,9 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
             Some(reason) if PULL_FAILURES.contains(&reason) => {
                 return Some(not_pulled(&image(pod, state), message));
             }
-            Some("CreateContainerConfigError") if message.is_some_and(is_held) => return None,
+            Some("CreateContainerConfigError") if message.is_some_and(|m| is_held(m) || awaits_cache(m)) => {
+                return None;
+            }
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
                 let reported = summary(message);
                 let as_root = reported.contains("image will run as root");
@@ -116,6 +123,7 @@ fn failure(container: &ContainerStatus) -> Option<String> {
         None => false,
         Some("CrashLoopBackOff") => true,
         Some("PodInitializing" | "ContainerCreating") => return None,
+        Some(_) if message.is_some_and(awaits_cache) => return None,
         Some(reason) if PULL_FAILURES.contains(&reason) => {
             return Some(format!("cannot start: {}", not_pulled(&container.image, message).message()));
         }
@@ -258,6 +266,22 @@ mod tests {
         let pod = Pod { status: Some(Default::default()), ..Pod::default() };
         let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
         assert_eq!(found, Some(PodFailure::CannotStart("exec format error".into())));
+    }
+
+    #[test]
+    fn a_slow_cache_of_the_kubelet_is_no_failure_and_a_missing_secret_is() {
+        for (message, fails) in [
+            ("failed to sync secret cache: timed out waiting for the condition", false),
+            ("failed to sync configmap cache: timed out waiting for the condition", false),
+            ("secret \"s3\" not found", true),
+        ] {
+            let waiting = serde_json::json!({"reason": "CreateContainerConfigError", "message": message});
+            let container =
+                serde_json::from_value(serde_json::json!({"state": {"waiting": waiting}})).unwrap();
+            let pod = Pod { status: Some(Default::default()), ..Pod::default() };
+            assert_eq!(trouble(&pod, Some(&container)).is_some(), fails, "{message}");
+            assert_eq!(failure(&container).is_some(), fails, "{message}");
+        }
     }
 
     #[test]

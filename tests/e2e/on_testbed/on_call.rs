@@ -41,10 +41,13 @@ async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_doe
     assert_eq!(error.map(|seen| json!(seen.object.status)), None);
     let problem = clusters.first(|cluster| cluster.status_or_default().problem.is_some());
     assert_eq!(problem.map(|seen| message(&seen.object)), None);
-    // A busy machine fails probes and mounts.
+    // A busy machine fails probes and mounts, and its scheduler may see a Pod before the PVC.
     let is_harmless = |event: &Event| {
         event.type_.as_deref() != Some("Warning")
             || matches!(event.reason.as_deref(), Some("Unhealthy" | "FailedMount"))
+            || event.note.as_ref().is_some_and(|note| {
+                note.contains("persistentvolumeclaim \"data-db-") && note.contains("\" not found")
+            })
     };
     let events = scene.already_all::<Event>("there are Events", |all| !all.is_empty()).await;
     let warnings = events.into_iter().filter(|event| !is_harmless(event));
