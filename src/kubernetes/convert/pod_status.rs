@@ -79,11 +79,7 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
     if !ended_badly {
         return None;
     }
-    // The kubelet says so of a container that never started, once its Pod is deleted.
-    let never_ran = |end: &&ContainerStateTerminated| {
-        pod.metadata.deletion_timestamp.is_some() && end.reason.as_deref() == Some("ContainerStatusUnknown")
-    };
-    let terminated = terminated.filter(|end| !never_ran(end))?;
+    let terminated = terminated.filter(|end| !is_due_to_deletion(pod, end))?;
     if terminated.reason.as_deref() == Some("OOMKilled") {
         return Some(PodFailure::OutOfMemory);
     }
@@ -96,6 +92,15 @@ pub(crate) fn trouble(pod: &Pod, container: Option<&ContainerStatus>) -> Option<
         ));
     }
     Some(PodFailure::CrashLooping(termination_message(terminated.message.as_deref())))
+}
+
+/// Whether the Pod's deletion has ended the container. etcd exits with an error if it is stopped before it has found a leader.
+fn is_due_to_deletion(pod: &Pod, end: &ContainerStateTerminated) -> bool {
+    let Some(due) = &pod.metadata.deletion_timestamp else { return false };
+    let requested = due.0.as_second() - pod.metadata.deletion_grace_period_seconds.unwrap_or_default();
+    // The kubelet gives this reason, and no time, for a container that never started.
+    end.reason.as_deref() == Some("ContainerStatusUnknown")
+        || end.finished_at.as_ref().is_some_and(|at| at.0.as_second() >= requested)
 }
 
 /// The injected containers that keep the Pod from starting or from being Ready.
@@ -266,6 +271,18 @@ mod tests {
         let pod = Pod { status: Some(Default::default()), ..Pod::default() };
         let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
         assert_eq!(found, Some(PodFailure::CannotStart("exec format error".into())));
+    }
+
+    #[test]
+    fn an_exit_is_a_crash_only_if_it_precedes_the_deletion_of_the_pod() {
+        let deleted = serde_json::json!({"status": {},
+            "metadata": {"deletionTimestamp": "2027-01-01T00:00:40Z", "deletionGracePeriodSeconds": 30}});
+        let pod: Pod = serde_json::from_value(deleted).unwrap();
+        for (at, crashed) in [("2027-01-01T00:00:09Z", true), ("2027-01-01T00:00:10Z", false)] {
+            let container = serde_json::json!({"state": {"terminated": {"exitCode": 143, "finishedAt": at}}});
+            let found = trouble(&pod, Some(&serde_json::from_value(container).unwrap()));
+            assert_eq!(found.is_some(), crashed, "{at}");
+        }
     }
 
     #[test]
