@@ -202,6 +202,8 @@ tests:
   slow::recorder::changed_users_reach_the_backup_and_a_restore_from_before_that_warns: [BackupLagging, OlderUsersRestored]
   # An earlier release raises CertificatesUnusable while it signs.
   "slow::releases::": [restore-in-place, lost-objects, recovery, failing-backup, RolledBack, PodUnschedulable, ImagePullFailed, CrdsOutdated, CertificatesUnusable, PeersUnverified, QuotaExceedsStorage, WalExceedsStorage]
+  # While peer TLS is turned on, etcd's prober may keep a peer's plain URL, and fail on a link that works.
+  slow::releases::in_progress::each_change_is_finished: [PeerUnreachable]
   slow::releases::backups::files_are_restored_the_schedule_goes_on_and_running_helper_pods_finish: [PrefixRestoreRetried]
   slow::restore_in_place::a_blocked_restore_expires_and_replaces_no_data_until_it_is_asked_for_again: [restore-in-place, RequestExpired, RestoreHeldBack]
   slow::restore_in_place::a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_watcher_must_start_over: [restore-in-place]
