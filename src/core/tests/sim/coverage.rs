@@ -84,7 +84,6 @@ pub(crate) fn expected() -> Vec<(&'static str, &'static str)> {
         "Settled",
     ];
     let waits = [
-        "NotFormed",
         "MembershipInDoubt",
         "LearnerPresent",
         "MemberNotStarted",
@@ -114,6 +113,8 @@ pub(crate) fn expected() -> Vec<(&'static str, &'static str)> {
         all("member", &member),
         all("verdict", &["Allow", "AlreadyDone", "Wait", "Refuse"]),
         all("call", &["Add", "Promote", "Remove", "MoveLeader", "Restart"]),
+        // The guard gives this answer before it asks the judge.
+        all("guard waits", &["NotFormed"]),
         all("judge waits", &waits),
         all("judge refuses", &refusals),
         all("cluster deletes", &deletes),

@@ -230,6 +230,9 @@ impl Operator {
     }
 
     pub(crate) fn answer(&mut self, w: &mut World, request: Request<M>, answer: Answer) {
+        if let Answer::Wait { reason, .. } = &answer {
+            w.coverage.hit("guard waits", reason.as_str());
+        }
         match request.reply {
             STRAY => {}
             SUPERVISOR => self.maintenance.on_answer(request, answer, w.now),
