@@ -1,9 +1,9 @@
 //! What it costs to bring clusters of three members up on a real Kubernetes: time, requests to the API server,
 //! CPU and memory of the operator.
 //!
-//! Run as `make bench-bringup`. `BENCH_RUNS` sets how many clusters come up one after the other (5). `BENCH_ONLY=tls` only
-//! compares clusters with and without TLS (3 of each). `BENCH_ONLY=statefulset` only compares with a StatefulSet (3 of
-//! each), with volumes at once and with volumes that take 10 s.
+//! Run as `make bench-bringup`. `BENCH_RUNS` sets how many clusters come up one after the other (5). `BENCH_ONLY` selects a
+//! part: `cost` is those clusters, `fleet` twelve at once, `tls` compares clusters with and without TLS (3 of each), and
+//! `statefulset` compares with a StatefulSet (3 of each), with volumes at once and with volumes that take 10 s.
 
 use std::time::{Duration, Instant};
 
@@ -28,15 +28,18 @@ pub(crate) async fn bench() -> Result<Table> {
     let stage = Stage::open().await?;
     let before = load();
     let only = std::env::var("BENCH_ONLY").unwrap_or_default();
-    if only != "tls" && only != "statefulset" {
+    let runs = |part: &str| only.is_empty() || only == part;
+    if runs("cost") {
         one_after_the_other(&stage, &mut table).await?;
+    }
+    if runs("fleet") {
         all_at_once(&stage, &mut table).await?;
     }
-    if only != "tls" {
+    if runs("statefulset") {
         beside_a_statefulset(&stage, &mut table, false).await?;
         beside_a_statefulset(&stage, &mut table, true).await?;
     }
-    if only != "statefulset" {
+    if runs("tls") {
         with_and_without_tls(&stage, &mut table).await?;
     }
     let size = std::fs::metadata(&stage.binary).context("looking at the binary")?.len();
