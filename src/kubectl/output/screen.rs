@@ -7,6 +7,11 @@ use etcd_operator_api::printable;
 use super::tables::Style;
 use crate::failure::Failure;
 
+/// The control sequences that reach a terminal, without their ESC: `doctor`'s reset, red, yellow and cyan, and the tables'
+/// reset, red, green and yellow.
+const COLOURS: [&str; 8] =
+    ["[0m", "[1;31m", "[1;33m", "[1;36m", "[39m", "[38;5;9m", "[38;5;10m", "[38;5;11m"];
+
 /// Where output goes.
 pub struct Screen<'a> {
     out: &'a mut (dyn Write + Send),
@@ -56,7 +61,7 @@ impl<'a> Screen<'a> {
     /// The text may quote what tenants wrote, so every control sequence except our colours is escaped.
     pub(crate) fn write(&mut self, text: &str) -> Result<(), Failure> {
         let mut text = printable(text, &['\n', '\t']);
-        for colour in ["[0m", "[1;31m", "[1;33m", "[1;36m"].into_iter().filter(|_| self.colour) {
+        for colour in COLOURS.into_iter().filter(|_| self.colour) {
             text = text.replace(&format!("\\u001b{colour}"), &format!("\x1b{colour}"));
         }
         let written = match self.diverted {
@@ -106,7 +111,21 @@ impl<'a> Screen<'a> {
 
 #[cfg(test)]
 mod tests {
+    use comfy_table::{Cell, Color};
+
     use super::*;
+    use crate::output::tables::table;
+
+    #[test]
+    fn the_colours_of_a_table_reach_the_terminal_as_colours() {
+        let mut out = Vec::new();
+        let mut screen = Screen { live: true, colour: true, ..Screen::plain(&mut out) };
+        let rows = [Color::Red, Color::Green, Color::Yellow].map(|colour| vec![Cell::new("yes").fg(colour)]);
+        let text = table(&["SERVES"], rows, screen.style(false));
+        screen.write(&text).unwrap();
+        assert!(text.contains('\x1b'), "{text}");
+        assert_eq!(String::from_utf8(out).unwrap(), text);
+    }
 
     #[test]
     fn no_control_sequence_from_an_object_reaches_the_terminal() {
