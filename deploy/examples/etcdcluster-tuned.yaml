@@ -1,4 +1,4 @@
-# Five members, one per node, with resources, a larger quota and compaction every hour.
+# Five members with mTLS, one per node, with resources, a larger quota and compaction every hour.
 apiVersion: etcd-operator.cozystack.io/v1alpha2
 kind: EtcdCluster
 metadata:
@@ -11,6 +11,8 @@ spec:
           matchLabels:
             etcd-operator.cozystack.io/cluster: example-tuned
         topologyKey: kubernetes.io/hostname
+  clients:
+  - name: app
   options:
     autoCompactionMode: periodic
     autoCompactionRetention: 1h
@@ -26,4 +28,7 @@ spec:
   storage:
     medium: ''
     size: 20Gi
+  tls:
+    client:
+      selfSigned: {}
   version: 3.6.16

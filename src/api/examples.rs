@@ -7,10 +7,10 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::{
-    AutoCompactionMode, DefragRule, DefragSchedule, EtcdCluster, EtcdClusterSpec, EtcdDefrag,
-    EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragSpec, EtcdOptions, EtcdSnapshot, EtcdSnapshotSchedule,
-    EtcdSnapshotScheduleSpec, EtcdSnapshotSpec, PvcSnapshotLocation, SnapshotLocation, SnapshotRetention,
-    labels,
+    AutoCompactionMode, ClientSpec, ClientTls, DefragRule, DefragSchedule, EtcdCluster, EtcdClusterSpec,
+    EtcdClusterTls, EtcdDefrag, EtcdDefragPolicy, EtcdDefragPolicySpec, EtcdDefragSpec, EtcdOptions,
+    EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotSpec, PvcSnapshotLocation,
+    SelfSigned, SnapshotLocation, SnapshotRetention, labels,
 };
 
 /// The version that the tests run most.
@@ -35,12 +35,12 @@ pub fn all() -> Result<Vec<Example>, serde_json::Error> {
     Ok(vec![
         Example {
             file: "etcdcluster.yaml",
-            about: "Three members on 4Gi volumes of the default StorageClass, which keep an hour of history.",
+            about: "Three members with mTLS, on 4Gi volumes of the default StorageClass. The Secret `example-client-app` has a certificate for your application.",
             manifest: serde_json::to_value(starter_cluster("example"))?,
         },
         Example {
             file: "etcdcluster-tuned.yaml",
-            about: "Five members, one per node, with resources, a larger quota and compaction every hour.",
+            about: "Five members with mTLS, one per node, with resources, a larger quota and compaction every hour.",
             manifest: serde_json::to_value(tuned_cluster("example-tuned"))?,
         },
         Example {
@@ -76,14 +76,23 @@ pub fn cluster(name: &str) -> EtcdCluster {
 
 fn starter_cluster(name: &str) -> EtcdCluster {
     let mut cluster = cluster(name);
-    let auto_compaction_retention = Some("1h".to_owned());
-    cluster.spec.options = Some(EtcdOptions { auto_compaction_retention, ..Default::default() });
+    protect(&mut cluster.spec);
     cluster
+}
+
+/// Turns on mTLS with the operator's own CA, and lists one application.
+fn protect(spec: &mut EtcdClusterSpec) {
+    let client = ClientTls { self_signed: Some(SelfSigned {}), ..Default::default() };
+    spec.tls = Some(EtcdClusterTls { client: Some(client), peer: None });
+    let name = "app".to_owned();
+    spec.clients =
+        vec![ClientSpec { name, http_gateway: false, common_name: None, additional_metadata: None }];
 }
 
 fn tuned_cluster(name: &str) -> EtcdCluster {
     let quantity = |text: &str| Quantity(text.to_owned());
     let mut spec = EtcdClusterSpec::new(VERSION);
+    protect(&mut spec);
     spec.replicas = 5;
     spec.storage.size = quantity("20Gi");
     spec.resources = Some(ResourceRequirements {

@@ -14,7 +14,7 @@ use crate::serial::drain::cordon;
 use crate::support::converged::converged;
 use crate::support::identity::gone;
 use crate::support::shell::sh;
-use crate::support::{LIMIT, Scene, etcd, snapshots, spec};
+use crate::support::{LIMIT, Scene, etcd, snapshots, spec, tls};
 
 const GETTING_STARTED: &str = include_str!("../../../docs/getting-started.md");
 const MAINTENANCE: &str = include_str!("../../../docs/maintenance.md");
@@ -84,12 +84,18 @@ async fn has_key(scene: &Scene, cluster: &str, replicas: usize, key: &str) {
 #[tokio::test]
 async fn getting_started() {
     let (scene, _store) = with_agent("manual-start").await;
+    let (mut function, mut names) = (String::new(), vec![String::new(); 3]);
     for (heading, script) in scripts(GETTING_STARTED) {
-        let mut names = vec![String::new(); 3];
+        if script.starts_with("etcdctl_in()") {
+            tls::signed(&scene, "example").await;
+            function = script;
+            continue;
+        }
         if heading == "Break it" {
             converged(&scene, "example", 3, LIMIT).await;
             names = members(&scene, "example").await;
         }
+        let script = format!("{function}{script}");
         let made_up =
             [("example-x7k2p", 0), ("example-b8d5w", 0), ("example-t2n6c", 1), ("example-m4q9z", 2)];
         follow(&scene, &script, &made_up.map(|(name, n)| (name, names[n].as_str()))).await;

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::continuous::{moment, run};
 use crate::support::converged::converged;
 use crate::support::shell::sh;
-use crate::support::{LIMIT, Scene, etcd, snapshots};
+use crate::support::{LIMIT, Scene, etcd, snapshots, tls};
 
 /// Shows `output` under `command` in the README. Without `UPDATE_DOCS`, checks that the README's screen has these texts, as
 /// the output does.
@@ -40,6 +40,7 @@ async fn its_cluster_is_restored_to_a_second_and_the_doctor_explains_a_bad_edit(
     let kubectl = format!("kubectl -n {}", scene.namespace.name());
     sh(&scene, &format!("sed -n '/^apiVersion:/,/^```/{{/^```/q;p}}' README.md | {kubectl} apply -f -"))
         .await;
+    tls::from_secret(&scene, "example", "example-client-app", "").await;
     converged(&scene, "example", 3, LIMIT).await;
     let to = format!("--to s3://backups/prod --endpoint {} --secret s3", store.endpoint());
     run(&scene, &format!("backup schedule example {to} --keep-days 7 --continuous")).await;

@@ -214,7 +214,6 @@ async fn on_the_oldest_kubernetes_the_operator_begins_a_cluster_with_the_rights_
         .spawn()
         .unwrap();
     let mut cluster: Value = serde_yaml_ng::from_str(&read("deploy/examples/etcdcluster.yaml")).unwrap();
-    cluster["spec"]["tls"] = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
     cluster["spec"]["deletionProtection"] = json!(true);
     oldest.apply(&cluster, false).await.unwrap();
     let ours = |object: &Value| object["metadata"]["labels"][etcd_operator_api::labels::CLUSTER] == "example";
