@@ -147,6 +147,7 @@ tests:
   serial::node_failure::a_lost_node_costs_the_cluster_one_member_until_it_is_back_and_a_reboot_less_than_that: [crash]
   serial::node_failure::slow::a_cluster_that_lost_every_node_says_so_and_comes_back_with_them: [crash]
   serial::node_failure::slow::a_recorder_on_a_lost_node_is_replaced_without_a_gap: [crash]
+  "serial::shortest::": [lost-node, crash]
   serial::retain::retained_volumes_and_secrets_outlive_the_crds_while_the_operator_is_down: [lost-objects]
   "shards::": [outage]
   "slow::": [member-down]

@@ -8,4 +8,5 @@ pub(crate) mod drain;
 mod manifests;
 mod node_failure;
 mod retain;
+mod shortest;
 mod testbed;

@@ -20,16 +20,16 @@ use crate::support::{LIMIT, Scene, etcd, membership_log, spec};
 const COLLECTED: Duration = Duration::from_secs(80);
 
 /// Nodes that are down. Starts them when it is dropped, so that a test that fails leaves the others a testbed.
-struct Down(Vec<Node>);
+pub(super) struct Down(Vec<Node>);
 
 impl Down {
-    async fn all(nodes: Vec<Node>) -> Self {
+    pub(super) async fn all(nodes: Vec<Node>) -> Self {
         let down = Self(nodes);
         futures::future::try_join_all(down.0.iter().map(Node::kill)).await.unwrap();
         down
     }
 
-    async fn start(mut self) {
+    pub(super) async fn start(mut self) {
         let nodes = std::mem::take(&mut self.0);
         futures::future::try_join_all(nodes.iter().map(Node::start)).await.unwrap();
     }
@@ -49,7 +49,7 @@ impl Drop for Down {
 }
 
 /// Waits until every node is ready.
-async fn all_ready(testbed: &Testbed) {
+pub(super) async fn all_ready(testbed: &Testbed) {
     for node in testbed.nodes() {
         let api = Api::<KubeNode>::all(testbed.client());
         object(api, &node.name(), "the node is ready", LIMIT, |node: Option<&KubeNode>| {

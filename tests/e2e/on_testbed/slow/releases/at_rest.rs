@@ -5,9 +5,9 @@ use std::time::Duration;
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::ResourceExt as _;
-use kube::api::ListParams;
+use kube::api::{DeleteParams, ListParams};
 use serde_json::{Value, json};
 
 use super::{Release, Restarts, ask, rests};
@@ -16,7 +16,7 @@ use crate::slow::cloud::{all_get_priority_class, create_priority_class, name_mis
 use crate::support::converged::{converged, rolled_back, wait_condition};
 use crate::support::identity::identities;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, VERSION, apply_crds, tls};
+use crate::support::{LIMIT, Scene, VERSION, apply_crds, spec, tls};
 
 fn cluster(name: &str, mut spec: Value) -> EtcdCluster {
     spec["version"] = json!(VERSION);
@@ -130,6 +130,58 @@ async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
         let now = identities(&scene).await;
         assert!(members.iter().all(|(name, was)| now.get(name) == Some(was)), "{members:?}, then {now:?}");
         writer.finish(&scene).await;
+        scene.finish().await;
+    }
+}
+
+#[tokio::test]
+async fn clusters_with_older_defaults_restart_no_member_and_outlive_their_deletion() {
+    for release in Release::all().into_iter().filter(|release| !release.is_first() && !tls::with_auth()) {
+        let mut scene = release.scenes(&["older"]).await.remove(0);
+        release.start(&mut scene, "").await;
+        let pool = spec::only_nodes_with("kubernetes.io/os", "linux");
+        let all = [
+            cluster("small", json!({"replicas": 1, "storage": {"size": "512Mi"}})),
+            cluster("pool", json!({"replicas": 1, "affinity": pool})),
+            cluster("mtls", json!({"replicas": 1, "tls": {"client": {"selfSigned": {}}}})),
+            cluster("paused", json!({"replicas": 3})),
+        ];
+        for cluster in &all {
+            scene.create(cluster).await;
+        }
+        for cluster in &all {
+            rests(&scene, &cluster.name_any(), cluster.spec.replicas.try_into().unwrap()).await;
+        }
+        ask(&scene, "small", &["put", "key", "1"]).await;
+        ask(&scene, "paused", &["put", "key", "1"]).await;
+        scene.scale("paused", 0).await;
+        eventually("the paused cluster has no Pod", LIMIT, async || {
+            let pods = scene.pods().await.len();
+            if pods == 3 { Ok(()) } else { Err(format!("{pods} Pods")) }
+        })
+        .await
+        .unwrap();
+        let restarts = Restarts::watch(&scene).await;
+
+        upgrade(&mut scene).await;
+        let is_retained = |pvc: &PersistentVolumeClaim| pvc.owner_references().is_empty();
+        scene.wait_all("every volume is retained", |pvcs| pvcs.iter().all(is_retained)).await;
+        for name in ["small", "pool", "mtls"] {
+            scene.scale(name, 2).await;
+        }
+        for name in ["small", "pool", "mtls"] {
+            rests(&scene, name, 2).await;
+            restarts.check(&scene, name, 0, 0).await;
+        }
+
+        for cluster in [&all[0], &all[3]] {
+            let name = cluster.name_any();
+            scene.api::<EtcdCluster>().delete(&name, &DeleteParams::default()).await.unwrap();
+            scene.wait_gone::<EtcdCluster>(&name).await;
+            scene.create(cluster).await;
+            converged(&scene, &name, cluster.spec.replicas.try_into().unwrap(), LIMIT).await;
+            assert_eq!(ask(&scene, &name, &["get", "key"]).await["count"], 1, "{name}");
+        }
         scene.finish().await;
     }
 }
