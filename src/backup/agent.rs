@@ -175,16 +175,17 @@ fn failed_as_text(failure: Failure) -> ExitCode {
     fail(&message)
 }
 
-/// Always succeeds: a cluster that serves with its old revision is better than one that stays down. A termination message
-/// tells the operator that the revision was not raised, and why.
+/// A termination message tells the operator that the revision was not raised, and why. etcd then starts only in a forced
+/// recovery.
 fn recovered(outcome: Result<u64, Failure>) -> ExitCode {
-    succeed(match outcome {
-        Ok(revision) => format!("the revision is raised to {revision}"),
+    match outcome {
+        Ok(revision) => succeed(format!("the revision is raised to {revision}")),
         Err(failure) => {
             let _ = std::fs::write(TERMINATION_LOG, cut(&failure.to_string()));
-            format!("the revision is not raised: {failure}")
+            let message = format!("the revision is not raised: {failure}");
+            if optional("RECOVERY_FORCED").is_some() { succeed(message) } else { fail(&message) }
         }
-    })
+    }
 }
 
 fn cut(message: &str) -> String {

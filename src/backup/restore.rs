@@ -20,7 +20,7 @@ use crate::{
     failure::{Failure, failure},
     fetch::{Fetched, link_or_fetch},
     location,
-    revision::Revisions,
+    revision::{self, Revisions},
     settings::{env, optional, program, required},
     time,
 };
@@ -239,10 +239,16 @@ impl Etcdutl {
         arguments.extend((!has_hash).then(|| "--skip-hash-check".to_owned()));
         // Clients that saw later revisions must notice that the data has changed. Early releases of 3.5 lack these flags.
         let help = run(&self.path, &["snapshot", "restore", "--help"]).await?;
-        if help.contains("--mark-compacted") || optional(REVISION).is_some() {
+        let bumps = help.contains("--mark-compacted") || optional(REVISION).is_some();
+        if bumps {
             arguments.extend([format!("--bump-revision={}", bump(file)?), "--mark-compacted".to_owned()]);
         }
-        run(&self.path, &arguments).await.map(drop)
+        run(&self.path, &arguments).await?;
+        if !bumps {
+            let database = stage.join("member/snap/db");
+            revision::raise(&database, self.version).map_err(|error| failure("write", &database, &error))?;
+        }
+        Ok(())
     }
 }
 

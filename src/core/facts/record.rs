@@ -329,7 +329,7 @@ pub struct Recovery {
     pub others: Vec<MemberName>,
     /// Members that an earlier recovery left behind and that still existed.
     pub left_behind: Vec<MemberName>,
-    /// Why the survivor keeps its own revision. None if the revision is raised.
+    /// Why the revision is not raised. Only a forced recovery goes on while this is set.
     pub revision_not_raised: Option<String>,
     /// When the request was accepted, by the operator's clock.
     pub begun: Time,

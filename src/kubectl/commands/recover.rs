@@ -128,8 +128,8 @@ fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> S
             "\nA quorum needs {needed} of the {voters} voters, and too few have their volumes. Waiting does not bring it back."
         )
     };
-    text += "\nThe revision is raised and all history is compacted, so clients with watches must list everything again. If \
-             status.recovery.revisionNotRaised is set afterwards, restart those clients.";
+    text += "\nThe revision is raised and all history is compacted, so clients with watches must list everything again. \
+             With --force that step may be skipped: if status.recovery.revisionNotRaised is set afterwards, restart those clients.";
     if report.members.iter().any(|m| m.serves == Serves::Unknown) {
         text += "\nSome Pods are Ready, and only this machine cannot reach them. The operator refuses to recover while they are Ready.";
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, bytes, labels, names};
 use etcd_operator_core::{
+    topics::recovery::quorum_loss,
     action::MemberAction,
     api::{ActionResult, Outcome},
     ids::Uid,
@@ -116,13 +117,15 @@ impl Kubernetes {
                 if !self.others_are_fenced(key, &pvc_uid).await? {
                     return Ok(Outcome::Outdated);
                 }
-                let mut settings = self.0.settings.clone();
                 let recovery =
                     self.stored_cluster(&key.cluster).and_then(|c| c.status.as_ref()?.recovery.clone());
-                if recovery.is_some_and(|recovery| recovery.revision_not_raised.is_some()) {
-                    settings.operator_image = None;
-                }
-                let pod = resources::recovery_pod(&member, &settings, &instruction).map_err(build_failure)?;
+                let forced = recovery.filter(|recovery| quorum_loss::is_forced(&recovery.request));
+                let raise = match forced.map(|recovery| recovery.revision_not_raised) {
+                    None => resources::RaiseRevision::Required,
+                    Some(None) => resources::RaiseRevision::IfPossible,
+                    Some(Some(_)) => resources::RaiseRevision::No,
+                };
+                let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, raise).map_err(build_failure)?;
                 self.create_pod(key, &self.with_jwt_key(key, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {

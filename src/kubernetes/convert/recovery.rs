@@ -22,18 +22,18 @@ pub(crate) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
     let all = pod.status.as_ref()?.init_container_statuses.as_deref()?;
     let [install, raise] =
         [names::INSTALL_CONTAINER, names::REVISION_CONTAINER].map(|name| all.iter().find(|c| c.name == name));
+    let end = raise.and_then(|raise| raise.state.as_ref()?.terminated.as_ref());
+    let said = end.and_then(|end| end.message.clone()).filter(|why| !why.is_empty());
     match (trouble(pod, install), trouble(pod, raise)) {
         (
             Some(PodFailure::ImagePull(why) | PodFailure::ImageNotFound(why) | PodFailure::CannotStart(why)),
             _,
         ) => Some(NotRaised::Blocked(why)),
         (Some(PodFailure::CrashLooping(_)), _) | (_, Some(PodFailure::CrashLooping(_))) => {
-            Some(NotRaised::Blocked("the operator's init container failed".to_owned()))
+            Some(NotRaised::Blocked(said.unwrap_or_else(|| "the operator's init container failed".to_owned())))
         }
-        _ => {
-            let end = raise?.state.as_ref()?.terminated.as_ref()?;
-            end.message.clone().filter(|why| !why.is_empty()).map(NotRaised::Skipped)
-        }
+        _ if end?.exit_code == 0 => said.map(NotRaised::Skipped),
+        _ => said.map(NotRaised::Blocked),
     }
 }
 

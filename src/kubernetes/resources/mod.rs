@@ -61,6 +61,7 @@ pub(crate) use digest::digest;
 pub(crate) use member::named_member;
 pub use member::{NewMember, member, with_part};
 pub(crate) use pod::{JWT_VOLUME, safe_to_evict};
+pub use agent::recovery::RaiseRevision;
 pub use pod::{instruction_annotations, pod, read_instruction, recovery_pod};
 pub use pod_defaults::PodSettings;
 pub(crate) use pod_defaults::{resources, security_context};
@@ -78,7 +79,7 @@ pub enum BuildError {
     Name(#[from] etcd_operator_api::names::NameError),
     /// A snapshot cannot be restored without the agent.
     #[error(
-        "the operator does not know its own image, which it needs to restore the snapshot. Start the operator with --operator-image"
+        "the operator does not know its own image, which it needs for a restore or a recovery. Start the operator with --operator-image"
     )]
     NoOperatorImage,
     /// A certificate that cannot be signed.

@@ -16,6 +16,7 @@ use k8s_openapi::{
 };
 
 use super::{
+    RaiseRevision,
     BuildError, Owner, address, agent,
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     pod_defaults::{PodSettings, resources},
@@ -57,7 +58,7 @@ pub fn pod(
 
 /// The Pod in which the survivor of a recovery runs once. The kubelet never restarts it, because each start with
 /// `--force-new-cluster` would drop the members that have joined since. It has the member's name, so that no other Pod of
-/// the member can exist. If the operator's image is known, init containers raise the revision first.
+/// the member can exist. Init containers raise the revision first.
 ///
 /// # Errors
 /// See [`pod`].
@@ -65,12 +66,15 @@ pub fn recovery_pod(
     member: &EtcdMember,
     settings: &PodSettings,
     instruction: &JoinInstruction,
+    raise: RaiseRevision,
 ) -> Result<Pod, BuildError> {
     let mut pod = build(member, settings, instruction, flags::recovery_args(member)?)?;
     if let Some(spec) = &mut pod.spec {
         spec.restart_policy = Some("Never".to_owned());
-        if let Some(image) = &settings.operator_image {
-            agent::recovery::raise_revision(spec, image);
+        match (&settings.operator_image, raise) {
+            (None, RaiseRevision::Required) => return Err(BuildError::NoOperatorImage),
+            (None, _) | (_, RaiseRevision::No) => {}
+            (Some(image), _) => agent::recovery::raise_revision(spec, image, raise),
         }
     }
     Ok(evictable(pod, member))

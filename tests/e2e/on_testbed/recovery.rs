@@ -199,7 +199,8 @@ async fn a_recovery_outlives_an_operator_that_dies_at_each_of_its_steps() {
     scene.stop().await;
 
     let pods = History::<Pod>::start(scene.api()).await;
-    recover(&scene, "db", survivor).await;
+    // This operator has no image, so it cannot raise the revision.
+    recover(&scene, "db", &format!("{survivor} force")).await;
     let steps: Vec<String> = STEPS.map(str::to_owned).to_vec();
     failpoint_chain::run(&mut scene, &steps, "db", 3).await;
     let is_same = |cluster: &EtcdCluster| cluster.status_or_default().cluster_id == id;
@@ -278,7 +279,11 @@ mod slow {
 
         partition.heal().unwrap();
         recover(&scene, "db", ahead).await;
-        recovered(&scene, "db").await;
+        // This operator has no image, so it cannot raise the revision.
+        let waits = [conditions::PROGRESSING, "True", "Recovering", "the revision cannot be raised"];
+        wait_condition_within(&scene, "db", waits, LIMIT).await;
+        recover(&scene, "db", &format!("{ahead} force")).await;
+        assert!(recovered(&scene, "db").await.revision_not_raised.is_some());
         converged(&scene, "db", 5, LIMIT).await;
         for n in 0..20 {
             assert!(holds(&scene, "db", &format!("late/{n}")).await, "late/{n} was acknowledged");

@@ -52,8 +52,13 @@ pub const FENCING: Duration = timeouts::API_CALL.saturating_mul(2);
 /// recovery Pod in flight, and etcd in that Pod would drop a member that has joined.
 pub const ALONE: Duration = timeouts::API_CALL;
 
-/// Word in a request that allows a recovery although another member may have more data.
+/// Word in a request that allows a recovery although another member may have more data, or the revision cannot be raised.
 const FORCE: &str = "force";
+
+/// Whether the word `force` follows the member's name in this request.
+pub fn is_forced(request: &str) -> bool {
+    request.split_whitespace().skip(1).any(|word| word == FORCE)
+}
 
 /// The recovery that is under way.
 pub fn active(s: &ClusterSituation) -> Option<&Recovery> {
@@ -100,7 +105,9 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
         return Some(if marks { RecoveryRole::MarksPvc } else { RecoveryRole::Fenced });
     }
     let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-    if r.revision_not_raised.is_some() && pod.is_some_and(is_blocked) {
+    // The next Pod of a forced recovery has no agent. Any other tries again, perhaps with a corrected image.
+    let gives_way = |pod: &PodView| is_forced(&r.request) || pod.ended || is_slow(s, pod.created);
+    if r.revision_not_raised.is_some() && pod.is_some_and(|pod| is_blocked(pod) && gives_way(pod)) {
         return Some(RecoveryRole::Fenced);
     }
     let begun = pod.is_some_and(|pod| pod.is_recovery);
@@ -120,18 +127,28 @@ fn is_blocked(pod: &PodView) -> bool {
     matches!(pod.revision_not_raised, Some(NotRaised::Blocked(_)))
 }
 
-/// Why the recovery continues without raising the revision. That step needs the operator's image, and a missing image must
-/// not prolong an outage.
+fn is_slow(s: &ClusterSituation, since: Time) -> bool {
+    s.now.since(since) >= timeouts::HELPER_SLOW
+}
+
+/// Why the revision is not raised. Watchers would miss writes without that step, so the recovery waits for the cause to end.
+/// A forced recovery waits only for a while, and then goes on without the step.
 fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
-    let m = s.member(&r.survivor)?;
-    let waited = |since| s.now.since(since) >= timeouts::HELPER_SLOW;
-    let Some(pod) = m.pod.present() else {
-        return m.refused.clone().filter(|_| waited(r.begun));
+    let (recorded, forced) = (r.revision_not_raised.clone(), is_forced(&r.request));
+    let Some(m) = s.member(&r.survivor).filter(|_| !(forced && recorded.is_some())) else { return recorded };
+    let counts = |since| !forced || is_slow(s, since);
+    let cause = match m.pod.present() {
+        None => m.refused.clone().filter(|_| counts(r.begun)),
+        Some(pod) if !pod.ours || pod.deleting || !pod.is_recovery => None,
+        Some(pod) => match &pod.revision_not_raised {
+            Some(NotRaised::Skipped(why)) => pod.ready.then(|| why.clone()),
+            Some(NotRaised::Blocked(why)) => counts(pod.created).then(|| why.clone()),
+            // etcd starts only after the agent has succeeded.
+            None if pod.started || pod.ready => return None,
+            None => None,
+        },
     };
-    match pod.revision_not_raised.as_ref().filter(|_| pod.ours && !pod.deleting)? {
-        NotRaised::Skipped(why) => pod.ready.then(|| why.clone()),
-        NotRaised::Blocked(why) => waited(pod.created).then(|| why.clone()),
-    }
+    cause.or(recorded)
 }
 
 /// The cluster's part of a recovery: the other EtcdMembers are deleted before the flag is set.
@@ -272,9 +289,7 @@ fn advance(s: &ClusterSituation, mut r: Recovery) -> Recovery {
         }
         // A Ready survivor serves linearizable reads, which it can do alone only after the flag has taken effect.
         Phase::Rewriting => {
-            if r.revision_not_raised.is_none() {
-                r.revision_not_raised = revision_not_raised(s, &r);
-            }
+            r.revision_not_raised = revision_not_raised(s, &r);
             let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
             if pod.is_some_and(|pod| pod.ours && pod.is_recovery && pod.ready) {
                 r.phase = Phase::Returning;
@@ -306,9 +321,7 @@ enum RecoveryCheck {
 }
 
 fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
-    let mut words = request.split_whitespace();
-    let name = words.next().unwrap_or_default();
-    let forced = words.any(|word| word == FORCE);
+    let name = request.split_whitespace().next().unwrap_or_default();
     let refuse = RecoveryCheck::Refused;
     if name.is_empty() || request.len() > LONGEST_REQUEST {
         return refuse(format!(
@@ -363,7 +376,7 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
     if !voters.iter().all(is_probed) {
         return RecoveryCheck::NotYet;
     }
-    if let Some(why) = better(s, m).filter(|_| !forced) {
+    if let Some(why) = better(s, m).filter(|_| !is_forced(request)) {
         return refuse(format!(
             "recover-from: {why}. To recover from {name} anyway, add {FORCE} after its name. That loses every write that {name} lacks"
         ));
@@ -493,6 +506,13 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 let other = &other.member.name;
                 return format!(
                     "recovery from member {name}: the operator first marks PVC data-{other} as left behind. If that lasts, set the annotation etcd-operator.cozystack.io/left-behind=true on it"
+                );
+            }
+            let has_started = pod.is_some_and(|pod| pod.started);
+            if let Some(why) = r.revision_not_raised.as_ref().filter(|_| !is_forced(&r.request) && !has_started) {
+                return format!(
+                    "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. To continue without that step, run `kubectl etcd recover {} --from {name} --force`, and restart all clients that watch, or they may miss writes",
+                    s.cluster.name
                 );
             }
             let trouble = match pod.map(|pod| (&pod.trouble, pod.started && !pod.ready)) {

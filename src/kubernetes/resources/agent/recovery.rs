@@ -1,13 +1,28 @@
 //! Builds the init containers of a recovery's Pod.
 
 use etcd_operator_api::names;
-use k8s_openapi::api::core::v1::{Container, PodSpec};
+use k8s_openapi::api::core::v1::{Container, EnvVar, PodSpec};
 
 use super::{TOOLS, install_container, tools, volumes};
 
+/// Whether the Pod of a recovery raises the revision before etcd starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RaiseRevision {
+    /// etcd does not start otherwise.
+    Required,
+    /// etcd starts even if the agent fails.
+    IfPossible,
+    /// The Pod has no agent.
+    No,
+}
+
 /// Adds an init container in which the agent runs etcd's command line and raises the revision.
-pub(in crate::resources) fn raise_revision(spec: &mut PodSpec, image: &str) {
-    let Some(etcd) = spec.containers.first().cloned() else { return };
+pub(in crate::resources) fn raise_revision(spec: &mut PodSpec, image: &str, wanted: RaiseRevision) {
+    let Some(mut etcd) = spec.containers.first().cloned() else { return };
+    if wanted == RaiseRevision::IfPossible {
+        let forced = EnvVar { name: "RECOVERY_FORCED".to_owned(), value: Some("true".to_owned()), value_from: None };
+        etcd.env.get_or_insert_default().push(forced);
+    }
     let agent = [format!("{TOOLS}/agent"), names::REVISION_CONTAINER.to_owned()];
     let mount = volumes::mount(&tools().name, TOOLS, true);
     // A ResourceQuota wants resources on every container.

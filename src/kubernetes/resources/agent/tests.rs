@@ -268,11 +268,11 @@ fn members_on_volumes_are_safe_to_evict_unless_the_spec_or_the_pod_says_otherwis
 fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_if_it_cannot() {
     use etcd_operator_core::view::NotRaised;
 
-    use crate::cache::Watched as _;
+    use crate::{cache::Watched as _, resources::RaiseRevision};
     let member = member(&cluster(json!({})));
     let existing = JoinInstruction::Existing { initial_cluster: member.spec.initial_cluster.clone() };
-    let built = |settings| json!(resources::recovery_pod(&member, &settings, &existing).unwrap());
-    let pod = built(settings());
+    let built = |settings, raise| resources::recovery_pod(&member, &settings, &existing, raise).map(|pod| json!(pod));
+    let pod = built(settings(), RaiseRevision::Required).unwrap();
     let (raise, etcd) = (&pod["spec"]["initContainers"][1], &pod["spec"]["containers"][0]);
     assert_eq!(raise["command"], json!(["/tools/agent", "raise-revision", "etcd"]));
     for field in ["image", "args", "env", "resources", "securityContext"] {
@@ -291,8 +291,13 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert_eq!(seen(pod.clone(), "raise-revision", no_image.clone()), None, "etcd needs that image too");
     assert_eq!(seen(pod.clone(), "raise-revision", ended(0, "why")), Some(NotRaised::Skipped("why".into())));
     assert!(matches!(seen(pod.clone(), "raise-revision", ended(101, "")), Some(NotRaised::Blocked(_))));
+    assert_eq!(seen(pod.clone(), "raise-revision", ended(1, "why")), Some(NotRaised::Blocked("why".into())));
     assert!(matches!(seen(pod, "install-tools", no_image), Some(NotRaised::Blocked(_))));
-    assert!(matches!(seen(built(PodSettings::default()), "", json!({})), Some(NotRaised::Skipped(_))));
+    assert!(built(PodSettings::default(), RaiseRevision::Required).is_err());
+    for (settings, raise) in [(PodSettings::default(), RaiseRevision::IfPossible), (settings(), RaiseRevision::No)] {
+        assert!(matches!(seen(built(settings, raise).unwrap(), "", json!({})), Some(NotRaised::Skipped(_))));
+    }
+    assert!(built(settings(), RaiseRevision::IfPossible).unwrap().to_string().contains("RECOVERY_FORCED"));
 }
 
 fn in_bucket(key: &str, secret: &str) -> Value {

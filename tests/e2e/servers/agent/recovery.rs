@@ -13,8 +13,9 @@ use super::{
     watcher::news,
 };
 
-/// Runs the agent on the data of `survivor`, which is stopped, and returns what it said.
-fn raise(survivor: &Server) -> String {
+/// Runs the agent on the data of `survivor`, which is stopped, and returns what it said. Err if etcd's own container would not
+/// start.
+fn try_raise(survivor: &Server, forced: bool) -> Result<String, String> {
     let metrics = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap();
     let output = Command::new(program("etcd-operator-agent"))
         .arg("raise-revision")
@@ -26,10 +27,15 @@ fn raise(survivor: &Server) -> String {
         .arg(format!("--listen-peer-urls={}", survivor.peer_url))
         .arg(format!("--listen-metrics-urls=http://{metrics}"))
         .args(["--force-new-cluster=true", "--initial-cluster-state=existing"])
+        .envs(forced.then_some(("RECOVERY_FORCED", "true")))
         .output()
         .unwrap();
-    assert!(output.status.success(), "etcd's own container would not start: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn raise(survivor: &Server) -> String {
+    try_raise(survivor, false).unwrap()
 }
 
 fn revision(said: &str) -> i64 {
@@ -128,7 +134,7 @@ async fn so_does_a_survivor_that_has_raft_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn neither_an_alarm_nor_an_etcd_that_fails_holds_the_recovery_up() {
+async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_it_is_forced() {
     let mut survivor = Server::seed(version("3.6"), &[]).await;
     for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
         survivor.raw().await.alarm(AlarmAction::Activate, alarm, None).await.unwrap();
@@ -136,6 +142,7 @@ async fn neither_an_alarm_nor_an_etcd_that_fails_holds_the_recovery_up() {
     survivor.kill();
     assert!(revision(&raise(&survivor)) > 1_000_000_000);
     fs::remove_dir_all(survivor.data()).unwrap();
-    let said = raise(&survivor);
-    assert!(said.contains("not raised: etcd exited before it was ready"), "{said}");
+    for said in [try_raise(&survivor, false).unwrap_err(), try_raise(&survivor, true).unwrap()] {
+        assert!(said.contains("not raised: etcd exited before it was ready"), "{said}");
+    }
 }
