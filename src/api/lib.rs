@@ -105,7 +105,7 @@ pub use snapshot::{
 };
 pub use snapshot_schedule::{
     EtcdSnapshotSchedule, EtcdSnapshotScheduleSpec, EtcdSnapshotScheduleStatus, SampleRestore,
-    SnapshotRetention, SnapshotVerification, StoredSnapshot,
+    SnapshotRetention, SnapshotVerification, SparedSnapshots, StoredSnapshot,
 };
 pub use storage::{StorageMedium, StorageSpec, WhenDeleted};
 pub use tls::{

@@ -115,6 +115,10 @@ pub struct SnapshotArtifact {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified_at: Option<Time>,
 
+    /// Since when retention spares the snapshot, because it is from before a restore, a recovery or the current EtcdCluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spared_since: Option<Time>,
+
     /// When the last attempt began that failed to delete the expired file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_failed_at: Option<Time>,

@@ -116,7 +116,8 @@ pub struct SampleRestore {
 }
 
 /// Which snapshots of this schedule are kept. All others are deleted with their stored files. If both fields are set, a
-/// snapshot stays if either keeps it. The newest complete snapshot always stays.
+/// snapshot stays if either keeps it. The newest complete snapshot always stays. After a restore, a recovery or a new
+/// EtcdCluster of the same name, the earlier snapshots stay for at least keepDays more, or 30 days without keepDays.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotRetention {
@@ -151,6 +152,19 @@ pub struct StoredSnapshot {
     pub size_bytes: Option<i64>,
 }
 
+/// The snapshots that retention spares for a time, because they are from before a restore, a recovery or the current
+/// EtcdCluster.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SparedSnapshots {
+    /// How many there are.
+    pub count: i64,
+
+    /// The earliest time at which one of them can expire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Time>,
+}
+
 /// Status of the schedule.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
@@ -166,6 +180,11 @@ pub struct EtcdSnapshotScheduleStatus {
     /// The newest snapshot that was stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_success: Option<StoredSnapshot>,
+
+    /// The snapshots from before a restore, a recovery or the current EtcdCluster, which retention spares for a time. Absent
+    /// if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spared: Option<SparedSnapshots>,
 
     /// The last sample restore that passed.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@ use etcd_operator_core::kinds::windows::Point;
 use crate::{
     catalog::{chains::prune, entry::Entry},
     failure::Failure,
-    location,
+    location::{self, Folder},
     settings::{env, number, optional, required},
     time,
     upload::Destination,
@@ -50,13 +50,33 @@ pub(crate) async fn delete() -> Result<String, Failure> {
     }
     location.delete(&uid).await?;
     let folder = location::folder(env()).await.map_err(passing);
-    // An entry without its file is ignored, and the credentials may not allow this.
+    let mut done = format!("{} is deleted", location.uri());
+    if let Some(timeline) = optional("TIMELINE") {
+        let segments = delete_segments(&*folder.clone()?, &file, timeline).await.map_err(passing)?;
+        done += &format!(", and {segments} segments");
+    }
+    // Last, because another attempt needs it. An entry without its file is ignored, and the credentials may not allow this.
     if let Ok(folder) = &folder {
         let _ = Entry::remove(&**folder, &file).await;
     }
-    let Some(timeline) = optional("TIMELINE") else { return Ok(format!("{} is deleted", location.uri())) };
+    Ok(done)
+}
+
+/// Deletes the segments between the expired `file` and the next snapshot, and returns how many. They are not in the
+/// `current` timeline if the file is from before a restore, a recovery or the current cluster.
+async fn delete_segments(folder: &dyn Folder, file: &str, current: String) -> Result<u64, Failure> {
+    let timeline_of = async |file: &str| {
+        let Some((_, schedule)) = current.split_once('_') else { return Ok(None) };
+        Ok::<_, Failure>(Entry::find(folder, file).await?.and_then(|entry| entry.timeline(schedule)))
+    };
     let time = time::parse(&required("KEEP_FROM_TIME")?).unwrap_or_default();
-    let keep = Point { revision: number("KEEP_FROM_REVISION")?, time };
-    let segments = prune(&*folder?, &timeline, keep).await.map_err(passing)?;
-    Ok(format!("{} is deleted, and {segments} segments", location.uri()))
+    let mut keep = Point { revision: number("KEEP_FROM_REVISION")?, time };
+    let Some(former) = timeline_of(file).await?.filter(|own| *own != current) else {
+        return prune(folder, &current, keep).await;
+    };
+    // The revisions of two timelines cannot be compared.
+    if timeline_of(&required("KEEP_FROM_FILE")?).await?.as_ref() != Some(&former) {
+        keep.revision = i64::MAX;
+    }
+    prune(folder, &former, keep).await
 }

@@ -101,6 +101,20 @@ impl Entry {
         Err(Failure::Permanent(format!("{}{} {why}", folder.uri(), path(file))))
     }
 
+    /// Like [`Self::read`], but the file may be gone. None also if the entry is damaged or withheld.
+    pub(crate) async fn find(folder: &dyn Folder, file: &str) -> Result<Option<Self>, Failure> {
+        let content = match folder.get(&path(file), LARGEST).await {
+            Err(Failure::Permanent(_)) => None,
+            content => content?,
+        };
+        Ok(content.and_then(|content| serde_json::from_slice(&content).ok()))
+    }
+
+    /// The timeline of the segments that `schedule` recorded when the snapshot was taken.
+    pub(crate) fn timeline(&self, schedule: &str) -> Option<String> {
+        Some(format!("{}.{}_{schedule}", self.artifact.cluster_id.as_ref()?, self.recovery))
+    }
+
     pub(crate) async fn write(&self, folder: &dyn Folder, file: &str) -> Result<(), Failure> {
         let content = serde_json::to_string_pretty(self).unwrap_or_default() + "\n";
         folder.put(&path(file), content.into()).await

@@ -3,6 +3,52 @@
 use std::fs;
 
 use etcd_operator_test_support::agent::{Folder, agent, delete, files, volume, with};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+#[test]
+fn the_segments_of_a_former_cluster_go_with_its_snapshots_and_no_others() {
+    let folder = Folder::new();
+    let write = |path: &str, content: &[u8]| {
+        let path = folder.0.join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    };
+    let [old, new, drill] = ["00000000000000aa", "00000000000000bb", "00000000000000cc"];
+    let chain = |id: &str| format!("20260101T000000.000Z-{id}.0_nightly");
+    // Each segment has ten revisions and lasts a minute.
+    for (id, number) in [old, new, drill].into_iter().flat_map(|id| (0..4_u64).map(move |n| (id, n))) {
+        let mark = |n: u64| (1_767_225_600_000 + n * 60_000, n * 10);
+        let header = json!({"chain": chain(id), "number": number, "previous": "", "cluster": "ns/db", "clusterID": id,
+            "recovery": 0, "after": number * 10, "last": number * 10 + 10, "marks": [mark(number), mark(number + 1)],
+            "bytes": 0, "encrypted": false});
+        let content = format!("etcd-segment v1\n{header}\n");
+        write(
+            &format!("segments/{}/{number:012}", chain(id)),
+            &[content.as_bytes(), &Sha256::digest(&content)[..]].concat(),
+        );
+    }
+    for (name, id) in [("first", old), ("second", old), ("new", new)] {
+        let entry = json!({"version": 1, "uid": name, "recovery": 0, "takenAt": "2026-01-01T00:00:00Z", "clusterID": id});
+        write(&format!("catalog/{name}.db.json"), entry.to_string().as_bytes());
+        write(&format!("{name}.db"), b"");
+        write(&format!("{name}.db.uid"), name.as_bytes());
+    }
+    let expire = |name: &str, next: &str, revision: &str, time: &str| {
+        let mut place = with(volume(&folder.0, ""), "TIMELINE", &format!("{new}.0_nightly"));
+        for (key, value) in [("KEEP_FROM_FILE", next), ("KEEP_FROM_REVISION", revision), ("KEEP_FROM_TIME", time)] {
+            place = with(place, key, value);
+        }
+        delete(&place, name, name, "new").unwrap();
+        [old, new, drill].map(|id| {
+            fs::read_dir(folder.0.join("segments").join(chain(id))).map_or(0, Iterator::count)
+        })
+    };
+    assert_eq!(expire("first", "second.db", "15", "2026-01-01T00:02:30Z"), [3, 4, 4]);
+    // The new cluster has begun with revision 1 again.
+    assert_eq!(expire("second", "new.db", "1", "2026-01-02T00:00:00Z"), [0, 4, 4]);
+    assert_eq!(files(&folder.0.join("catalog")), ["new.db.json"]);
+}
 
 #[test]
 fn a_deleted_snapshot_frees_its_space_although_its_agent_was_killed_while_the_file_had_two_names() {

@@ -28,6 +28,10 @@ const LAST_ATTEMPT: Duration = Duration::from_secs(900);
 /// A snapshot that is created later than this after its time makes up for a missed one.
 const ON_TIME: Duration = Duration::from_secs(5);
 
+/// How long snapshots of former data are spared without keepDays. A few new snapshots may be a matter of minutes, and lost
+/// writes may be missed only at the end of a month.
+const SPARED_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
+
 /// A cron schedule: returns its first time after the given time.
 pub type Cron<'a> = &'a dyn Fn(Time) -> Option<Time>;
 
@@ -42,6 +46,8 @@ pub struct ScheduleView {
     pub members_differ: bool,
     /// Whether a quorum serves. Without one, it is unknown whether members hold different data.
     pub serves: bool,
+    /// Whether a restore in place or a recovery is pending. It may need any snapshot.
+    pub restores: bool,
     /// Whether the schedule has waited for its cluster to form or resume, and no member serves yet.
     pub starts: bool,
     /// When the next snapshot is due, as the status says.
@@ -77,8 +83,11 @@ pub struct ScheduledSnapshot {
     pub due: Time,
     /// When it was created, by the API server's clock.
     pub created: Time,
-    /// Whether it is of a former cluster of the same name, or from before a recovery from lost quorum or a restore in place.
+    /// Whether it is of a former cluster of the same name, or from before a recovery from lost quorum, a restore in place, or
+    /// a request for one that has expired.
     pub former: bool,
+    /// When the operator first found it to be former, as its status records.
+    pub spared_since: Option<Time>,
     /// Whether the schedule names another destination by now.
     pub elsewhere: bool,
     /// Its location, as one comparable string.
@@ -353,6 +362,30 @@ pub fn failed_deletion(schedule: &ScheduleView) -> Option<(&str, Time)> {
     (snapshot.deletion_failed < Some(pod.begun)).then_some((&snapshot.name, pod.begun))
 }
 
+/// The snapshots of former data, which retention spares for a time. Such a snapshot may be all that is left of a deleted
+/// cluster, or have writes that a recovery or a restore has lost.
+pub fn spared(schedule: &ScheduleView) -> impl Iterator<Item = &ScheduledSnapshot> {
+    let has_retention = schedule.keep_last.is_some() || schedule.keep_for.is_some();
+    stored(schedule).filter(move |snapshot| has_retention && snapshot.former)
+}
+
+/// When the snapshot is no longer spared. None if that time has not begun.
+pub fn spared_until(schedule: &ScheduleView, snapshot: &ScheduledSnapshot) -> Option<Time> {
+    Some(snapshot.spared_since? + schedule.keep_for.unwrap_or(SPARED_FOR))
+}
+
+/// A snapshot whose status has the wrong [`ScheduledSnapshot::spared_since`], and the value to record. The time counts from
+/// that record and not from the restore. So an operator that finds old snapshots deletes none at once, and a second restore
+/// does not prolong the time.
+pub fn unrecorded_sparing(schedule: &ScheduleView, now: Time) -> Option<(&str, Option<Time>)> {
+    if schedule.cluster != ClusterState::Formed || schedule.restores {
+        return None;
+    }
+    let begins = spared(schedule).find(|snapshot| snapshot.spared_since.is_none());
+    let ends = || stored(schedule).find(|snapshot| !snapshot.former && snapshot.spared_since.is_some());
+    begins.or_else(ends).map(|snapshot| (snapshot.name.as_str(), snapshot.former.then_some(now)))
+}
+
 /// The last scheduled time that has passed, given that `first` has. A binary search, so that a year of missed minutes costs
 /// little more than an hour of them.
 pub(crate) fn latest(first: Time, now: Time, after: Cron<'_>) -> Time {
@@ -395,7 +428,7 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         return None;
     }
     // Under the CORRUPT alarm a new snapshot may come from the wrong member. Only the user can tell which are good.
-    if schedule.members_differ || !schedule.serves {
+    if schedule.members_differ || !schedule.serves || schedule.restores {
         return None;
     }
     let mut older = stored(schedule).rev().skip_while(|snapshot| snapshot.corrupt);
@@ -419,10 +452,11 @@ fn expire(schedule: &ScheduleView, after: Cron<'_>) -> Option<ScheduleDecision> 
         if !snapshot.corrupt {
             (newer, rank, age) = (snapshot, rank + counts(snapshot), own_age);
         }
-        let spared = verified == Some(snapshot) || schedule.verification.keeps(&snapshot.name);
-        // A snapshot of a deleted cluster may be all that is left of it. One from before a recovery may have writes that the
-        // recovery lost. The user decides.
-        if old && !snapshot.former && !spared {
+        let is_sample = verified == Some(snapshot) || schedule.verification.keeps(&snapshot.name);
+        // Only a good snapshot of the current data ends that time, and the clock alone never does.
+        let is_outlived = |until| !newest.former && newest.created > until;
+        let is_spared = snapshot.former && !spared_until(schedule, snapshot).is_some_and(is_outlived);
+        if old && !is_spared && !is_sample {
             expired.insert(0, snapshot);
         }
     }
@@ -503,7 +537,13 @@ fn health(schedule: &ScheduleView, now: Time, after: Cron<'_>) -> (Reason, Strin
         let message = "a finalizer keeps the Pod of the last deletion, so no expired snapshot is deleted. Remove the finalizer";
         return (Reason::SnapshotNotDeleted, message.to_owned());
     }
-    (Reason::ScheduleActive, "snapshots are taken as the schedule says".to_owned())
+    let mut message = "snapshots are taken as the schedule says".to_owned();
+    if schedule.restores {
+        message += ". None is deleted while a restore or a recovery is pending";
+    } else if spared(schedule).next().is_some() {
+        message += ". Snapshots from before a restore, a recovery or this EtcdCluster are spared for a time: see status.spared";
+    }
+    (Reason::ScheduleActive, message)
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ use std::{sync::Arc, time::Duration};
 
 use etcd_operator_api::{
     EtcdCluster, EtcdSnapshot, EtcdSnapshotSchedule, EtcdSnapshotScheduleStatus, Reason, SnapshotPhase,
-    StoredSnapshot, conditions, labels, names, readiness::Readiness,
+    SparedSnapshots, StoredSnapshot, conditions, labels, names, readiness::Readiness,
 };
 use etcd_operator_core::kinds::{
     continuous::ContinuousView,
     snapshot::ClusterState,
     snapshot_schedule::{
         FilePod, FilePodState, ScheduleDecision, ScheduleReport, ScheduleView, ScheduledSnapshot,
-        failed_deletion, next,
+        failed_deletion, next, spared, spared_until, unrecorded_sparing,
     },
 };
 use etcd_operator_failpoints::Failpoint;
@@ -73,7 +73,8 @@ impl Reconciler for ScheduleReconciler {
             Ok(cron) => cron,
             Err(message) => {
                 let report = ScheduleReport { due: None, reason: Reason::InvalidSpec, message };
-                self.update_status(schedule, &snapshots, recording, report, now).await?;
+                let spared = schedule.status.as_ref().and_then(|status| status.spared.clone());
+                self.update_status(schedule, &snapshots, recording, spared, report, now).await?;
                 return Ok(Requeue::at(recording.map(|recording| recording.due(now)), now));
             }
         };
@@ -93,7 +94,7 @@ impl Reconciler for ScheduleReconciler {
             found.ok_or_else(|| ApiFailure::Other(format!("EtcdSnapshot {name} was not found")))
         };
         if let Some((name, at)) = failed_deletion(&view)
-            && self.mark_not_deleted(named(name)?, to_api(at)).await?
+            && self.mark(named(name)?, "deletionFailedAt", Some(to_api(at))).await?
         {
             return Ok(Requeue::Now);
         }
@@ -123,11 +124,16 @@ impl Reconciler for ScheduleReconciler {
             ScheduleDecision::DeletePod => self.delete_pod(pod).await,
             ScheduleDecision::Verify(step) => self.verify(schedule, step, now).await,
             ScheduleDecision::SetStatus(report) => {
+                if let Some((name, since)) = unrecorded_sparing(&view, now)
+                    && self.mark(named(name)?, "sparedSince", since.map(to_api)).await?
+                {
+                    return Ok(Requeue::Now);
+                }
                 let pods = self.pods(schedule);
                 let pods = pods.iter().filter_map(|pod| agent(pod, None).due(now));
                 let due = report.due.into_iter().chain(view.verification.due(now)).chain(pods);
                 let due = due.chain(recording.map(|recording| recording.due(now))).min();
-                self.update_status(schedule, &snapshots, recording, report, now).await?;
+                self.update_status(schedule, &snapshots, recording, spared_status(&view), report, now).await?;
                 Ok(Requeue::at(due, now))
             }
         }
@@ -152,14 +158,14 @@ impl ScheduleReconciler {
         snapshots
     }
 
-    /// Returns whether that is stored. An older CRD drops the field, which must not stop the schedule.
-    async fn mark_not_deleted(&self, snapshot: &EtcdSnapshot, at: Time) -> Result<bool, ApiFailure> {
-        self.0.patch_status(snapshot, json!({"artifact": {"deletionFailedAt": at}})).await?;
+    /// Sets a time in the snapshot's artifact, and returns whether that is stored. An older CRD drops the field, which must not stop the schedule.
+    async fn mark(&self, snapshot: &EtcdSnapshot, field: &str, at: Option<Time>) -> Result<bool, ApiFailure> {
+        self.0.patch_status(snapshot, json!({"artifact": {field: at}})).await?;
         let stored = self
             .0
             .stores
             .get::<EtcdSnapshot>(&snapshot.namespace().unwrap_or_default(), &snapshot.name_any());
-        Ok(stored.and_then(|stored| stored.status.clone()?.artifact?.deletion_failed_at) == Some(at))
+        Ok(stored.is_some_and(|stored| json!(stored.status)["artifact"][field] == json!(at)))
     }
 
     async fn delete_pod(&self, pod: Option<&Arc<Pod>>) -> Result<Requeue, ApiFailure> {
@@ -201,6 +207,7 @@ impl ScheduleReconciler {
             cluster: cluster.as_deref().map_or(ClusterState::Absent, cluster_state),
             members_differ,
             serves,
+            restores: cluster.as_deref().is_some_and(is_being_repaired),
             starts: has_waited && !serves && serving == Some(0),
             promised: status.and_then(|status| Some(from_timestamp(status.next_schedule_time.as_ref()?.0))),
             snapshots: snapshots
@@ -301,12 +308,14 @@ impl ScheduleReconciler {
         schedule: &EtcdSnapshotSchedule,
         snapshots: &[Arc<EtcdSnapshot>],
         recording: Option<&ContinuousView>,
+        spared: Option<SparedSnapshots>,
         report: ScheduleReport,
         now: etcd_operator_core::time::Time,
     ) -> Result<(), ApiFailure> {
         let message = conditions::qualify_for(&schedule.metadata, &report.message);
         let report = ScheduleReport { message, ..report };
         let mut status = status(schedule, snapshots, &report, &to_api(now));
+        status.spared = spared;
         // A status that nothing refreshes would show a lag that is not true.
         status.continuous = recording.map(|recording| continuous_status(&recording.status(now)));
         let before = schedule.status.as_ref();
@@ -339,12 +348,24 @@ fn is_good(snapshot: &EtcdSnapshot) -> bool {
     artifact.is_some_and(|artifact| !artifact.corrupt_alarm)
 }
 
-/// When the cluster's current data began: at its creation, its last recovery from lost quorum or its last restore.
+/// When the cluster's current data began: at its creation, its last recovery from lost quorum or its last restore. An expired
+/// request for a restore counts too, because the user wanted a snapshot from before it.
 fn data_since(cluster: &EtcdCluster) -> Option<Time> {
+    let recovered = cluster.status.as_ref().and_then(|status| status.recovery.as_ref()?.ended.clone());
+    let restored = restore_in_place::replaced_at(cluster).max(restore_in_place::expired_at(cluster));
+    cluster.creation_timestamp().max(recovered).max(restored)
+}
+
+/// Whether a recovery or a restore in place is pending.
+fn is_being_repaired(cluster: &EtcdCluster) -> bool {
     let recovery = cluster.status.as_ref().and_then(|status| status.recovery.as_ref());
-    // While a recovery is in progress, every snapshot predates it.
-    let recovered = recovery.map(|recovery| recovery.ended.clone().unwrap_or(Time(Timestamp::MAX)));
-    cluster.creation_timestamp().max(recovered).max(restore_in_place::replaced_at(cluster))
+    recovery.is_some_and(|recovery| recovery.ended.is_none()) || restore_in_place::is_pending(cluster)
+}
+
+fn spared_status(view: &ScheduleView) -> Option<SparedSnapshots> {
+    let count = i64::try_from(spared(view).count()).ok().filter(|count| *count > 0)?;
+    let until = spared(view).filter_map(|snapshot| spared_until(view, snapshot)).min();
+    Some(SparedSnapshots { count, until: until.and_then(to_timestamp).map(Time) })
 }
 
 /// Whether the CORRUPT alarm is raised. Available reports it whenever a member serves; Degraded only if nothing else is
@@ -376,6 +397,7 @@ fn scheduled_snapshot(
         verified: artifact.is_some_and(|artifact| artifact.verified_at.is_some()),
         deletion_failed: artifact
             .and_then(|artifact| Some(from_timestamp(artifact.deletion_failed_at.as_ref()?.0))),
+        spared_since: artifact.and_then(|artifact| Some(from_timestamp(artifact.spared_since.as_ref()?.0))),
         state: progress(snapshot),
     }
 }

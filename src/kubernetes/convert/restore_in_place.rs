@@ -10,7 +10,7 @@ use etcd_operator_core::{
     spec::RefusedField,
     view::{InPlaceRequest, SnapshotState},
 };
-use k8s_openapi::{apimachinery::pkg::apis::meta::v1::Time, jiff::Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::json;
 use sha1::{Digest as _, Sha1};
@@ -34,6 +34,10 @@ fn hash<const N: usize>(text: &str) -> [u8; N] {
     std::array::from_fn(|_| bytes.next().unwrap_or_default())
 }
 
+fn request_id(request: &RestoreInPlace) -> String {
+    resources::digest(&json!(request).to_string())
+}
+
 fn source_hash(request: &RestoreInPlace) -> String {
     resources::digest(&json!(request.source).to_string())
 }
@@ -54,7 +58,7 @@ pub(crate) fn request(
     };
     let state = snapshot.map_or(SnapshotState::Running(None), snapshot::progress);
     Some(Box::new(InPlaceRequest {
-        id: resources::digest(&json!(request).to_string()),
+        id: request_id(request),
         made: super::request::made(cluster, crate::client::request_times::RESTORE),
         is_saving,
         replaces: request.cluster_id.parse().ok(),
@@ -96,12 +100,26 @@ pub(crate) fn saves(cluster: &EtcdCluster) -> Option<(String, &SnapshotBefore)> 
     Some((name, cluster.spec.restore_in_place.as_ref()?.snapshot_before.as_ref()?))
 }
 
-/// When the data was last replaced. The maximum time while a request is pending, so that no schedule deletes its source.
+/// When the data was last replaced.
 pub(crate) fn replaced_at(cluster: &EtcdCluster) -> Option<Time> {
+    last(cluster)?.replaced_at.clone()
+}
+
+/// The request, if it names this cluster's ID.
+fn standing(cluster: &EtcdCluster) -> Option<&RestoreInPlace> {
     let id = cluster.status.as_ref()?.cluster_id.as_ref()?.parse::<ClusterId>();
-    let stands =
-        cluster.spec.restore_in_place.as_ref().is_some_and(|r| r.cluster_id.parse::<ClusterId>() == id);
-    if stands { Some(Time(Timestamp::MAX)) } else { last(cluster)?.replaced_at.clone() }
+    cluster.spec.restore_in_place.as_ref().filter(|r| r.cluster_id.parse::<ClusterId>() == id)
+}
+
+/// When an operator last worked on the request in the spec. None unless that request has expired.
+pub(crate) fn expired_at(cluster: &EtcdCluster) -> Option<Time> {
+    let (id, record) = (request_id(standing(cluster)?), cluster.status.as_ref()?.restore_request.as_ref()?);
+    (record.id == id && record.expired.is_some()).then(|| record.seen_at.clone())
+}
+
+/// Whether the spec has a request that may still act.
+pub(crate) fn is_pending(cluster: &EtcdCluster) -> bool {
+    standing(cluster).is_some() && expired_at(cluster).is_none()
 }
 
 /// The name of the staged member, which waits beside the cluster with the restored data.

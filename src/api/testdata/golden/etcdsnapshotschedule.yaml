@@ -33,6 +33,7 @@ status:
     storedAt: "2026-01-01T02:00:09Z"
     uri: s3://backups/db/golden-20260101-0200.db
     sizeBytes: 8589934592
+  spared: {count: 2, until: "2026-01-14T00:00:00Z"}
   lastVerified:
     name: golden-20251231-0200
     startedAt: "2025-12-31T02:00:10Z"

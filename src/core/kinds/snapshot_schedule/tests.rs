@@ -20,6 +20,7 @@ fn taken(hour: u64, state: SnapshotState) -> ScheduledSnapshot {
         due,
         created,
         former: false,
+        spared_since: None,
         elsewhere: false,
         location: String::new(),
         on_volume: true,
@@ -41,6 +42,7 @@ fn view(promised: u64, snapshots: Vec<ScheduledSnapshot>) -> ScheduleView {
         cluster: ClusterState::Formed,
         members_differ: false,
         serves: true,
+        restores: false,
         starts: false,
         promised: Some(Time(promised * HOUR)),
         snapshots,
@@ -264,12 +266,83 @@ fn the_oldest_goes_first_and_a_snapshot_stays_that_either_rule_keeps() {
 }
 
 #[test]
-fn snapshots_of_a_former_cluster_of_the_same_name_stay() {
+fn snapshots_of_a_former_cluster_of_the_same_name_stay_at_first() {
     let mut schedule = ScheduleView { keep_last: Some(1), ..view(21, stored_at(11..=20)) };
     schedule.snapshots[..5].iter_mut().for_each(|snapshot| snapshot.former = true);
     assert_eq!(expired(&schedule, past(20)).as_deref(), Some("s16"));
     schedule.snapshots[..9].iter_mut().for_each(|snapshot| snapshot.former = true);
     assert_eq!(expired(&schedule, past(20)), None);
+}
+
+/// Takes a snapshot each hour, records what is spared and deletes what expires. Returns the hours at which former ones went.
+fn live(schedule: &mut ScheduleView, hours: std::ops::Range<u64>) -> Vec<u64> {
+    let mut gone = Vec::new();
+    schedule.promised = None;
+    for hour in hours {
+        schedule.snapshots.push(taken(hour, SnapshotState::Stored));
+        while let Some(name) = expired(schedule, past(hour)) {
+            let at = schedule.snapshots.iter().position(|snapshot| snapshot.name == name).unwrap();
+            gone.extend(schedule.snapshots.remove(at).former.then_some(hour));
+        }
+        while let Some((name, since)) = unrecorded_sparing(schedule, past(hour)) {
+            let at = schedule.snapshots.iter().position(|snapshot| snapshot.name == name).unwrap();
+            schedule.snapshots[at].spared_since = since;
+        }
+    }
+    gone
+}
+
+fn restore(schedule: &mut ScheduleView) {
+    schedule.snapshots.iter_mut().for_each(|snapshot| snapshot.former = true);
+}
+
+#[test]
+fn former_snapshots_are_counted_and_expire_after_keep_days_or_else_after_thirty_days() {
+    let day = Some(Duration::from_secs(24 * 3_600));
+    for (keep_last, keep_for, hours) in [(Some(2), None, 720), (None, day, 24), (Some(2), day, 24)] {
+        for records in [false, true] {
+            // The restore was long ago, under an operator that recorded nothing.
+            let mut schedule = ScheduleView { keep_last, keep_for, records, ..view(0, stored_at([1, 2])) };
+            restore(&mut schedule);
+            assert_eq!(live(&mut schedule, 9_000..9_001 + hours), []);
+            assert_eq!(spared(&schedule).count(), 2);
+            assert_eq!(live(&mut schedule, 9_001 + hours..9_004 + hours).len(), 2);
+            assert_eq!(spared(&schedule).count(), 0);
+        }
+    }
+    let mut for_ever = view(0, stored_at([1, 2]));
+    restore(&mut for_ever);
+    assert_eq!((live(&mut for_ever, 3..800), spared(&for_ever).count()), (vec![], 0));
+}
+
+#[test]
+fn a_second_restore_does_not_prolong_the_time_of_the_first() {
+    let mut schedule = ScheduleView { keep_last: Some(1), ..view(0, stored_at([1])) };
+    restore(&mut schedule);
+    live(&mut schedule, 2..100);
+    restore(&mut schedule);
+    assert_eq!(live(&mut schedule, 100..900), [723, 821]);
+}
+
+#[test]
+fn a_former_snapshot_goes_only_for_a_good_one_of_the_current_data() {
+    let mut schedule = ScheduleView { keep_last: Some(1), ..view(9_001, stored_at([1, 9_000])) };
+    (schedule.snapshots[0].former, schedule.snapshots[0].spared_since) = (true, Some(past(2)));
+    assert_eq!(expired(&schedule, past(9_000)).as_deref(), Some("s1"));
+    let changes: [fn(&mut ScheduleView); 5] = [
+        |s| s.snapshots[1].former = true,
+        |s| s.snapshots[1].corrupt = true,
+        |s| s.snapshots[1].state = SnapshotState::Failed("no such bucket".into()),
+        |s| s.keep_last = Some(2),
+        |s| s.restores = true,
+    ];
+    for change in changes {
+        let mut changed = schedule.clone();
+        change(&mut changed);
+        assert_eq!(expired(&changed, past(9_000)), None, "{changed:?}");
+    }
+    schedule.snapshots[0].former = false;
+    assert_eq!(unrecorded_sparing(&schedule, past(9_000)), Some(("s1", None)));
 }
 
 #[test]

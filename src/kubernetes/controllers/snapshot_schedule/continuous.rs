@@ -84,7 +84,6 @@ impl ScheduleReconciler {
         let recovered = cluster
             .as_deref()
             .and_then(|cluster| Some(cluster.status.as_ref()?.recovery.as_ref()?.begun.clone()));
-        // A restore that is only requested has replaced nothing yet.
         let replaced = cluster.as_deref().and_then(|cluster| {
             cluster.creation_timestamp().max(replaced_at(cluster).filter(|at| from_api(at) <= now))
         });

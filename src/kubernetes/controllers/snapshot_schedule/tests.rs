@@ -336,6 +336,36 @@ async fn nothing_is_deleted_while_a_restore_is_asked_for_nor_what_is_from_before
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_status_counts_the_snapshots_from_before_a_restore_or_an_expired_request_and_later_ones_expire() {
+    let then = "2026-01-02T00:00:00Z";
+    let request = json!({"clusterID": "ab", "source": {}});
+    let expired = json!({"id": resources::digest(&request.to_string()), "seenAt": then, "expired": "it was blocked"});
+    for change in [
+        json!({"spec": {"restoreInPlace": request}, "status": {"restoreRequest": expired}}),
+        json!({"metadata": {"creationTimestamp": then}}),
+        json!({"status": {"restoreInPlace": {"clusterID": "aa", "sourceHash": "1", "member": "m",
+            "phase": "Restored", "since": then, "revision": 1, "replacedAt": then}}}),
+    ] {
+        let spec = json!({"schedule": "0 3 * * *", "retention": {"keepLast": 1}});
+        let scene = Scene::new(spec, json!({}), &[1, 2, 3, 4].map(|number| (number, "Complete"))).await;
+        scene.show::<EtcdCluster>(&format!("{GROUP}/etcdclusters/db"), |cluster| {
+            json_patch::merge(cluster, &change);
+        });
+        for number in [3, 4] {
+            scene.show::<EtcdSnapshot>(&format!("{GROUP}/etcdsnapshots/nightly-{number}"), |snapshot| {
+                snapshot["metadata"]["creationTimestamp"] = json!("2026-06-01T00:00:00Z");
+            });
+        }
+        while scene.reconcile().await == Requeue::Now {}
+        let goes = |n| scene.api.get(&format!("/api/v1/namespaces/ns/pods/nightly-{n}-nightly-")).is_some();
+        assert_eq!([1, 2, 3].map(goes), [false, false, true], "{change}");
+        let spared = scene.schedule().status.clone().unwrap().spared.unwrap();
+        assert_eq!(spared.count, 2);
+        assert!(spared.until.unwrap().0 > Timestamp::now() + Duration::from_secs(29 * 24 * 3_600));
+    }
+}
+
 // The snapshots from before may be the only good ones, and those that come now may be of the member that is wrong.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_deleted_under_the_alarm_corrupt_nor_what_is_from_before_a_recovery() {

@@ -27,13 +27,15 @@ pub fn deletion_pod(
     if location_key(&newest.spec.destination) == location_key(&snapshot.spec.destination) {
         expect_newest(&mut inputs, newest);
     }
-    if let Some(next) = next.and_then(|next| next.status.as_ref())
+    if let Some(next) = next
+        && let Some(status) = &next.status
         && snapshot.annotations().contains_key(labels::CONTINUOUS)
-        && let Some((artifact, time)) = next.artifact.as_ref().zip(next.started_at.as_ref())
+        && let Some((artifact, time)) = status.artifact.as_ref().zip(status.started_at.as_ref())
         && let Some(revision) = artifact.revision
     {
         inputs.set("TIMELINE", timeline(owner.name, cluster));
         inputs.set("KEEP_FROM_REVISION", revision.to_string());
+        inputs.set("KEEP_FROM_FILE", next.spec.destination.file_name(&next.name_any()));
         inputs.set("KEEP_FROM_TIME", time.0.to_string());
     }
     let name = names::snapshot_pod(expired.name, expired.uid);
