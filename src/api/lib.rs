@@ -43,6 +43,7 @@ mod prefix_restore;
 mod printable;
 mod quantity;
 pub mod readiness;
+mod recorded_spec;
 #[allow(unreachable_pub, reason = "see above")]
 mod restore_in_place;
 mod schema;
@@ -99,6 +100,7 @@ pub use options::{
 pub use prefix_restore::{EtcdPrefixRestore, EtcdPrefixRestoreSpec, ExistingKeys};
 pub use printable::printable;
 pub use quantity::{bytes, canonical, thousandths};
+pub use recorded_spec::ClientTlsMode;
 pub use restore_in_place::{RestoreInPlace, RestoreInPlacePhase, RestoreInPlaceStatus};
 pub use snapshot::{
     EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus, SnapshotArtifact, SnapshotPhase, SnapshotReport,

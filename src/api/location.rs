@@ -44,6 +44,11 @@ pub struct RestoreSource {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_missing_hash: bool,
 
+    /// Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
+    /// although this cluster has neither mTLS nor auth.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plaintext: bool,
+
     /// Chooses from all backups in a folder. The key or path is then that of the folder, as in a destination.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<RestoreTarget>,

@@ -149,6 +149,12 @@ pub struct EtcdSnapshotStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub artifact: Option<SnapshotArtifact>,
 
+    /// The spec of the EtcdCluster when the snapshot was taken, without secret values. `kubectl etcd restore --into` uses it.
+    /// Only in the snapshot of a whole cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::any_object")]
+    pub cluster_spec: Option<serde_json::Value>,
+
     /// When the successful attempt began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,

@@ -21,6 +21,7 @@ use crate::{
     failure::Failure,
     integrity::PREFIX_MAGIC,
     location::{self, Folder, Listed, PARALLEL},
+    protection::Protection,
     settings::Settings,
     time,
 };
@@ -52,6 +53,7 @@ pub struct StoredSnapshot {
     pub corrupt: bool,
     /// None without an entry.
     pub(crate) checksum: Option<String>,
+    pub(crate) protection: Protection,
     cluster_created: Option<Time>,
     origin: Option<u32>,
     recovery: u64,
@@ -90,6 +92,7 @@ impl StoredSnapshot {
             }
             entry => entry?,
         };
+        let protection = entry.as_ref().map(Protection::of).unwrap_or_default();
         let Some(Entry {
             cluster, cluster_created_at, origin, recovery, taken_at, recipients, artifact, ..
         }) = entry
@@ -108,6 +111,7 @@ impl StoredSnapshot {
             cluster_created: cluster_created_at.map(time::from_date),
             origin,
             recovery,
+            protection,
             cluster_id: artifact.cluster_id.and_then(|id| id.parse().ok()),
             revision: artifact.revision,
             etcd_version: artifact.etcd_version,

@@ -20,6 +20,7 @@ use crate::{
     failure::{Failure, failure},
     fetch::{Fetched, link_or_fetch},
     location,
+    protection::Protection,
     revision::{self, Revisions},
     settings::{env, optional, program, required},
     time,
@@ -59,14 +60,17 @@ pub(crate) async fn restore() -> Result<String, Failure> {
 /// Writes the source to `file`. None if the cluster is to start empty.
 async fn obtain(file: &Path) -> Result<Option<Fetched>, Failure> {
     let Some(target) = optional("RESTORE_TARGET") else {
-        return link_or_fetch(
-            &location::source(env())?,
-            env(),
-            optional("SNAPSHOT_CHECKSUM").as_deref(),
-            file,
-        )
-        .await
-        .map(Some);
+        let source = location::source(env())?;
+        let mut fetched =
+            link_or_fetch(&source, env(), optional("SNAPSHOT_CHECKSUM").as_deref(), file).await?;
+        match Protection::of_source(&*source, env()).await {
+            Ok(protection) => protection.check(&fetched.source, env())?,
+            // The credentials may allow only the file itself.
+            Err(failure) => {
+                fetched.remarks += &format!(". Whether its cluster had TLS is not known: {failure}")
+            }
+        }
+        return Ok(Some(fetched));
     };
     let invalid = || Failure::Permanent(format!("the target {target:?} is not latest, a time or a revision"));
     let target = parse_target(&target).ok_or_else(invalid)?;

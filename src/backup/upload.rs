@@ -75,6 +75,10 @@ impl Destination {
         let root_ca =
             optional("KUBE_ROOT_CA").map(|ca| ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()));
         entry.origin = root_ca.and_then(|hash| hash.as_ref().first_chunk().copied()).map(u32::from_be_bytes);
+        entry.client_tls = optional("CLUSTER_CLIENT_TLS");
+        if let Some(spec) = optional("CLUSTER_SPEC") {
+            entry.set_spec(&spec, &self.packing)?;
+        }
         let sink = self.location.write(&self.uid, if self.packing.compressed { 0 } else { size }).await?;
         Ok(Upload { destination: self, entry, packer, sink, stored: 0 })
     }

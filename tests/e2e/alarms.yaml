@@ -89,6 +89,7 @@ tests:
   "oldest::": [crash, outage, WalExceedsStorage]
   "on_call::": [member-down]
   on_call::a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_does_not_arrive: [InvalidSpec]
+  on_call::a_deleted_cluster_comes_back_from_its_snapshot_with_its_protection: [outage, RestoreFailed]
   on_call::slow::a_restore_that_fails_after_it_has_stopped_etcd_ends_only_when_etcd_serves_again: [restore-in-place, RestoreHeldBack]
   on_call::slow::a_restore_that_has_expired_ends_the_wait_and_the_same_command_asks_again: [restore-in-place, RequestExpired, RestoreHeldBack]
   on_call::slow::the_plugin_alone_undoes_a_wrong_delete: [restore-in-place, ClusterNotFound, RestoreHeldBack]

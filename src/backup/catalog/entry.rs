@@ -1,13 +1,15 @@
 //! The catalog's entry for one snapshot: a small JSON file. docs/backup-formats.md describes it.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use crate::{failure::Failure, location::Folder, time};
+use crate::{failure::Failure, location::Folder, pack::Packing, time};
 
 const VERSION: u32 = 1;
-/// Sixteen post-quantum keys take half of it.
-const LARGEST: usize = 64 << 10;
+/// Sixteen post-quantum keys and the largest spec take half of it.
+const LARGEST: usize = 512 << 10;
 
 /// `SnapshotArtifact` in src/api/snapshot.rs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -63,6 +65,15 @@ pub(crate) struct Entry {
     pub(crate) recipients: Vec<String>,
     #[serde(rename = "hashKV", skip_serializing_if = "Option::is_none")]
     pub(crate) hash_kv: Option<HashKv>,
+    /// `None`, `Server` or `Mutual`: what the cluster's client port asked for. Absent if that is not known.
+    #[serde(rename = "clientTLS", skip_serializing_if = "Option::is_none")]
+    pub(crate) client_tls: Option<String>,
+    /// The EtcdCluster's spec. See src/api/recorded_spec.rs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_spec: Option<Value>,
+    /// The same for an encrypted snapshot: the JSON, encrypted for the same recipients, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encrypted_cluster_spec: Option<String>,
     #[serde(flatten)]
     pub(crate) artifact: Artifact,
 }
@@ -85,8 +96,23 @@ impl Entry {
             taken_at,
             recipients,
             hash_kv: None,
+            client_tls: None,
+            cluster_spec: None,
+            encrypted_cluster_spec: None,
             artifact,
         }
+    }
+
+    /// Records the spec, which is JSON. The spec names users and key prefixes, so it is as secret as the snapshot.
+    pub(crate) fn set_spec(&mut self, spec: &str, packing: &Packing) -> Result<(), Failure> {
+        if packing.recipients.is_none() {
+            self.cluster_spec = serde_json::from_str(spec).ok();
+            return Ok(());
+        }
+        let mut packer = Packing { compressed: false, ..packing.clone() }.begin()?;
+        packer.write(spec.as_bytes())?;
+        self.encrypted_cluster_spec = Some(STANDARD.encode(packer.finish()?));
+        Ok(())
     }
 
     /// The entry of `file`, which has `size` bytes. None if it has none. The failure is permanent if it does not fit.

@@ -162,6 +162,19 @@ pub(crate) async fn folder(settings: &Settings) -> Result<Arc<dyn Folder>, Failu
     })
 }
 
+/// The folder that has the file which a source names, and the name of that file.
+pub(crate) async fn folder_of_source(settings: &Settings) -> Result<(Arc<dyn Folder>, String), Failure> {
+    let variable = match kind(settings)? {
+        Kind::S3 => "S3_KEY",
+        Kind::Azure | Kind::Gcs => "OBJECT_KEY",
+        Kind::Pvc => "PVC_SUBPATH",
+    };
+    let (path, mut settings) = (settings.trimmed(variable).unwrap_or_default(), settings.clone());
+    let (parent, file) = path.rsplit_once('/').unwrap_or(("", &path));
+    settings.set(variable, parent);
+    Ok((folder(&settings).await?, file.to_owned()))
+}
+
 fn directory(settings: &Settings) -> Result<Directory, Failure> {
     Directory::new(
         &settings.required("PVC_MOUNT_PATH")?,

@@ -36,13 +36,14 @@ fn the_segments_of_a_former_cluster_go_with_its_snapshots_and_no_others() {
     }
     let expire = |name: &str, next: &str, revision: &str, time: &str| {
         let mut place = with(volume(&folder.0, ""), "TIMELINE", &format!("{new}.0_nightly"));
-        for (key, value) in [("KEEP_FROM_FILE", next), ("KEEP_FROM_REVISION", revision), ("KEEP_FROM_TIME", time)] {
+        for (key, value) in
+            [("KEEP_FROM_FILE", next), ("KEEP_FROM_REVISION", revision), ("KEEP_FROM_TIME", time)]
+        {
             place = with(place, key, value);
         }
         delete(&place, name, name, "new").unwrap();
-        [old, new, drill].map(|id| {
-            fs::read_dir(folder.0.join("segments").join(chain(id))).map_or(0, Iterator::count)
-        })
+        [old, new, drill]
+            .map(|id| fs::read_dir(folder.0.join("segments").join(chain(id))).map_or(0, Iterator::count))
     };
     assert_eq!(expire("first", "second.db", "15", "2026-01-01T00:02:30Z"), [3, 4, 4]);
     // The new cluster has begun with revision 1 again.

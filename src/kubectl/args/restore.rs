@@ -29,6 +29,9 @@ pub struct RestoreArgs {
     /// Secret with the private keys of age. Default: the schedule's encryption.secretRef
     #[arg(long, value_name = "SECRET")]
     pub identity_secret: Option<String>,
+    /// Serve the data without TLS, even if the cluster that was backed up had TLS or its spec is not known
+    #[arg(long)]
+    pub plaintext: bool,
     /// Do not save the current data first. Needed without a quorum
     #[arg(long, conflicts_with = "into")]
     pub skip_snapshot: bool,

@@ -3,18 +3,15 @@
 mod choice;
 mod copy;
 mod in_place;
+mod obstacles;
+mod original;
 
 use etcd_operator_api::EtcdCluster;
 use k8s_openapi::jiff::Timestamp;
 use kube::{ResourceExt as _, api::PostParams};
 
 use super::{Failure, Kubernetes, Screen, Value, json, request, wait};
-use crate::{
-    args::restore::RestoreArgs,
-    backups::Backups,
-    output::tables::wrapped,
-    retained::{self, State},
-};
+use crate::{args::restore::RestoreArgs, backups::Backups, output::tables::wrapped};
 
 pub(super) async fn run(
     kubernetes: &Kubernetes,
@@ -23,6 +20,9 @@ pub(super) async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let (namespace, name, cluster) = kubernetes.cluster_or_name(args.arg.cluster.as_deref()).await?;
+    if let Some(new) = &args.into {
+        obstacles::check_volumes(kubernetes, &namespace, new).await?;
+    }
     let backups = Backups::read(kubernetes, &namespace, &name).await?;
     if cluster.is_none() && backups == Backups::default() {
         return kubernetes.cluster(args.arg.cluster.as_deref()).await.map(drop);
@@ -30,13 +30,26 @@ pub(super) async fn run(
     let choice = choice::choose(&backups, &format!("{namespace}/{name}"), args, Timestamp::now())?;
     let (mut wanted, title, mut plan) = match (&args.into, &cluster) {
         (Some(new), _) => {
-            let volumes = retained::find(kubernetes, Some(&namespace), Some(new)).await?;
-            if volumes.iter().any(|volume| volume.state == State::Retained) {
+            let mut original =
+                original::find(cluster.as_ref(), &backups.stored(), choice.snapshot.as_deref());
+            original.protect(args.plaintext);
+            let (copy, mut plan) = copy::cluster(new, &name, original, choice.source);
+            if copy.spec.version.is_empty() && !args.dry_run {
                 return Err(Failure::refused(format!(
-                    "{new} has retained volumes, and a cluster of that name would continue with their data instead of the backup. That data may be newer. Choose another name, or see kubectl etcd volumes {new}"
+                    "{name} and its EtcdSnapshots are deleted, so its version and spec are not known here. Add --dry-run, complete that manifest and apply it. The folder catalog in the store has the spec"
                 )));
             }
-            let (copy, plan) = copy::cluster(new, cluster.as_ref(), &backups, choice.source);
+            match obstacles::missing_secrets(kubernetes, &namespace, &copy.spec).await {
+                Some(secrets) if args.dry_run => {
+                    plan.push(("first", format!("create these Secrets: {secrets}")))
+                }
+                Some(secrets) => {
+                    return Err(Failure::refused(format!(
+                        "the spec of {name} names Secrets that do not exist: {secrets}. Nothing was created. Create them as they were at the backup, or edit and apply the output of --dry-run"
+                    )));
+                }
+                None => {}
+            }
             (copy, format!("Restore {namespace}/{name} into the new cluster {new}"), plan)
         }
         (None, Some(cluster)) => {
@@ -45,7 +58,7 @@ pub(super) async fn run(
         }
         (None, None) => {
             return Err(Failure::refused(format!(
-                "EtcdCluster {namespace}/{name} is deleted. Create it from its backup with --into {name}"
+                "EtcdCluster {namespace}/{name} is deleted. If it has retained volumes, apply its manifest again. Otherwise create it from its backup with --into {name}"
             )));
         }
     };

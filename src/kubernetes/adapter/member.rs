@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, StorageMedium, bytes, labels, names};
 use etcd_operator_core::{
-    topics::recovery::quorum_loss,
     action::MemberAction,
     api::{ActionResult, Outcome},
     ids::Uid,
     reason::Reason,
     termination_message::OLDER_USERS,
     topics::recovery::fencing,
+    topics::recovery::quorum_loss,
     view::JoinInstruction,
 };
 use etcd_operator_failpoints::Failpoint;
@@ -125,7 +125,8 @@ impl Kubernetes {
                     Some(None) => resources::RaiseRevision::IfPossible,
                     Some(Some(_)) => resources::RaiseRevision::No,
                 };
-                let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, raise).map_err(build_failure)?;
+                let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, raise)
+                    .map_err(build_failure)?;
                 self.create_pod(key, &self.with_jwt_key(key, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use etcd_operator_api::{
     EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
-    EtcdSnapshotSchedule, labels, names,
+    EtcdSnapshotSchedule, SnapshotPhase, labels, names,
     pods::{is_ready, probe_reads_database},
 };
 use k8s_openapi::{
@@ -91,7 +91,25 @@ macro_rules! watched_by_cluster_ref {
     )+};
 }
 
-watched_by_cluster_ref!(EtcdSnapshot, EtcdPrefixRestore, EtcdSnapshotSchedule, EtcdDefrag);
+watched_by_cluster_ref!(EtcdPrefixRestore, EtcdSnapshotSchedule, EtcdDefrag);
+
+impl Watched for EtcdSnapshot {
+    const OWN: bool = true;
+    const OPTIONAL: bool = true;
+
+    fn cluster_name(&self) -> Option<&str> {
+        Some(&self.spec.cluster_ref.name)
+    }
+
+    fn prune(&mut self) {
+        // Only the plugin reads the record of a finished snapshot, and a schedule may keep thousands.
+        if let Some(status) = &mut self.status
+            && matches!(status.phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed))
+        {
+            status.cluster_spec = None;
+        }
+    }
+}
 
 impl Watched for EtcdDefragPolicy {
     const OWN: bool = true;

@@ -20,7 +20,10 @@ use serde_json::json;
 use crate::{
     access::writer::{Created, Target},
     cache::Stored,
-    client::{error::ApiFailure, patch::diff_of},
+    client::{
+        error::ApiFailure,
+        patch::{diff, diff_of},
+    },
     controllers::runtime::{ControllerContext, Reconciler, Requeue},
     convert::{
         helper_pod::{agent, last_termination},
@@ -69,6 +72,11 @@ pub(crate) trait AgentTask: Stored {
         None
     }
 
+    /// What the status records of the cluster's spec.
+    fn record(&self, _: &EtcdCluster) -> Option<serde_json::Value> {
+        None
+    }
+
     /// Where the file is or will be.
     fn location(&self) -> &SnapshotLocation;
 }
@@ -82,6 +90,10 @@ impl AgentTask for EtcdSnapshot {
 
     fn current_status(&self) -> Option<&EtcdSnapshotStatus> {
         self.status.as_ref()
+    }
+
+    fn record(&self, cluster: &EtcdCluster) -> Option<serde_json::Value> {
+        cluster.spec.record().filter(|_| self.spec.prefix.is_none())
     }
 
     fn location(&self) -> &SnapshotLocation {
@@ -115,6 +127,7 @@ impl ControllerContext {
                     requeue
                 })
             }
+            SnapshotDecision::CreatePod if self.record_spec(snapshot).await? => Ok(Requeue::Now),
             SnapshotDecision::CreatePod => match self.create_pod(snapshot).await {
                 Err(ApiFailure::Forbidden(why) | ApiFailure::Invalid(why)) => {
                     self.set_phase(snapshot, None, &Cause::PodRefused(why).or_expired(&view, now)).await?;
@@ -179,6 +192,22 @@ impl ControllerContext {
         let live = self.reader.get::<PersistentVolumeClaim>(&namespace, &pvc.claim_name).await?;
         let manager = live.as_ref().and_then(|live| live.labels().get(labels::MANAGED_BY));
         Ok(manager.is_some_and(|manager| manager == labels::MANAGED_BY_VALUE))
+    }
+
+    /// Records the spec that the next Pod gets. Returns whether the status has changed. An older CRD drops the field, which
+    /// must not stop the snapshot.
+    async fn record_spec<K: AgentTask>(&self, task: &K) -> Result<bool, ApiFailure> {
+        let namespace = task.namespace().unwrap_or_default();
+        let Some(cluster) = self.stores.get::<EtcdCluster>(&namespace, task.cluster()) else {
+            return Ok(false);
+        };
+        let record =
+            |task: &K| json!({"clusterSpec": task.current_status().and_then(|it| it.cluster_spec.as_ref())});
+        let Some(patch) = diff(&record(task), &json!({"clusterSpec": task.record(&cluster)})) else {
+            return Ok(false);
+        };
+        self.patch_status(task, patch).await?;
+        Ok(self.stores.get::<K>(&namespace, &task.name_any()).is_some_and(|now| record(&now) != record(task)))
     }
 
     async fn create_pod<K: AgentTask>(&self, snapshot: &K) -> Result<Requeue, ApiFailure> {

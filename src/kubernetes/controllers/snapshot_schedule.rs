@@ -133,7 +133,8 @@ impl Reconciler for ScheduleReconciler {
                 let pods = pods.iter().filter_map(|pod| agent(pod, None).due(now));
                 let due = report.due.into_iter().chain(view.verification.due(now)).chain(pods);
                 let due = due.chain(recording.map(|recording| recording.due(now))).min();
-                self.update_status(schedule, &snapshots, recording, spared_status(&view), report, now).await?;
+                self.update_status(schedule, &snapshots, recording, spared_status(&view), report, now)
+                    .await?;
                 Ok(Requeue::at(due, now))
             }
         }

@@ -29,9 +29,9 @@ pub(crate) fn revision_not_raised(pod: &Pod) -> Option<NotRaised> {
             Some(PodFailure::ImagePull(why) | PodFailure::ImageNotFound(why) | PodFailure::CannotStart(why)),
             _,
         ) => Some(NotRaised::Blocked(why)),
-        (Some(PodFailure::CrashLooping(_)), _) | (_, Some(PodFailure::CrashLooping(_))) => {
-            Some(NotRaised::Blocked(said.unwrap_or_else(|| "the operator's init container failed".to_owned())))
-        }
+        (Some(PodFailure::CrashLooping(_)), _) | (_, Some(PodFailure::CrashLooping(_))) => Some(
+            NotRaised::Blocked(said.unwrap_or_else(|| "the operator's init container failed".to_owned())),
+        ),
         _ if end?.exit_code == 0 => said.map(NotRaised::Skipped),
         _ => said.map(NotRaised::Blocked),
     }

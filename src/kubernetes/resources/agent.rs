@@ -13,8 +13,8 @@ mod tests;
 use std::{collections::BTreeMap, sync::Arc};
 
 use etcd_operator_api::{
-    EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, ExistingKeys, ObservedClusterSpec,
-    RestoreSpec, bytes, labels, names,
+    ClientTlsMode, EtcdCluster, EtcdMember, EtcdOptions, EtcdPrefixRestore, EtcdSnapshot, ExistingKeys,
+    ObservedClusterSpec, RestoreSpec, bytes, labels, names,
 };
 use etcd_operator_core::{time::Time, topics::recovery::expiry};
 use k8s_openapi::api::core::v1::{
@@ -210,6 +210,9 @@ pub fn snapshot_pod(
     let name = names::snapshot_pod(owner.name, owner.uid);
     if let Some(prefix) = &snapshot.spec.prefix {
         inputs.set("KEY_PREFIX", prefix);
+    } else {
+        inputs.set("CLUSTER_CLIENT_TLS", cluster.spec.client_tls_mode().as_str());
+        cluster.spec.record().iter().for_each(|record| inputs.set("CLUSTER_SPEC", record.to_string()));
     }
     if let Some(continuous) = snapshot.annotations().get(labels::CONTINUOUS) {
         inputs.set("CONTINUOUS", continuous);
@@ -402,6 +405,10 @@ pub(super) fn restore_pod(
     restore.source.target.iter().for_each(|target| inputs.target(target));
     if restore.source.allow_missing_hash {
         inputs.set("RESTORE_ALLOW_MISSING_HASH", "true");
+    }
+    let tls = member.spec.tls.as_ref().filter(|tls| tls.client_server_secret_ref.is_some());
+    if !restore.source.allow_plaintext && !tls.is_some_and(|tls| tls.client_mtls) {
+        inputs.set("RESTORE_CLIENT_TLS", tls.map_or(ClientTlsMode::None, |_| ClientTlsMode::Server).as_str());
     }
     let (account, identity) = (inputs.account.clone(), inputs.labels.clone());
     let agent = format!("{TOOLS}/agent");

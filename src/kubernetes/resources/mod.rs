@@ -44,6 +44,7 @@ pub(crate) use address::{
 };
 pub use address::{client_url, dns_name, peer_url, seed_cluster_id};
 pub(crate) use agent::prefix_restore_expires;
+pub use agent::recovery::RaiseRevision;
 pub use agent::{
     AGENT, prefix_restore_pod,
     retention::{deletion_pod, finding_pod, location_key},
@@ -61,7 +62,6 @@ pub(crate) use digest::digest;
 pub(crate) use member::named_member;
 pub use member::{NewMember, member, with_part};
 pub(crate) use pod::{JWT_VOLUME, safe_to_evict};
-pub use agent::recovery::RaiseRevision;
 pub use pod::{instruction_annotations, pod, read_instruction, recovery_pod};
 pub use pod_defaults::PodSettings;
 pub(crate) use pod_defaults::{resources, security_context};

@@ -16,8 +16,7 @@ use k8s_openapi::{
 };
 
 use super::{
-    RaiseRevision,
-    BuildError, Owner, address, agent,
+    BuildError, Owner, RaiseRevision, address, agent,
     flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     pod_defaults::{PodSettings, resources},
     pre_stop,

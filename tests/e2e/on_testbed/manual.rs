@@ -233,6 +233,7 @@ async fn restore_of_copies_and_lost_objects() {
         let member = scene.members().await[0].name_any();
         if heading == "The cluster is deleted" {
             follow(&scene, "kubectl delete etcdcluster db db2 --cascade=foreground", &[]).await;
+            follow(&scene, "kubectl delete pvc -l etcd-operator.cozystack.io/cluster", &[]).await;
         } else if script.contains("kind: EtcdPrefixRestore") {
             save_files(&scene).await;
         }

@@ -1,6 +1,6 @@
 //! What the person on call sees and does: a healthy change that looks healthy, and the commands for a bad day.
 
-use etcd_operator_api::{EtcdCluster, names};
+use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, EtcdSnapshot, names};
 use k8s_openapi::api::{core::v1::Pod, events::v1::Event};
 use kube::api::DeleteParams;
 use serde_json::{Value, json};
@@ -58,6 +58,51 @@ async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_doe
     let shown = sh(&scene, &format!("kubectl -n {} get etcdcluster db", scene.namespace.name())).await;
     assert!(shown.ends_with("InvalidSpec\n") && shown.contains("RUNNING"), "{shown}");
     assert!(run(&scene, "status db").await.contains("0 of 3 updated. InvalidSpec"));
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_deleted_cluster_comes_back_from_its_snapshot_with_its_protection() {
+    let mut scene = Scene::without_operator("protected").await;
+    let store = snapshots::prepare(&scene).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    let kubectl =
+        async |line: &str| sh(&scene, &format!("kubectl -n {} {line}", scene.namespace.name())).await;
+    let root = "create secret generic root --from-literal=password=s3cret-passw0rd";
+    kubectl(root).await;
+    let spec = json!({"version": crate::support::VERSION, "replicas": 1, "clients": [{"name": "app"}],
+        "tls": {"client": {"selfSigned": {}}}, "options": {"autoCompactionRetention": "1h"},
+        "auth": {"enabled": true, "rootCredentialsSecretRef": {"name": "root"}, "users": [{"name": "app"}]}});
+    crate::backup::create::<EtcdCluster>(&scene, json!({"metadata": {"name": "db"}, "spec": spec})).await;
+    run(&scene, "wait db").await;
+    run(&scene, "run db -- put kept 1").await;
+    let saved = json!({"clusterRef": {"name": "db"}, "destination": snapshots::location(&store, "prod")});
+    crate::backup::create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "s"}, "spec": saved})).await;
+    let record = crate::backup::complete(&scene, "s").await.cluster_spec.unwrap();
+    let entry = std::fs::read(store.file("prod/catalog/s.db.json")).unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&entry).unwrap()["clusterSpec"], record);
+    let before = scene.get("db").await.spec;
+    kubectl("delete etcdcluster db --cascade=foreground").await;
+    kubectl("delete secret root").await;
+
+    let restore = "restore db --into db --yes";
+    let refusal = fails(&scene, restore).await;
+    assert!(refusal.contains("apply the EtcdCluster's manifest again"), "{refusal}");
+    let advice = refusal.split("run kubectl ").nth(1).unwrap().split(" and then").next().unwrap();
+    kubectl(advice).await;
+    assert!(fails(&scene, restore).await.contains("root (auth.rootCredentialsSecretRef)"));
+    kubectl(root).await;
+    run(&scene, restore).await;
+    assert_eq!(EtcdClusterSpec { bootstrap: None, ..scene.get("db").await.spec }, before);
+    let usage: Value = serde_json::from_str(&run(&scene, "usage db -o json").await).unwrap();
+    assert!(usage.to_string().contains("kept"), "{usage}");
+
+    let source = snapshots::location(&store, "prod/s.db");
+    let open = json!({"version": crate::support::VERSION, "replicas": 1, "bootstrap": {"restore": {"source": source}}});
+    crate::backup::create::<EtcdCluster>(&scene, json!({"metadata": {"name": "open"}, "spec": open})).await;
+    let is_refused =
+        |open: &EtcdCluster| json!(open.status).to_string().contains("is from a cluster with TLS");
+    scene.wait_within("open", "the restore is refused", LIMIT, is_refused).await;
     scene.finish().await;
 }
 

@@ -30,6 +30,7 @@ status:
     verifiedAt: "2026-01-01T00:02:00Z"
     sparedSince: "2026-01-02T00:00:00Z"
     deletionFailedAt: "2026-02-01T00:00:00Z"
+  clusterSpec: {version: 3.6.16, tls: {client: {selfSigned: {}}}}
   startedAt: "2026-01-01T00:00:00Z"
   completedAt: "2026-01-01T00:01:00Z"
   conditions:

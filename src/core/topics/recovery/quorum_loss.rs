@@ -509,7 +509,9 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
                 );
             }
             let has_started = pod.is_some_and(|pod| pod.started);
-            if let Some(why) = r.revision_not_raised.as_ref().filter(|_| !is_forced(&r.request) && !has_started) {
+            if let Some(why) =
+                r.revision_not_raised.as_ref().filter(|_| !is_forced(&r.request) && !has_started)
+            {
                 return format!(
                     "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. To continue without that step, run `kubectl etcd recover {} --from {name} --force`, and restart all clients that watch, or they may miss writes",
                     s.cluster.name

@@ -26,6 +26,8 @@ pub(super) struct Choice {
     pub(super) source: RestoreSource,
     /// Where a snapshot of the current data can go.
     pub(super) folder: SnapshotLocation,
+    /// The EtcdSnapshot that the restore begins with. None if only the store can tell.
+    pub(super) snapshot: Option<String>,
     /// The state that is restored, as a sentence.
     pub(super) moment: String,
 }
@@ -95,6 +97,7 @@ pub(super) fn choose(
         choice.folder = current.clone();
     }
     choice.source.location.compression = None;
+    choice.source.allow_plaintext = args.plaintext;
     if let Some(name) = args.identity_secret.clone() {
         choice.source.location.encryption.get_or_insert_default().secret_ref =
             Some(LocalObjectReference { name });
@@ -124,8 +127,9 @@ fn of_snapshot(Stored { object, artifact, time }: &Stored<'_>, now: Time) -> Cho
     }
     let revision = artifact.revision.map(|revision| format!(" at revision {revision}")).unwrap_or_default();
     Choice {
-        source: RestoreSource { location, allow_missing_hash: false, target: None },
+        source: RestoreSource { location, ..RestoreSource::default() },
         folder,
+        snapshot: Some(name.clone()),
         moment: format!(
             "{} ({}), when EtcdSnapshot {name} was taken{revision}",
             show_time(*time),
@@ -177,10 +181,11 @@ fn of_recording(
             ago(it.time, now)
         )
     });
-    let source = RestoreSource { location: folder.clone(), allow_missing_hash: false, target: Some(wanted) };
+    let source = RestoreSource { location: folder.clone(), target: Some(wanted), ..RestoreSource::default() };
     Ok(Choice {
         source,
         folder,
+        snapshot: last_before(stored, target).map(|it| it.object.name_any()),
         moment: format!(
             "{moment}, from the continuous backup of schedule {}{}{}",
             schedule.name_any(),

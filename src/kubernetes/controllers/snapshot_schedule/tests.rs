@@ -262,9 +262,10 @@ async fn a_sample_restore_whose_pod_is_refused_is_recorded_and_the_schedule_goes
 async fn a_snapshot_whose_pod_is_refused_says_so_and_so_does_its_schedule() {
     let scene = Scene::new(json!({"schedule": "@yearly"}), json!({}), &[(1, "Pending")]).await;
     scene.api.faults(|seen| if seen.path.ends_with("ns/pods") { Fault::Refuse(403) } else { Fault::None });
-    let snapshot = scene.reconciler.stores().get::<EtcdSnapshot>("ns", "nightly-1").unwrap();
+    let snapshot = || scene.reconciler.stores().get::<EtcdSnapshot>("ns", "nightly-1").unwrap();
     let reconciler = crate::controllers::snapshot::SnapshotReconciler(scene.reconciler.0.clone());
-    assert_eq!(reconciler.reconcile(&snapshot).await.unwrap(), Requeue::Backoff);
+    assert_eq!(reconciler.reconcile(&snapshot()).await.unwrap(), Requeue::Now, "the spec is recorded");
+    assert_eq!(reconciler.reconcile(&snapshot()).await.unwrap(), Requeue::Backoff);
     scene.reconcile().await;
     let (_, message) = scene.ready();
     assert!(message.contains("nightly-1: the API server refuses the Pod"), "{message}");
@@ -281,7 +282,20 @@ async fn a_snapshot_whose_pod_does_not_start_says_why_and_gets_a_pod_from_the_ed
             .unwrap()
     };
     let path = "/api/v1/namespaces/ns/pods/nightly-1-nightly-";
+    // The status and the agent get the same record of the cluster's spec.
+    let record = || {
+        let env = scene.api.get(path).unwrap()["spec"]["containers"][0]["env"].take();
+        let given = env.as_array().unwrap().iter().find(|it| it["name"] == "CLUSTER_SPEC").unwrap();
+        let given: Value = serde_json::from_str(given["value"].as_str().unwrap()).unwrap();
+        assert_eq!(
+            scene.api.get(&format!("{GROUP}/etcdsnapshots/nightly-1")).unwrap()["status"]["clusterSpec"],
+            given
+        );
+        given
+    };
     step().await;
+    step().await;
+    assert_eq!(record()["version"], "3.6.16");
     scene.show::<Pod>(path, |pod| {
         pod["metadata"]["creationTimestamp"] =
             json!((Timestamp::now() - Duration::from_secs(150)).to_string());
@@ -309,7 +323,9 @@ async fn a_snapshot_whose_pod_does_not_start_says_why_and_gets_a_pod_from_the_ed
         old["metadata"]["uid"].as_str().unwrap(),
     );
     step().await;
+    step().await;
     assert_eq!(scene.api.get(path).unwrap()["spec"]["nodeSelector"], json!({"zone": "a"}));
+    assert_eq!(record()["nodeSelector"], json!({"zone": "a"}));
 }
 
 #[tokio::test(start_paused = true)]
@@ -340,7 +356,8 @@ async fn nothing_is_deleted_while_a_restore_is_asked_for_nor_what_is_from_before
 async fn the_status_counts_the_snapshots_from_before_a_restore_or_an_expired_request_and_later_ones_expire() {
     let then = "2026-01-02T00:00:00Z";
     let request = json!({"clusterID": "ab", "source": {}});
-    let expired = json!({"id": resources::digest(&request.to_string()), "seenAt": then, "expired": "it was blocked"});
+    let expired =
+        json!({"id": resources::digest(&request.to_string()), "seenAt": then, "expired": "it was blocked"});
     for change in [
         json!({"spec": {"restoreInPlace": request}, "status": {"restoreRequest": expired}}),
         json!({"metadata": {"creationTimestamp": then}}),

@@ -20,7 +20,8 @@ pub enum RaiseRevision {
 pub(in crate::resources) fn raise_revision(spec: &mut PodSpec, image: &str, wanted: RaiseRevision) {
     let Some(mut etcd) = spec.containers.first().cloned() else { return };
     if wanted == RaiseRevision::IfPossible {
-        let forced = EnvVar { name: "RECOVERY_FORCED".to_owned(), value: Some("true".to_owned()), value_from: None };
+        let forced =
+            EnvVar { name: "RECOVERY_FORCED".to_owned(), value: Some("true".to_owned()), value_from: None };
         etcd.env.get_or_insert_default().push(forced);
     }
     let agent = [format!("{TOOLS}/agent"), names::REVISION_CONTAINER.to_owned()];

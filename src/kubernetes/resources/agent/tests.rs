@@ -271,7 +271,8 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     use crate::{cache::Watched as _, resources::RaiseRevision};
     let member = member(&cluster(json!({})));
     let existing = JoinInstruction::Existing { initial_cluster: member.spec.initial_cluster.clone() };
-    let built = |settings, raise| resources::recovery_pod(&member, &settings, &existing, raise).map(|pod| json!(pod));
+    let built =
+        |settings, raise| resources::recovery_pod(&member, &settings, &existing, raise).map(|pod| json!(pod));
     let pod = built(settings(), RaiseRevision::Required).unwrap();
     let (raise, etcd) = (&pod["spec"]["initContainers"][1], &pod["spec"]["containers"][0]);
     assert_eq!(raise["command"], json!(["/tools/agent", "raise-revision", "etcd"]));
@@ -294,7 +295,9 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     assert_eq!(seen(pod.clone(), "raise-revision", ended(1, "why")), Some(NotRaised::Blocked("why".into())));
     assert!(matches!(seen(pod, "install-tools", no_image), Some(NotRaised::Blocked(_))));
     assert!(built(PodSettings::default(), RaiseRevision::Required).is_err());
-    for (settings, raise) in [(PodSettings::default(), RaiseRevision::IfPossible), (settings(), RaiseRevision::No)] {
+    for (settings, raise) in
+        [(PodSettings::default(), RaiseRevision::IfPossible), (settings(), RaiseRevision::No)]
+    {
         assert!(matches!(seen(built(settings, raise).unwrap(), "", json!({})), Some(NotRaised::Skipped(_))));
     }
     assert!(built(settings(), RaiseRevision::IfPossible).unwrap().to_string().contains("RECOVERY_FORCED"));

@@ -5,7 +5,9 @@ use std::fs;
 use super::{
     bucket::Store,
     server::{Server, version},
-    support::{Env, Folder, fill, restore, restores, save, save_prefix, shell, volume, with},
+    support::{
+        Env, Folder, fill, key, packed_for, restore, restores, save, save_prefix, shell, volume, with,
+    },
 };
 
 /// What the restore says, and whether it has left data.
@@ -55,6 +57,34 @@ async fn the_newest_snapshot_of_one_cluster_is_chosen_with_or_without_an_entry()
     assert!(latest(&place).unwrap_err().contains("cut short or replaced"));
     shell(&folder.0, "rm a.db keys.db");
     assert!(latest(&third).unwrap_err().contains("no snapshot to choose for that cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_entry_records_the_spec_and_keeps_protected_data_out_of_a_plaintext_cluster() {
+    let (folder, store, server) =
+        (Folder::new(), Store::start(false).await, Server::seed(version("3.6"), &[]).await);
+    let spec = r#"{"clients":[{"name":"payroll"}],"version":"3.6.16"}"#;
+    let recording = |place| with(with(place, "CLUSTER_SPEC", spec), "CLUSTER_CLIENT_TLS", "Mutual");
+    for (place, file) in [
+        (volume(&folder.0, "prod"), volume(&folder.0, "prod/a.db")),
+        (store.at("prod"), store.at("prod/a.db")),
+    ] {
+        save(&server, &recording(place.clone()), "a", "uid-1").unwrap();
+        for source in [file, with(place, "RESTORE_TARGET", "latest")] {
+            let refused = restores(&with(source.clone(), "RESTORE_CLIENT_TLS", "None")).unwrap_err();
+            assert!(refused.contains("is from a cluster with TLS"), "{refused}");
+            restores(&source).unwrap();
+        }
+    }
+    assert_eq!(shell(&folder.0, "jq -cS .clusterSpec prod/catalog/a.db.json").trim(), spec);
+    save(&server, &recording(packed_for(volume(&folder.0, "prod"), &["old"])), "b", "uid-2").unwrap();
+    assert!(!shell(&folder.0, "cat prod/catalog/b.*").contains("payroll"));
+    let open = format!("jq -r .encryptedClusterSpec prod/catalog/b.* | base64 -d | age -d -i {}", key("old"));
+    assert_eq!(shell(&folder.0, &open).trim(), spec);
+
+    // A file without an entry says nothing of its cluster.
+    shell(&folder.0, "rm -r prod/catalog");
+    restores(&with(volume(&folder.0, "prod/a.db"), "RESTORE_CLIENT_TLS", "None")).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,117 @@
+//! The spec of the cluster that was backed up: that of its EtcdCluster, or the one that a snapshot has recorded. Where it is not
+//! known, the data gets mTLS.
+
+use etcd_operator_api::{ClientTls, ClientTlsMode, EtcdCluster, EtcdClusterSpec, PeerTls, SelfSigned};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt as _;
+
+use crate::backups::Stored;
+
+/// A spec, and where it is from.
+pub(super) struct Original {
+    pub(super) spec: EtcdClusterSpec,
+    /// For the plan.
+    pub(super) how: String,
+    /// False if nothing tells how the data was protected.
+    pub(super) is_known: bool,
+}
+
+/// `live` is the EtcdCluster that has the name now, and `snapshot` the one that the restore begins with.
+pub(super) fn find(live: Option<&EtcdCluster>, stored: &[Stored<'_>], snapshot: Option<&str>) -> Original {
+    let chosen = stored.iter().find(|it| Some(it.object.name_any().as_str()) == snapshot);
+    // A cluster that has adopted the volumes is younger than their snapshots too, but has the same ID.
+    let is_successor = |live: &EtcdCluster| {
+        chosen.is_some_and(|it| {
+            it.object.creation_timestamp() < live.creation_timestamp()
+                && it.artifact.cluster_id != live.status_or_default().cluster_id
+        })
+    };
+    let of_live = live.map(|live| Original { is_known: !is_successor(live), ..of_cluster(live) });
+    let is_same_cluster =
+        |it: &&Stored<'_>| chosen.is_none_or(|own| own.artifact.cluster_id == it.artifact.cluster_id);
+    let newest =
+        stored.iter().rev().filter(is_same_cluster).find_map(|it| recorded(it, chosen.unwrap_or(it)));
+    let records = [chosen.and_then(|it| recorded(it, it)), newest];
+    // The first counts, unless TLS or auth was turned on or off between them.
+    let best = of_live.into_iter().chain(records.into_iter().flatten()).reduce(|best, other| {
+        if !best.is_known || is_weaker(&best.spec, &other.spec) { other } else { best }
+    });
+    best.unwrap_or_else(|| minimal(stored, chosen))
+}
+
+/// Whether `spec` lets in a client that `other` keeps out, or encrypts less.
+fn is_weaker(spec: &EtcdClusterSpec, other: &EtcdClusterSpec) -> bool {
+    let has_auth = |spec: &EtcdClusterSpec| spec.auth.as_ref().is_some_and(|auth| auth.enabled);
+    let has_passwords_instead = spec.client_tls_mode() == ClientTlsMode::Server && has_auth(spec);
+    (spec.client_tls_mode() < other.client_tls_mode() && !has_passwords_instead)
+        || (has_auth(other) && !has_auth(spec))
+}
+
+fn of_cluster(cluster: &EtcdCluster) -> Original {
+    let mut spec = cluster.spec.clone();
+    // An edit of the version may be what is wrong with the original. During an upgrade, the newer one reads both.
+    let running = cluster.status.as_ref().and_then(|it| it.running_version.as_ref()?.rsplit(',').next());
+    spec.version = running.map_or(spec.version, str::to_owned);
+    let how = format!("that of {}, with etcd {}", cluster.name_any(), spec.version);
+    Original { spec, how, is_known: true }
+}
+
+fn version(snapshot: &Stored<'_>) -> Option<String> {
+    snapshot.artifact.etcd_version.clone().filter(|version| !version.is_empty())
+}
+
+/// The record of `snapshot`, with the version that has written `restored`. Before an upgrade, the spec has the next one.
+fn recorded(snapshot: &Stored<'_>, restored: &Stored<'_>) -> Option<Original> {
+    let record = snapshot.object.status.as_ref()?.cluster_spec.as_ref()?;
+    let (mut spec, lacks) = EtcdClusterSpec::from_record(record)?;
+    spec.version = version(restored).unwrap_or(spec.version);
+    let mut how = format!(
+        "the one that EtcdSnapshot {} has recorded, with etcd {}",
+        snapshot.object.name_any(),
+        spec.version
+    );
+    if !lacks.is_empty() {
+        how += &format!(". It LACKS what may have been secret: {}", lacks.join(", "));
+    }
+    Some(Original { spec, how, is_known: true })
+}
+
+/// For a cluster that was deleted, and whose snapshots have no record.
+fn minimal(stored: &[Stored<'_>], chosen: Option<&Stored<'_>>) -> Original {
+    let version = chosen.into_iter().chain(stored.iter().rev()).find_map(version);
+    let bytes = stored
+        .iter()
+        .filter_map(|it| it.artifact.unpacked_bytes.or(it.artifact.size_bytes))
+        .max()
+        .unwrap_or(0);
+    let mut spec = EtcdClusterSpec::new(version.unwrap_or_default());
+    // Room for growth, for the copy of a defragmentation, and for the WAL.
+    spec.storage.size = Quantity(format!("{}Gi", 2 + (bytes.saturating_mul(4) >> 30)));
+    // etcd's default quota is 2 GiB.
+    if bytes > 1 << 30 {
+        spec.options.get_or_insert_default().quota_backend_bytes = Some(bytes.saturating_mul(3) / 2);
+    }
+    let how = format!(
+        "not recorded, so: {} members of {} with {} each. A backup with auth needs spec.auth. For another spec, edit and apply the output of --dry-run",
+        spec.replicas, spec.version, spec.storage.size.0
+    );
+    Original { spec, how, is_known: false }
+}
+
+impl Original {
+    /// Gives the spec mTLS if the data may have had it. With `plaintext`, takes all TLS away instead.
+    pub(super) fn protect(&mut self, plaintext: bool) {
+        let spec = &mut self.spec;
+        if plaintext {
+            // The Service was exposed for a cluster with TLS.
+            (spec.tls, spec.client_service) = (None, None);
+            spec.auth.iter_mut().for_each(|auth| auth.allow_plaintext = true);
+            self.how += ". It has NO TLS and no clientService, as --plaintext asks";
+        } else if !self.is_known && spec.client_tls_mode() == ClientTlsMode::None {
+            let (tls, self_signed) = (spec.tls.get_or_insert_default(), Some(SelfSigned {}));
+            tls.client = Some(ClientTls { self_signed: self_signed.clone(), ..Default::default() });
+            tls.peer.get_or_insert(PeerTls { self_signed, ..Default::default() });
+            self.how += ". The data may have been protected, so it gets selfSigned mTLS. List applications in spec.clients, or add --plaintext";
+        }
+    }
+}
