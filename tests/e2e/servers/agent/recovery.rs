@@ -9,7 +9,7 @@ use etcd_operator_testbed::eventually;
 
 use super::{
     server::{Server, version},
-    support::fill,
+    support::{Folder, check, fill, restore, save, shell, volume, with},
     watcher::news,
 };
 
@@ -145,4 +145,21 @@ async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_it_is
     for said in [try_raise(&survivor, false).unwrap_err(), try_raise(&survivor, true).unwrap()] {
         assert!(said.contains("not raised: etcd exited before it was ready"), "{said}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_raises_the_revision_although_etcdutl_has_no_flag_for_it() {
+    let (folder, server) = (Folder::new(), Server::seed(version("3.5"), &[]).await);
+    let written = fill(&server, 3).await;
+    save(&server, &volume(&folder.0, ""), "a", "uid").unwrap();
+    // As in the early releases of 3.5.
+    let tool = folder.0.join("etcdutl");
+    let script =
+        format!("#!/bin/sh\n[ \"$3\" = --help ] || exec {} \"$@\"\n", server.beside("etcdutl").display());
+    fs::write(folder.0.join("script"), script).unwrap();
+    shell(&folder.0, "install script etcdutl");
+    let restored = Server::new(version("3.5"), "b", &[]);
+    let source = with(volume(&folder.0, "a.db"), "ETCDUTL_PATH", &tool.display().to_string());
+    restore(&restored, version("3.5"), &source).unwrap();
+    check(restored, 3, written).await;
 }
