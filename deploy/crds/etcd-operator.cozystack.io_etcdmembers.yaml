@@ -848,6 +848,11 @@ spec:
                           Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
                           value is not found. A file that has a hash is always verified.
                         type: boolean
+                      allowPlaintext:
+                        description: |-
+                          Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
+                          although this cluster has neither mTLS nor auth.
+                        type: boolean
                       azure:
                         description: Azure Blob Storage.
                         properties:

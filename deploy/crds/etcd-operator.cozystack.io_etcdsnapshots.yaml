@@ -258,6 +258,10 @@ spec:
                     description: Size in bytes.
                     format: int64
                     type: integer
+                  sparedSince:
+                    description: Since when retention spares the snapshot, because it is from before a restore, a recovery or the current EtcdCluster.
+                    format: date-time
+                    type: string
                   unpackedBytes:
                     description: Size in bytes before compression and encryption. Absent without them.
                     format: int64
@@ -272,6 +276,13 @@ spec:
                 required:
                 - uri
                 type: object
+              clusterSpec:
+                description: |-
+                  The spec of the EtcdCluster when the snapshot was taken, without secret values. `kubectl etcd restore` uses it for a
+                  new cluster.
+                  Only in the snapshot of a whole cluster.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               completedAt:
                 description: When the successful attempt ended.
                 format: date-time

@@ -149,7 +149,8 @@ pub struct EtcdSnapshotStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub artifact: Option<SnapshotArtifact>,
 
-    /// The spec of the EtcdCluster when the snapshot was taken, without secret values. `kubectl etcd restore --into` uses it.
+    /// The spec of the EtcdCluster when the snapshot was taken, without secret values. `kubectl etcd restore` uses it for a
+    /// new cluster.
     /// Only in the snapshot of a whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::any_object")]

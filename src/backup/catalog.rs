@@ -4,6 +4,7 @@ pub(crate) mod chains;
 pub(crate) mod entry;
 pub(crate) mod numbers;
 pub(crate) mod plan;
+pub(crate) mod protection;
 pub(crate) mod search;
 
 use std::sync::Arc;
@@ -16,12 +17,11 @@ use etcd_operator_core::{
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use self::{chains::Chains, entry::Entry};
+use self::{chains::Chains, entry::Entry, protection::Protection};
 use crate::{
     failure::Failure,
     integrity::PREFIX_MAGIC,
     location::{self, Folder, Listed, PARALLEL},
-    protection::Protection,
     settings::Settings,
     time,
 };

@@ -23,7 +23,6 @@ mod local_etcd;
 mod location;
 mod pack;
 mod prefix;
-mod protection;
 #[cfg(target_os = "linux")]
 mod raise_revision;
 mod rebuild;

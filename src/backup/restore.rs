@@ -14,13 +14,12 @@ use tokio::process::Command;
 
 use crate::{
     bolt,
-    catalog::Catalog,
+    catalog::{Catalog, protection::Protection},
     dry_run::dry_run,
     export::{self, parse_target},
     failure::{Failure, failure},
     fetch::{Fetched, link_or_fetch},
     location,
-    protection::Protection,
     revision::{self, Revisions},
     settings::{env, optional, program, required},
     time,

@@ -93,7 +93,8 @@ async fn a_deleted_cluster_comes_back_from_its_snapshot_with_its_protection() {
     assert!(fails(&scene, restore).await.contains("root (auth.rootCredentialsSecretRef)"));
     kubectl(root).await;
     run(&scene, restore).await;
-    assert_eq!(EtcdClusterSpec { bootstrap: None, ..scene.get("db").await.spec }, before);
+    let is_same = |db: &EtcdCluster| EtcdClusterSpec { bootstrap: None, ..db.spec.clone() } == before;
+    scene.already("db", "the spec is that from before", is_same).await;
     let usage: Value = serde_json::from_str(&run(&scene, "usage db -o json").await).unwrap();
     assert!(usage.to_string().contains("kept"), "{usage}");
 

@@ -38,6 +38,7 @@ spec:
     source:
       s3: {endpoint: "https://s3.example.com", bucket: backups, key: db/2.db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
       allowMissingHash: true
+      allowPlaintext: true
     snapshotBefore:
       destination:
         s3: {endpoint: "https://s3.example.com", bucket: backups, key: db, credentialsSecretRef: {name: s3}, region: eu-1, forcePathStyle: true}
@@ -53,6 +54,7 @@ spec:
           region: eu-1
           forcePathStyle: true
         allowMissingHash: true
+        allowPlaintext: true
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}

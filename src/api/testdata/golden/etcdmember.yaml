@@ -49,6 +49,7 @@ spec:
         region: eu-1
         forcePathStyle: true
       allowMissingHash: true
+      allowPlaintext: true
 status:
   observedGeneration: 1
   memberID: fffffffffffffffe

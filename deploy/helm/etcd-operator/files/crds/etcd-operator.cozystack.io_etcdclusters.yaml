@@ -649,6 +649,11 @@ spec:
                               Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
                               value is not found. A file that has a hash is always verified.
                             type: boolean
+                          allowPlaintext:
+                            description: |-
+                              Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
+                              although this cluster has neither mTLS nor auth.
+                            type: boolean
                           azure:
                             description: Azure Blob Storage.
                             properties:
@@ -1603,6 +1608,11 @@ spec:
                         description: |-
                           Accept a file without etcd's hash, such as a copy of a member's member/snap/db. Its structure is checked, but a damaged
                           value is not found. A file that has a hash is always verified.
+                        type: boolean
+                      allowPlaintext:
+                        description: |-
+                          Accept the backup of a cluster with client TLS although this cluster has none, or the backup of a cluster with mTLS
+                          although this cluster has neither mTLS nor auth.
                         type: boolean
                       azure:
                         description: Azure Blob Storage.
@@ -3473,7 +3483,9 @@ spec:
                     description: Value of the annotation recover-from. The same value never starts another recovery.
                     type: string
                   revisionNotRaised:
-                    description: Why the revision was not raised. If this is set, restart all clients that watch, or they may miss writes.
+                    description: |-
+                      Why the revision is not raised. The recovery waits, unless its request says force. If this is set after the recovery,
+                      restart all clients that watch, or they may miss writes.
                     type: string
                   survivor:
                     description: The EtcdMember whose data the cluster continues with.

@@ -442,6 +442,22 @@ spec:
                 description: The generation of the spec that this status describes. -1 until the operator has seen the object.
                 format: int64
                 type: integer
+              spared:
+                description: |-
+                  The snapshots from before a restore, a recovery or the current EtcdCluster, which retention spares for a time. Absent
+                  if there are none.
+                properties:
+                  count:
+                    description: How many there are.
+                    format: int64
+                    type: integer
+                  until:
+                    description: The earliest time at which one of them can expire.
+                    format: date-time
+                    type: string
+                required:
+                - count
+                type: object
             type: object
         required:
         - spec

@@ -1,7 +1,7 @@
 //! Keeps a restore from serving the data of a cluster with TLS to clients that the cluster would have refused.
 
+use super::entry::Entry;
 use crate::{
-    catalog::entry::Entry,
     failure::Failure,
     location::{self, Location},
     settings::Settings,
