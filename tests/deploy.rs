@@ -353,6 +353,21 @@ fn deleting_what_was_applied_with_the_operator_deletes_no_cluster() {
     }
 }
 
+#[test]
+#[cfg(unix)]
+fn the_manifest_of_a_release_has_no_crd_and_the_crds_have_a_file_of_their_own() {
+    let kinds = |function: &str| -> Vec<String> {
+        let script = format!("eval \"$(sed -n '/^{function}() {{/,/^}}/p' .ci/release)\"; {function}");
+        let mut bash = std::process::Command::new("bash");
+        let out = bash.args(["-ec", &script]).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+        let text = String::from_utf8(out.stdout).unwrap();
+        text.lines().filter_map(|line| Some(line.strip_prefix("kind: ")?.to_owned())).collect()
+    };
+    let (operator, crd) = (kinds("manifest"), "CustomResourceDefinition".to_owned());
+    assert!(operator.contains(&"Deployment".to_owned()) && !operator.contains(&crd), "{operator:?}");
+    assert_eq!(kinds("crds"), vec![crd; files_in("deploy/crds").len()]);
+}
+
 /// The files below a directory of this repository, by their path in it. Fails on a symbolic link.
 fn files_in(directory: &str) -> BTreeMap<String, Vec<u8>> {
     let mut files = BTreeMap::new();
