@@ -64,17 +64,18 @@ const FORMING: &[Check] = &[
 const FORMED: &[Check] = &[
     no_member_left,
     unexplained_member,
+    pause::park,
     quota_outgrown,
     log_padding::pad,
     volume_replacement::discard_successor,
     // A dormant member gets the new spec before it resumes.
     plan::urgent,
-    pause::pause,
+    pause::hold,
+    pause::resume,
     corrupt_alarm,
     replacement::replace_lost,
     // Before everything that waits for a new member.
     downgrade::cancel,
-    scale_down::keep_one,
     plan::before_membership,
     volume_replacement::retire,
     scale_down::remove_member,

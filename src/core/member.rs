@@ -35,6 +35,7 @@ const OWNED: &[Check] = &[
 const LIVING: &[Check] = &[
     // A probe result is worth recording even while the volume or the Pod has a problem.
     join::record_answer,
+    pod::stop,
     storage::volume_missing,
     storage::repair_labels,
     // Before any wait for health: a full volume may be the cause.
@@ -56,6 +57,7 @@ const LIVING: &[Check] = &[
 
 /// The checks for a member of a halted cluster. They only replace a lost Pod.
 const KEPT: &[Check] = &[
+    pod::stop,
     storage::volume_missing,
     pod::pause,
     storage::memory,

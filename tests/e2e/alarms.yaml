@@ -115,6 +115,7 @@ tests:
   outages::slow::one_edit_of_three_clusters_restarts_only_those_that_the_resource_quota_has_room_for: [ObjectRefused]
   outages::slow::progressing_names_the_refused_service_that_the_first_member_waits_for: [ObjectRefused]
   outages::the_only_member_is_restarted_once_the_resource_quota_would_admit_its_next_pod: [ObjectRefused]
+  pause::a_cluster_that_loses_one_of_three_volumes: [outage, lost-volume]
   "pause::slow::": [outage]
   pause::slow::a_volume_that_is_deleted_while_its_member_sleeps_is_told_and_nothing_starts_over_it: [lost-volume]
   pause::slow::an_operator_told_to_keep_its_hands_off_changes_nothing_and_its_status_stays_true: [ReconcilePaused]

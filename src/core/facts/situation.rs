@@ -561,7 +561,7 @@ pub struct MemberSituation {
     pub spec_unproved: bool,
     /// The quota that the cluster derives for restored data on this member's volume.
     pub restore_quota: Option<u64>,
-    /// Whether the cluster is to be paused. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
+    /// Whether the members are to stop for a pause. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
     /// members of a running cluster, it would be an outage.
     pub scales_to_zero: bool,
     /// The member's role in a recovery or a restore in place.

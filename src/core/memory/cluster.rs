@@ -26,7 +26,7 @@ use crate::{
         halt::halt_reason,
         leadership,
         membership::{
-            pause::scales_to_zero,
+            pause::stops_members,
             removal_check::{departure, lingers},
         },
         recovery::{quorum_loss::role, restore_in_place},
@@ -236,7 +236,7 @@ impl ClusterMemory {
             successor: situation.and_then(|s| placement::successor(s, &facts)),
             is_released: situation.and_then(pdb::released).is_some_and(|m| m.member.uid == *uid),
             records_node: situation.is_some_and(|s| s.cluster.evacuate_after.is_some()),
-            scales_to_zero: situation.is_some_and(scales_to_zero),
+            scales_to_zero: situation.is_some_and(stops_members),
             recovery: situation.filter(|_| !facts.member.waiting).and_then(|situation| {
                 restore_in_place::role(situation, name).or_else(|| role(situation, name))
             }),

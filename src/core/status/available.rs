@@ -26,7 +26,7 @@ const ELECTION: Duration = Duration::from_secs(4);
 
 pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, paused),
-    (ConditionStatus::False, pauses_or_resumes),
+    (ConditionStatus::False, stops_or_starts),
     (ConditionStatus::Unknown, migrating),
     (ConditionStatus::False, halted_before_it_formed),
     (ConditionStatus::False, no_certificates_to_form_with),
@@ -55,6 +55,11 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, quorum_lost),
     (ConditionStatus::False, no_member_answers),
 ];
+
+/// After a pause, a quorum serves before the last member does.
+fn stops_or_starts(case: &StatusInput<'_>) -> Option<ReasonMessage> {
+    pauses_or_resumes(case).filter(|_| case.s.cluster.replicas == 0 || case.s.serving() == 0)
+}
 
 fn halted_before_it_formed(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     case.halt.clone().filter(|_| case.record.cluster_id.is_none())

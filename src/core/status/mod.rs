@@ -216,7 +216,7 @@ fn paused(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     pause::is_paused(case.s).then(|| (Reason::Paused, pause::message(case.s)))
 }
 
-/// The only member stops or starts, because replicas was set to zero or raised from it.
+/// The members stop or start, because replicas was set to zero or raised from it.
 fn pauses_or_resumes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     pause::transition(case.s).filter(|_| case.halt.is_none() && trouble::trouble(case.s).is_none())
 }

@@ -16,7 +16,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     topics::{
         maintenance::{corruption, nospace},
-        membership::adoption,
+        membership::{adoption, pause},
         recovery::from_snapshot,
         resources::dry_run,
     },
@@ -119,6 +119,9 @@ fn pod_message(m: &MemberFacts, trouble: &PodFailure) -> String {
 
 /// What happens next to a member whose data is lost.
 fn next_step(s: &ClusterSituation, m: &MemberFacts) -> Cow<'static, str> {
+    if pause::transition(s).is_some() && pause::can_resume(s) && !s.has_quorum() {
+        return "The other members have the data. The member is replaced once they serve again".into();
+    }
     if adoption::awaiting_quorum(s).is_some() {
         return "Put back a PVC that has the data. If there is none, restore a snapshot, or delete this EtcdCluster and its PVCs to begin without the former data".into();
     }
@@ -133,8 +136,8 @@ fn next_step(s: &ClusterSituation, m: &MemberFacts) -> Cow<'static, str> {
     if s.has_alarm(Alarm::Corrupt) {
         return "No member is replaced while etcd has the CORRUPT alarm".into();
     }
-    if s.cluster.replicas == 0 && s.members.len() == 1 && m.probe.serves() {
-        return "No member is replaced while replicas is 0. Set replicas to 1, wait for the replacement, then set replicas to 0".into();
+    if s.cluster.replicas == 0 && m.probe.serves() {
+        return "No member is replaced while replicas is 0. Raise replicas, wait for the replacement, then set replicas to 0".into();
     }
     // A member that still serves is replaced before it is removed, so it does not matter whether it is counted.
     if m.probe.serves() || may_have_quorum(s) {

@@ -114,10 +114,13 @@ pub fn cluster(object: &EtcdCluster) -> ClusterView {
 }
 
 fn was_scaled_to_zero(object: &EtcdCluster) -> bool {
-    use etcd_operator_api::conditions::{AVAILABLE, find};
-    let available = object.status.as_ref().and_then(|status| find(&status.conditions, AVAILABLE));
+    use etcd_operator_api::conditions::{AVAILABLE, DEGRADED, find};
+    let condition = |kind| find(&object.status.as_ref()?.conditions, kind);
     let reasons = [Reason::Dormant, Reason::Paused, Reason::MemberWoken].map(Reason::as_str);
-    available.is_some_and(|condition| reasons.contains(&condition.reason.as_str()))
+    [AVAILABLE, DEGRADED]
+        .into_iter()
+        .filter_map(condition)
+        .any(|condition| reasons.contains(&condition.reason.as_str()))
 }
 
 /// The minor that `3.5` or one of its releases names.

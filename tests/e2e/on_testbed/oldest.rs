@@ -16,6 +16,8 @@ async fn a_member_that_crashes_on_a_known_bug_of_etcd_starts_with_a_newer_patch(
     wait_condition(&scene, "db", [conditions::SPEC_WARNINGS, "True", "VersionHasKnownBug", crashing]).await;
     let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
     let writer = Writer::start(&scene, "db").await;
+    scene.scale("db", 1).await;
+    converged(&scene, "db", 1, LIMIT).await;
     scene.scale("db", 0).await;
     wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "Paused", ""]).await;
     scene.scale("db", 1).await;

@@ -1,4 +1,4 @@
-//! Scaling to zero, which keeps one member and its volume and loses no data, and paused reconciliation.
+//! Scaling to zero, which keeps every member and its volume, and paused reconciliation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,28 +19,42 @@ use crate::support::{LIMIT, Scene, etcd, membership_log};
 /// Longer than the pause between two looks at a cluster for which there is nothing to do.
 const QUIET: Duration = Duration::from_secs(35);
 
-/// Waits until the cluster `db` says that it is paused, and checks that it is: one EtcdMember that sleeps, its volume, no
-/// Pod. Returns who sleeps.
-async fn paused(scene: &Scene) -> (String, Identity) {
+/// Waits until the cluster `db` says that it is paused, and checks that it is: every EtcdMember is dormant, the status names
+/// each voter's volume, and no Pod is left. Returns the voters.
+async fn paused(scene: &Scene) -> BTreeMap<String, Identity> {
     let status = wait_status(scene, "db", "paused, with no progress deadline", LIMIT, |status| {
         let kinds = [conditions::PROGRESSING, conditions::AVAILABLE, conditions::DEGRADED];
         kinds.into_iter().all(|kind| has(status, [kind, "False", "Paused", "data-db-"]))
             && (status.ready_members, status.broken_members, &status.progress_deadline) == (0, 0, &None)
     })
     .await;
-    // The status ignores a member that was still waiting to join.
-    scene.wait_count([1, 0, 1, 2]).await;
-    let name = scene.members().await[0].name_any();
     let is_paused = |member: &EtcdMember| {
-        conditions::find(&member.status_or_default().conditions, conditions::READY)
-            .is_some_and(|c| c.reason == "Paused")
+        let status = member.status_or_default();
+        let ready = conditions::find(&status.conditions, conditions::READY);
+        member.spec.dormant && ready.is_some_and(|c| c.reason == "Paused")
     };
-    let member = scene.wait_within(&name, "the member is paused", LIMIT, is_paused).await;
-    assert!(member.spec.dormant && member.metadata.deletion_timestamp.is_none(), "{member:?}");
-    let said = conditions::find(&status.conditions, conditions::AVAILABLE).map(|c| c.message.clone());
-    let volume = names::pvc(&name);
-    assert!(said.as_ref().is_some_and(|said| said.contains(&volume)), "{said:?} does not name {volume}");
-    identities(scene).await.pop_first().expect("one member")
+    // The status ignores a member that was still waiting to join.
+    let members = eventually("every member is paused", LIMIT, async || {
+        let (all, pods) = (scene.members().await, scene.pods().await.len());
+        if pods == 0 && all.iter().all(is_paused) { Ok(all) } else { Err(format!("{pods} Pods, {all:?}")) }
+    })
+    .await
+    .unwrap();
+    let mut voters = identities(scene).await;
+    voters.retain(|name, _| members.iter().any(|m| m.name_any() == *name && m.status_or_default().is_voter));
+    for volume in voters.keys().map(|name| names::pvc(name)) {
+        assert!(
+            has(&status, [conditions::AVAILABLE, "False", "Paused", &volume]),
+            "{status:?} lacks {volume}"
+        );
+    }
+    voters
+}
+
+/// Checks that these members are still there, with their IDs and volumes.
+async fn has_kept(scene: &Scene, members: &BTreeMap<String, Identity>) {
+    let now = identities(scene).await;
+    assert!(members.iter().all(|(name, it)| now.get(name) == Some(it)), "{members:?}, then {now:?}");
 }
 
 /// Waits until there are so many EtcdMembers.
@@ -66,8 +80,7 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     .await
     .unwrap();
     scene.scale("db", 0).await;
-    let (name, identity) = paused(&scene).await;
-    assert_eq!(before.get(&name), Some(&identity), "its UID, its member ID and its volume's UID");
+    assert_eq!(paused(&scene).await, before, "their UIDs, member IDs and volumes");
     scene
         .already("db", "the same cluster ID", |c: &EtcdCluster| c.status_or_default().cluster_id == id)
         .await;
@@ -84,11 +97,30 @@ async fn a_paused_cluster_says_so_and_comes_back_as_itself_with_every_key() {
     scene.scale("db", 3).await;
     assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
     println!("0 to 3 took {:?}", start.elapsed());
-    assert_eq!(identities(&scene).await.get(&name), Some(&identity));
+    assert_eq!(identities(&scene).await, before);
     scene.already_all("no member is dormant", |all: &[EtcdMember]| all.iter().all(|m| !m.spec.dormant)).await;
     writer.finish(&scene).await;
     let counts = membership_log::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
+    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_loses_one_of_three_volumes_while_paused_has_every_key_and_replaces_that_member() {
+    let scene = Scene::new("lose").await;
+    scene.cluster("db", 3).await;
+    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+    let writer = Writer::start(&scene, "db").await;
+    scene.scale("db", 0).await;
+    let mut members = paused(&scene).await;
+    let volume = names::pvc(&members.pop_first().unwrap().0);
+    scene.api::<PersistentVolumeClaim>().delete(&volume, &DeleteParams::default()).await.unwrap();
+    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", "have the data"]).await;
+    scene.scale("db", 3).await;
+    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
+    has_kept(&scene, &members).await;
+    writer.finish(&scene).await;
+    membership_log::check(&scene, &[]);
     scene.finish().await;
 }
 
@@ -102,16 +134,18 @@ async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwh
     scene.scale("db", 3).await;
     members(&scene, 3).await;
     scene.scale("db", 0).await;
-    let (name, identity) = paused(&scene).await;
+    let voters = paused(&scene).await;
     let resources = json!({"requests": {"cpu": "70m", "memory": "96Mi"}});
     scene.edit("db", json!({"spec": {"resources": resources}})).await;
     let has_them = |member: &EtcdMember| json!(member.spec.resources)["requests"]["cpu"] == "70m";
-    scene.wait_within(&name, "the sleeper has the new resources", LIMIT, has_them).await;
-    assert_eq!(paused(&scene).await.0, name);
+    for name in voters.keys() {
+        scene.wait_within(name, "the sleeper has the new resources", LIMIT, has_them).await;
+    }
+    assert_eq!(paused(&scene).await, voters);
     let pods = History::<Pod>::start(scene.api()).await;
     scene.scale("db", 3).await;
     assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
-    assert_eq!(identities(&scene).await.get(&name), Some(&identity));
+    has_kept(&scene, &voters).await;
     assert_eq!(pods.objects(), 3, "each was started once");
     for pod in scene.pods().await {
         let requests = pod.spec.unwrap().containers[0].resources.clone().unwrap().requests.unwrap();
@@ -145,7 +179,7 @@ mod slow {
         assert_eq!(paused(&scene).await, slept);
         scene.scale("db", 5).await;
         converged(&scene, "db", 5, LIMIT).await;
-        assert_eq!(identities(&scene).await.get(&slept.0), Some(&slept.1));
+        has_kept(&scene, &slept).await;
         writer.finish(&scene).await;
         membership_log::check(&scene, &[]);
         scene.finish().await;
@@ -178,7 +212,7 @@ mod slow {
         scene.cluster("db", 1).await;
         let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
         scene.scale("db", 0).await;
-        let (name, _) = paused(&scene).await;
+        let (name, _) = paused(&scene).await.pop_first().unwrap();
         let pods = History::<Pod>::start(scene.api()).await;
         let (volumes, volume) = (scene.api::<PersistentVolumeClaim>(), names::pvc(&name));
         volumes.delete(&volume, &DeleteParams::default()).await.unwrap();

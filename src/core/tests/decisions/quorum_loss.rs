@@ -601,7 +601,7 @@ fn the_other_volumes_stay_until_as_many_voters_serve_as_are_wanted_and_growth_do
     assert_eq!(fate(&smaller), delete);
     smaller.cluster.recorded.target = cluster(0, vec![]).cluster.recorded.target;
     assert!(kept(&smaller), "a pause deletes no data");
-    smaller.pdb = PdbState::Present { min_available: 1, right: true };
+    (smaller.pdb, smaller.cluster.replicas) = (PdbState::Present { min_available: 1, right: true }, 0);
     assert!(matches!(decide(&smaller), ClusterDecision::Act(ClusterAction::ParkMember { .. })));
 }
 

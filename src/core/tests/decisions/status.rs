@@ -260,7 +260,7 @@ fn a_paused_cluster_that_runs_on_a_deleted_volume_tells_how_to_save_its_data() {
     let doomed = MemberFacts { pvc: Presence::Present(PvcView { deleting: true, ..pvc(2) }), ..voter(2) };
     let r = report(&cluster(0, vec![doomed]));
     assert_eq!(says(&r.degraded), (ConditionStatus::True, Reason::VolumeTerminating));
-    assert!(r.degraded.message.contains("Set replicas to 1"), "{}", r.degraded.message);
+    assert!(r.degraded.message.contains("Raise replicas"), "{}", r.degraded.message);
 }
 
 // Scaled up and down again within a moment, while the addition is still on its way to etcd.

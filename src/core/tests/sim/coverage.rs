@@ -106,7 +106,8 @@ pub(crate) fn expected() -> Vec<(&'static str, &'static str)> {
         "Recovering",
         "NodeLost",
     ];
-    let holds = ["AnotherMemberFirst", "AwaitingQuorum", "NotKnownYet", "Recovering", "ReplacementFirst"];
+    let holds =
+        ["AnotherMemberFirst", "AwaitingQuorum", "NotKnownYet", "Paused", "Recovering", "ReplacementFirst"];
     let etcd = ["UnhealthyCluster", "LearnerNotReady", "NotLearner", "PeerUrlExists"];
     [
         all("cluster", &cluster),
@@ -119,6 +120,7 @@ pub(crate) fn expected() -> Vec<(&'static str, &'static str)> {
         all("judge refuses", &refusals),
         all("cluster deletes", &deletes),
         all("departure holds", &holds),
+        all("pause", &["ends", "ends with fewer", "a volume is lost"]),
         all("etcd refuses", &etcd),
         all("recovery", &["Fencing", "Rewriting", "Returning", "Recovered", "Cancelled", "refused"]),
         all("effect", &super::calls::ApiCall::NAMES),

@@ -103,7 +103,7 @@ impl World {
                 let least = u64::from(self.server.memory);
                 let replicas = (least + self.chance.below(6 - least)) as usize;
                 self.log(|| format!("user: replicas {replicas}"));
-                self.server.edit_cluster(|c| c.view.replicas = replicas);
+                self.set_replicas(replicas);
             }
             62..70 if !self.server.former.is_empty() => self.delete_former(),
             62..70 if profile.deletions => {
@@ -418,6 +418,8 @@ impl World {
                 return;
             }
             let instance = &mut self.etcd.instances[index];
+            let m = instance.by_id(id).map(|l| l.m);
+            self.ledger.parked.iter_mut().for_each(|all| all.retain(|other| Some(*other) != m));
             instance.members.retain(|l| l.id != id);
             instance.removed.push(id);
             self.log(|| format!("user: removes {id} by hand"));
@@ -552,11 +554,7 @@ impl World {
             self.server.pvcs.retain(|v| v.view.ours);
             return true;
         }
-        let alone = self.server.members.first().filter(|_| self.server.members.len() == 1);
-        let doomed = alone.and_then(|o| self.server.pvc(o.m)).is_some_and(|v| v.view.deleting);
-        if doomed && self.server.cluster.as_ref().is_some_and(|c| c.view.replicas == 0) {
-            self.log(|| "person: has the data of a paused cluster copied from a deleted volume".into());
-            self.server.edit_cluster(|c| c.view.replicas = 1);
+        if self.person_ends_a_blocked_pause() {
             return true;
         }
         let again = self.main_instance().and_then(|index| {

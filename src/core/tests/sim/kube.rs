@@ -150,7 +150,7 @@ pub(crate) struct Server {
     pub(crate) writes: u64,
     /// Members keep their data in memory.
     pub(crate) memory: bool,
-    /// `whenDeleted: Retain`.
+    /// False for `whenDeleted: Delete`.
     pub(crate) retains: bool,
 }
 

@@ -31,6 +31,7 @@ mod messages;
 mod model;
 pub(crate) mod mutants;
 mod observer;
+mod pauses;
 pub(crate) mod planted;
 pub(crate) mod properties;
 mod raft;

@@ -94,8 +94,8 @@ pub(crate) enum Mutant {
     ClockOfTheCall,
     /// A member is restarted whoever else is down.
     RestartAnyTime,
-    /// A pause parks a member while others are there.
-    ParkTooEarly,
+    /// A pause parks one member and removes the others.
+    PauseShrinks,
     /// Nobody is fenced before the flag of a recovery is given.
     FlagBesideOthers,
     /// A member that was recovered keeps its flag.
@@ -331,10 +331,15 @@ pub(crate) fn decide_cluster(mutant: Option<Mutant>, s: &ClusterSituation) -> Cl
         _ => {}
     }
     match cluster::decide(s) {
-        ClusterDecision::Act(ClusterAction::DeleteMember { name, uid, why: Reason::ScalingDown, .. })
-            if mutant == Some(Mutant::ParkTooEarly) && s.wanted() == Some(0) =>
+        ClusterDecision::Act(ClusterAction::ParkMember { name, uid })
+            if mutant == Some(Mutant::PauseShrinks) && s.members.iter().any(|m| m.member.dormant) =>
         {
-            ClusterDecision::Act(ClusterAction::ParkMember { name, uid })
+            ClusterDecision::Act(ClusterAction::DeleteMember {
+                name,
+                uid,
+                why: Reason::ScalingDown,
+                lost: false,
+            })
         }
         ClusterDecision::Act(ClusterAction::PutCertificates(copy)) if mutant == Some(Mutant::OneCopy) => {
             let used =

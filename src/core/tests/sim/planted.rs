@@ -54,7 +54,7 @@ const IN_GENERAL: Planted = Planted {
         (Mutant::FloorOfTheTarget, 45, ANY),
         (Mutant::ClockOfTheCall, 8_416, ANY),
         (Mutant::RestartAnyTime, 6_613, ANY),
-        (Mutant::ParkTooEarly, 1, ANY),
+        (Mutant::PauseShrinks, 1, "during a pause"),
         (Mutant::FlagBesideOthers, 741, ANY),
         (Mutant::FlagForEver, 864, ANY),
         (Mutant::SilenceIsDeath, 741, ANY),

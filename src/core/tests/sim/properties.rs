@@ -19,9 +19,7 @@ use etcd_operator_core::{
 
 use super::{
     calls::ApiCall,
-    faults::FOREIGN,
-    kube::{CRASHES, M, MemberObj, PodObj, name_of},
-    restores::is_replaced,
+    kube::{CRASHES, M, MemberObj, PodObj},
     tls_transitions::both_urls,
     world::World,
 };
@@ -33,6 +31,8 @@ pub(crate) struct Ledger {
     pub(crate) first_volume: BTreeMap<M, Uid>,
     /// Pods of members that were parked. One may still go when the member is woken meanwhile.
     pub(crate) condemned: BTreeSet<Uid>,
+    /// The members that must outlast the present pause.
+    pub(crate) parked: Option<BTreeSet<M>>,
     /// Pods of members in memory that a previous operator process made late. Kubernetes knows no condition for a
     /// create, so such a Pod may come after the one that had the data; no client is led to it.
     late: BTreeSet<Uid>,
@@ -77,7 +77,7 @@ impl World {
         i.members.iter().filter(|l| alive(l.id) && (l.learner || quorate)).map(|l| l.id).collect()
     }
 
-    fn cluster_stays(&self) -> bool {
+    pub(crate) fn cluster_stays(&self) -> bool {
         self.server.cluster.as_ref().is_some_and(|c| !c.view.deleting)
     }
 
@@ -106,6 +106,7 @@ impl World {
             self.check_ready(*m, uid);
             self.check_successor(*m);
         }
+        self.check_pause_write(call);
         match call {
             ApiCall::DeletePvc { m, uid } => {
                 let there = self.server.pvc(*m).is_some_and(|v| v.view.uid == *uid);
@@ -153,17 +154,11 @@ impl World {
                 }
             }
             ApiCall::EvictPod { m, uid } => self.check_end(*m, uid),
-            ApiCall::Dormant { m, rv, dormant: true } => {
-                let right = self.server.member(*m).is_some_and(|o| o.rv == *rv);
-                let others = self.main_instance().is_none_or(|index| {
-                    self.etcd.instances[index].members.iter().any(|l| l.m != *m && l.m != FOREIGN)
-                });
-                if let Some(pod) = self.server.pod(*m).filter(|_| right) {
-                    self.ledger.condemned.insert(pod.view.uid.clone());
-                }
-                if right && others {
-                    self.violated(|| format!("m{m} is parked and is not the whole cluster"));
-                }
+            ApiCall::Dormant { m, rv, dormant: true }
+                if self.server.member(*m).is_some_and(|o| o.rv == *rv) =>
+            {
+                self.ledger.condemned.extend(self.server.pod(*m).map(|pod| pod.view.uid.clone()));
+                self.note_pause();
             }
             ApiCall::CreateMember { seed: true, .. }
             | ApiCall::PutObject(Owned::Service(ServiceKind::Client))
@@ -334,6 +329,7 @@ impl World {
                 voters.push(*id);
             }
             Call::Remove(id) => {
+                self.check_pause_removal(instance, *id);
                 voters.retain(|v| v != id);
                 if voters.is_empty() && !learner(*id) {
                     return self.violated(|| "the last voter is removed".into());
@@ -511,30 +507,6 @@ impl World {
             })
         };
         i.voters().filter(intact).count() >= quorum(i.voters().count())
-    }
-
-    /// What keeps the cluster from being paused: one dormant member with its data, and nothing that runs.
-    fn unpaused(&self) -> Option<String> {
-        // Volumes that a recovery has left behind are kept as well.
-        let recovery = self.server.cluster.as_ref().and_then(|c| c.view.recorded.recovery.clone());
-        let replaced = |m: M| self.server.cluster.as_ref().is_some_and(|c| is_replaced(&c.view, m));
-        let left =
-            |m: M| replaced(m) || recovery.as_ref().is_some_and(|r| r.left_behind().contains(&name_of(m)));
-        let own = || self.server.members.iter().filter(|o| !left(o.m));
-        let (pods, members) = (self.server.pods.len(), own().count());
-        let volumes = self.server.pvcs.iter().filter(|v| !left(v.m)).count();
-        let Some(index) = self.main_instance() else {
-            return (pods + members > 0).then(|| "a cluster is on its way".into());
-        };
-        let Some(last) = own().next().filter(|o| o.view.dormant) else {
-            return Some("nobody is parked".into());
-        };
-        let kept = self.server.pvc(last.m).is_some_and(|v| {
-            self.etcd.volumes[v.volume].as_ref().is_some_and(|d| d.instance == index && !v.view.deleting)
-        });
-        let alone = self.etcd.instances[index].members.iter().all(|l| l.m == last.m);
-        let done = pods == 0 && members == 1 && volumes == 1 && kept && alone;
-        (!done).then(|| format!("{pods} Pods and {members} EtcdMembers, data kept: {kept}, alone: {alone}"))
     }
 
     /// What keeps the world from being as the spec says. None when it is.

@@ -568,6 +568,21 @@ fn a_voter_is_drained_while_a_learner_has_too_little_memory() {
 }
 
 #[test]
+fn a_paused_cluster_resumes_with_one_of_three_volumes_lost_and_replaces_that_member() {
+    for (lost, replicas) in [(0, 3), (2, 3), (0, 1), (1, 2), (1, 5)] {
+        let steps = |w: &mut World| {
+            w.set_replicas(0);
+            w.wait_until(|w| w.unpaused().is_none());
+            w.require(w.server.pvcs.len() == 3, "the pause has deleted a volume");
+            w.server.pvcs.retain(|v| v.m != lost);
+            w.set_replicas(replicas);
+            w.wait_until(|w| w.server.member(lost).is_none());
+        };
+        script::run(3, steps, &[|at| at.is_voter() && at.has_quorum() && at.w.server.pvc(at.m).is_none()]);
+    }
+}
+
+#[test]
 fn the_leader_hands_over_to_the_voter_that_reaches_a_member_which_it_does_not() {
     let steps = |w: &mut World| {
         w.begin_edits(false, false);

@@ -380,7 +380,7 @@ impl World {
                 .cluster_id()
                 .filter(|_| may_be_lost && !self.recoverable() && self.salvageable().is_none())?;
             self.coverage.hit("restore", "the way out");
-            self.server.edit_cluster(|c| c.view.replicas = c.view.replicas.max(1));
+            self.set_replicas(self.server.cluster.as_ref().map_or(1, |c| c.view.replicas.max(1)));
             self.ask_restore(Some(id));
             return Some(true);
         };

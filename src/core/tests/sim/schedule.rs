@@ -144,6 +144,9 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
             w.dies_in = [&ApiCall::NAMES[..], &ApiCall::OF_RESTORES].concat();
         }
         converged = fair(&mut w);
+        if converged.is_some() && w.violation.is_none() && w.end_pause(seed) {
+            converged = fair(&mut w);
+        }
     }
     let story = w.story.map(Story::text).unwrap_or_default();
     let met = w.observer.map_or(0, |observer| observer.met());

@@ -1,17 +1,20 @@
-//! Pausing and resuming a cluster. `replicas: 0` leaves one dormant member: its Pod is deleted, and its EtcdMember and
-//! volume stay.
+//! Pausing and resuming a cluster. `replicas: 0` makes every member dormant: its Pod is deleted, and its EtcdMember and volume
+//! stay. Raising `replicas` starts all members, and only then is the cluster scaled.
 //!
-//! Invariant: the last member is never deleted. The intent is stored on the EtcdMember itself (`spec.dormant`), so no other
+//! Invariant: a pause changes no membership. So it needs no quorum, and to etcd it is a restart of all members. A join or a
+//! removal that it interrupts continues afterwards. The intent is stored on the EtcdMember itself (`spec.dormant`), so no other
 //! object and no stale cache can make the pause look like a removal.
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act},
     condition::ReasonMessage,
+    etcd::quorum,
+    lost::lost_volume,
     reason::Reason,
     running::STUCK,
-    situation::{ClusterSituation, MemberFacts, ObservedList},
+    situation::{ClusterSituation, MemberFacts},
+    state::MemberState,
     view::Presence,
-    volume::is_volume_doomed,
 };
 
 /// The members that are paused and resumed. Members that a recovery has left behind are not touched.
@@ -19,50 +22,29 @@ fn own(s: &ClusterSituation) -> impl Iterator<Item = &MemberFacts> {
     s.members.iter().filter(|m| !s.is_kept(&m.member.name))
 }
 
-/// The next step towards pausing or resuming. None while more than one member is left, or if there is nothing to do.
-pub(crate) fn pause(s: &ClusterSituation) -> Option<ClusterDecision> {
-    // An EtcdMember that a previous operator process created late is removed through etcd, like any other.
-    let own: Vec<&MemberFacts> = own(s).collect();
-    if s.wanted()? > 0 || own.len() > 1 {
-        return resume(s);
-    }
-    let [last] = own.as_slice() else { return None };
-    if last.member.dormant {
-        let terminating = ClusterDecision::Wait(Wait::Other(Reason::PodTerminating));
-        return Some(if last.pod == Presence::Absent { ClusterDecision::Settled } else { terminating });
-    }
-    // A deleted PVC exists only as long as its Pod does.
-    if is_volume_doomed(&last.pvc, &last.member.recorded) {
-        return Some(ClusterDecision::Wait(Wait::Other(Reason::VolumeMissing)));
-    }
-    if !is_the_cluster(s, last) {
-        return Some(ClusterDecision::Wait(Wait::NotKnownYet));
-    }
-    let (name, uid) = (last.member.name.clone(), last.member.uid.clone());
-    Some(act(ClusterAction::ParkMember { name, uid }))
+/// Makes the next member dormant.
+pub(crate) fn park(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let MemberFacts { member, .. } = own(s).find(|m| !m.member.dormant).filter(|_| stops_members(s))?;
+    Some(act(ClusterAction::ParkMember { name: member.name.clone(), uid: member.uid.clone() }))
 }
 
-/// Resumes the next dormant member.
+/// Ends the decision while the spec or the recorded target asks for a pause, so that no member is added, replaced or removed.
+pub(crate) fn hold(s: &ClusterSituation) -> Option<ClusterDecision> {
+    let wait = match (s.cluster.replicas, s.wanted()?) {
+        _ if is_paused(s) => return Some(ClusterDecision::Settled),
+        (0, 0) if stops_members(s) => Wait::Other(Reason::PodTerminating),
+        (0, 0) => Wait::Other(Reason::VolumeMissing),
+        (0, _) | (_, 0) => Wait::InProgress,
+        _ => return None,
+    };
+    Some(ClusterDecision::Wait(wait))
+}
+
+/// Resumes the next dormant member. None waits for another, because they need each other for a quorum.
 pub(crate) fn resume(s: &ClusterSituation) -> Option<ClusterDecision> {
     let dormant = s.members.iter().find(|m| m.member.dormant)?;
     let (name, uid) = (dormant.member.name.clone(), dormant.member.uid.clone());
     Some(act(ClusterAction::WakeMember { name, uid }))
-}
-
-/// Whether this member is the whole cluster: etcd lists no other, or it is a recorded voter that is down and no list is
-/// available.
-fn is_the_cluster(s: &ClusterSituation, last: &MemberFacts) -> bool {
-    match &s.list {
-        ObservedList::Known { list, .. } => {
-            list.members.len() == 1 && list.at(&last.member.peer_url).is_some_and(|m| !m.is_learner)
-        }
-        ObservedList::Unknown { .. } => {
-            let recorded = &last.member.recorded;
-            // Without a list, a member that seems removed may still be a learner.
-            let is_last = s.removed.is_empty() && !last.member.adopted;
-            is_last && last.is_down() && recorded.member_id.is_some() && recorded.is_voter
-        }
-    }
 }
 
 /// Whether both the spec and the recorded target ask for a pause.
@@ -70,40 +52,67 @@ pub fn scales_to_zero(s: &ClusterSituation) -> bool {
     s.wanted() == Some(0) && s.cluster.replicas == 0
 }
 
-/// Whether the pause is complete: no Pod is left, and none is wanted.
-pub fn is_paused(s: &ClusterSituation) -> bool {
-    let sleeps = |m: &MemberFacts| m.member.dormant && matches!(m.pod, Presence::Absent);
-    let asleep =
-        if s.is_formed() { own(s).next().is_some() && own(s).all(sleeps) } else { s.members.is_empty() };
-    scales_to_zero(s) && asleep
+/// Whether the members are to stop. A deleted PVC exists only as long as its Pod does, so all keep running while the quorum may
+/// need such a PVC.
+pub(crate) fn stops_members(s: &ClusterSituation) -> bool {
+    let holds_its_pvc = |m: &MemberFacts| {
+        let runs = m.pod.present().is_some_and(|pod| !pod.deleting && !pod.ended && pod.node.is_some());
+        runs && s.is_listed(m) && lost_volume(m) == Some(Reason::VolumeTerminating)
+    };
+    scales_to_zero(s) && (!own(s).any(holds_its_pvc) || can_resume(s))
 }
 
-/// The message while the last member stops for a pause, or starts after one and is not late.
+/// Whether the members that still have their data are a quorum, even if a promotion or a removal has just been applied.
+pub(crate) fn can_resume(s: &ClusterSituation) -> bool {
+    let is_intact =
+        |m: &MemberFacts| m.member.stays() && lost_volume(m).is_none() && m.state != MemberState::Lost;
+    let listed = || own(s).filter(|m| s.is_listed(m));
+    s.is_quorum(is_intact) && listed().filter(|m| is_intact(m)).count() >= quorum(listed().count())
+}
+
+/// Whether every member is dormant for a pause. Their Pods may still be there.
+pub(crate) fn is_parked(s: &ClusterSituation) -> bool {
+    stops_members(s) && own(s).next().is_some() && own(s).all(|m| m.member.dormant)
+}
+
+/// Whether the pause is complete: no Pod is left, and none is wanted.
+pub fn is_paused(s: &ClusterSituation) -> bool {
+    match s.is_formed() {
+        true => is_parked(s) && own(s).all(|m| m.pod == Presence::Absent),
+        false => scales_to_zero(s) && s.members.is_empty(),
+    }
+}
+
+/// The message while the members stop for a pause, or start after one and are not late.
 pub(crate) fn transition(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let last = own(s).next().filter(|_| s.is_formed())?;
-    let name = &last.member.name;
+    own(s).next().filter(|_| s.is_formed())?;
     if s.cluster.replicas == 0 {
-        let stops = own(s).all(|m| m.member.dormant);
-        return stops.then(|| (Reason::Dormant, format!("member {name} stops, because replicas is 0")));
+        let stops = own(s).any(|m| m.member.dormant);
+        return stops.then(|| (Reason::Dormant, "the members stop, because replicas is 0".into()));
     }
     let is_late = own(s).any(|m| m.pod.present().is_some_and(|pod| s.now.since(pod.created) >= STUCK));
-    (s.cluster.was_scaled_to_zero && s.serving() == 0 && !is_late)
-        .then(|| (Reason::MemberWoken, format!("member {name} starts with the data of the paused cluster")))
+    let starts = s.serving() < s.voters().count().max(1);
+    (s.cluster.was_scaled_to_zero && starts && !is_late)
+        .then(|| (Reason::MemberWoken, "the members start with the data of the paused cluster".into()))
 }
 
 /// Says where the data of a paused cluster is.
 pub(crate) fn message(s: &ClusterSituation) -> String {
-    match own(s).next() {
-        Some(m) if m.member.memory => format!(
-            "scaled to zero. Member {} kept its data in memory, so the data is gone. Delete the EtcdCluster",
-            m.member.name
-        ),
-        Some(m) => format!(
-            "scaled to zero. The data is kept on PVC data-{} of member {}. Raise replicas to start the cluster",
-            m.member.name, m.member.name
-        ),
-        None => {
-            "created with replicas 0, so there is no member and no data yet. Set replicas to start".into()
-        }
+    if own(s).next().is_none() {
+        return "created with replicas 0, so there is no member and no data yet. Set replicas to start"
+            .into();
     }
+    if own(s).all(|m| m.member.memory) {
+        return "scaled to zero. The members kept their data in memory, so the data is gone. Delete the EtcdCluster"
+            .into();
+    }
+    let has_volume = |m: &&MemberFacts| !m.member.memory && s.is_listed(m) && lost_volume(m).is_none();
+    let pvcs: Vec<String> = own(s).filter(has_volume).map(|m| format!("data-{}", m.member.name)).collect();
+    if pvcs.is_empty() {
+        return "scaled to zero. No member has its PVC any more. See the condition Degraded".into();
+    }
+    format!(
+        "scaled to zero. The data is kept on PVC {}. Raise replicas to start the cluster",
+        pvcs.join(", ")
+    )
 }

@@ -35,6 +35,10 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
     if !s.is_listed(facts) {
         return RemovalCheck::Go;
     }
+    // A dormant member would count as dead.
+    if s.cluster.replicas == 0 || s.wanted() == Some(0) {
+        return RemovalCheck::Hold(Reason::Paused);
+    }
     // Beside broken links the leader may have no successor until others have been replaced.
     let is_hub = |m: &MemberFacts| s.is_leader(m) && !s.cluster.recorded.broken_links.is_empty();
     let rank = |m: &MemberFacts| {
@@ -57,8 +61,7 @@ pub fn departure(s: &ClusterSituation, name: &MemberName) -> RemovalCheck {
         // A lost member goes before a healthy one. Otherwise the guard would wait for the lost member, which waits for this
         // removal.
         true if !others_serve => RemovalCheck::Hold(Reason::VoterNotServing),
-        // A pause keeps one member.
-        true if s.serving() > wanted.max(1) => RemovalCheck::Go,
+        true if s.serving() > wanted => RemovalCheck::Go,
         true => RemovalCheck::Hold(Reason::ReplacementFirst),
     }
 }

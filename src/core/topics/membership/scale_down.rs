@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::{
     action::{ClusterDecision, Wait, delete},
-    etcd::Probe,
+    etcd::{Probe, quorum},
     reason::Reason,
     running::Running,
     situation::{ClusterSituation, MemberFacts},
@@ -54,19 +54,17 @@ fn neighbours(m: &MemberFacts, voters: &[&MemberFacts], domain: impl Fn(&PodView
     others.filter(|other| of(other).as_ref() == Some(&own)).count()
 }
 
-/// A pause keeps one member, and does not replace a member that was deleted meanwhile.
-pub(crate) fn keep_one(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let kept = s.wanted() == Some(0) && s.staying().count() <= 1;
-    kept.then_some(ClusterDecision::Wait(Wait::MemberLeaving))
-}
-
 pub(crate) fn remove_member(s: &ClusterSituation) -> Option<ClusterDecision> {
     let staying: Vec<&MemberFacts> = s.staying().collect();
-    if staying.len() <= s.wanted()?.max(1) {
+    if staying.len() <= s.wanted()? {
         return None;
     }
     if s.is_leaving() {
         return Some(ClusterDecision::Wait(Wait::MemberLeaving));
+    }
+    // No member could be removed yet. And after a pause all are down, so the choice would miss the one that stays down.
+    if s.serving() < quorum(s.voters().count().saturating_sub(1)) {
+        return Some(ClusterDecision::Wait(Wait::MembersUnhealthy));
     }
     let victim = first_to_go(s, &staying)?;
     let spared = !s.is_voter(victim) || can_be_spared(s, victim);

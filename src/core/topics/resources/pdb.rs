@@ -26,7 +26,7 @@ use crate::{
     situation::{ClusterSituation, MemberFacts},
     topics::{
         leadership,
-        membership::{adoption::is_unconfirmed, pause::scales_to_zero},
+        membership::{adoption::is_unconfirmed, pause::is_parked},
     },
     view::{PdbState, PodView},
 };
@@ -224,18 +224,13 @@ pub(crate) fn condition(s: &ClusterSituation, record: &ClusterRecord, no_quorum:
 /// Whether no member should have a Pod, or no member is left. Without etcd's list, an empty set of EtcdMembers may only mean
 /// that they have not been read yet.
 fn no_pod_wanted(s: &ClusterSituation) -> bool {
-    s.members.iter().all(|m| is_dormant(s, m)) && (!s.members.is_empty() || s.list.list().is_some())
-}
-
-/// `spec.dormant` counts only in a cluster that is to be paused.
-fn is_dormant(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    m.member.dormant && scales_to_zero(s)
+    is_parked(s) || (s.members.is_empty() && s.list.list().is_some())
 }
 
 /// The number of voters that the PDB must cover, or `target` if that is more. 0 if no voter is known. `also` counts as a
 /// voter whatever the list says, because it is about to be labelled.
 fn covered(s: &ClusterSituation, target: usize, also: Option<&MemberName>) -> usize {
-    let counts = |m: &MemberFacts| !is_dormant(s, m) && (votes(s, m) || Some(&m.member.name) == also);
+    let counts = |m: &MemberFacts| votes(s, m) || Some(&m.member.name) == also;
     let known = s.members.iter().filter(|m| counts(m)).count();
     // A voter without an EtcdMember has no Pod of ours, but counts for the quorum.
     let unexplained = s.list.list().map_or(0, |list| {

@@ -12,7 +12,13 @@ use crate::{
     view::{JoinInstruction, PodFailure, PodView, Presence},
 };
 
-/// Deletes the Pod of a dormant member. The volume is checked first: a deleted PVC would go with the Pod.
+/// Deletes the Pod of a dormant member.
+pub(crate) fn stop(s: &MemberSituation) -> Option<MemberDecision> {
+    let pod = s.facts.pod.present().filter(|pod| pod.ours && !pod.deleting)?;
+    (s.facts.member.dormant && s.scales_to_zero).then(|| delete(pod, Reason::Paused))
+}
+
+/// Keeps a dormant member without a Pod.
 pub(crate) fn pause(s: &MemberSituation) -> Option<MemberDecision> {
     let there = matches!(s.facts.pod, Presence::Present(_));
     if !s.facts.member.dormant || (there && !s.scales_to_zero) {
@@ -20,7 +26,6 @@ pub(crate) fn pause(s: &MemberSituation) -> Option<MemberDecision> {
     }
     Some(match &s.facts.pod {
         Presence::Unknown => wait(Reason::NotKnownYet),
-        Presence::Present(pod) if pod.ours && !pod.deleting => delete(pod, Reason::Paused),
         Presence::Present(pod) if pod.ours => wait(Reason::PodTerminating),
         // The pause came in the middle of a restart. The next Pod has the current spec anyway.
         Presence::Absent if s.facts.member.permit.is_some() => MemberDecision::Act(MemberAction::ClearPermit),

@@ -16,7 +16,7 @@ use crate::{
     record::VolumeReplacement,
     running::{largest_database, ready},
     situation::{ClusterSituation, MemberFacts},
-    spec::Blueprint,
+    spec::{Blueprint, Target},
     topics::rollout::{drift, plan},
     view::{PodFailure, PodView, Presence},
 };
@@ -149,7 +149,9 @@ fn next(s: &ClusterSituation) -> Option<&MemberFacts> {
 /// Deletes a successor that has never voted and whose spec has been corrected or reverted since.
 pub(crate) fn discard_successor(s: &ClusterSituation) -> Option<ClusterDecision> {
     under_way(s).filter(|_| is_known(s) && !s.has_alarm(Alarm::Corrupt))?;
-    let target = s.cluster.recorded.target.as_ref()?;
+    // A pause may have interrupted a promotion.
+    let is_awake = |target: &&Target| target.replicas > 0 && s.members.iter().all(|m| !m.member.dormant);
+    let target = s.cluster.recorded.target.as_ref().filter(is_awake)?;
     let surplus = s.staying().count() > target.replicas;
     // A cluster that lacks a voter keeps a running learner, whatever its volume.
     let outdated = |m: &MemberFacts| match (surplus, m.is_down()) {
@@ -166,7 +168,7 @@ pub(crate) fn discard_successor(s: &ClusterSituation) -> Option<ClusterDecision>
 
 /// With one member more than wanted, deletes an old member once all members vote and serve.
 pub(crate) fn retire(s: &ClusterSituation) -> Option<ClusterDecision> {
-    under_way(s).filter(|_| s.wanted().is_some_and(|n| n > 0 && s.staying().count() == n + 1))?;
+    under_way(s).filter(|_| s.wanted().is_some_and(|n| s.staying().count() == n + 1))?;
     let wait = |wait| Some(ClusterDecision::Wait(wait));
     if target_changes(s) {
         return wait(Wait::InProgress);
