@@ -39,7 +39,7 @@ pub(crate) async fn bench() -> Result<Table> {
     let clusters = Clusters::none(&stage, "data").await?;
     let size = format!("{}Gi", 3 * gib + 2);
     // etcd deletes its log only up to its last raft snapshot.
-    let mut spec = json!({"version": VERSION, "replicas": 1, "storage": {"size": size},
+    let mut spec = json!({"version": VERSION, "replicas": 1, "storage": {"size": size, "whenDeleted": "Delete"},
         "options": {"quotaBackendBytes": (gib + 1) << 30, "snapshotCount": 1_000}});
     form(&clusters, SOURCE, &spec).await?;
     let keys = measure(&mut table, "fill", fill(&clusters, gib << 30)).await?;

@@ -16,7 +16,7 @@ spec:
     # Not by resourceNames, because the request to delete a collection has no name.
     - expression: "!(oldObject.metadata.name in ['etcdclusters.etcd-operator.cozystack.io', 'etcdmembers.etcd-operator.cozystack.io'])"
       message: >-
-        deleting this CRD deletes all its objects, and can destroy the data of every etcd cluster. To do that, first delete the
+        deleting this CRD deletes all its objects, and stops every etcd cluster. To do that, first delete the
         ValidatingAdmissionPolicyBinding etcd-crds
       reason: Forbidden
 ---

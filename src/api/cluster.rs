@@ -94,7 +94,7 @@ use crate::{
     validation = Rule::new("!(has(self.storage) && has(self.storage.medium) && self.storage.medium == 'Memory') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity('0')))")
         .message("storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs"),
     validation = Rule::new("!(has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || (has(self.auth) && has(self.auth.enabled) && self.auth.enabled)")
-        .message("auth cannot be turned off. Copy the keys to a new cluster with etcdctl make-mirror. Deleting this one destroys its data by default"),
+        .message("auth cannot be turned off. Copy the keys to a new cluster with etcdctl make-mirror"),
     validation = Rule::new("(has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || !(has(oldSelf.tls) && has(oldSelf.tls.client) && (has(oldSelf.tls.client.selfSigned) || has(oldSelf.tls.client.operatorClientSecretRef) || (has(oldSelf.tls.client.certManager) && has(oldSelf.tls.client.certManager.operatorClientIssuerRef)))) || (has(self.tls) && has(self.tls.client) && (has(self.tls.client.selfSigned) || has(self.tls.client.operatorClientSecretRef) || (has(self.tls.client.certManager) && has(self.tls.client.certManager.operatorClientIssuerRef))))")
         .message("one edit cannot turn auth on and mTLS off, because etcd would let every client in meanwhile. Turn auth on, and wait for status.authEnabled"),
     validation = Rule::new("!has(self.auth) || has(self.auth.enabled) || !(has(self.auth.users) || has(self.auth.roles))")

@@ -16,7 +16,7 @@ pub enum StorageMedium {
     Memory,
 }
 
-/// What happens to the volumes when their EtcdCluster is deleted.
+/// What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenDeleted {
     /// They are deleted with it.
@@ -40,7 +40,7 @@ pub struct StorageSpec {
     /// "" is a PersistentVolumeClaim, "Memory" a tmpfs that is lost together with its Pod.
     #[serde(default)]
     #[x_kube(validation = Rule::new("self == oldSelf")
-        .message("storage.medium cannot be changed. Copy the data into a new cluster with the medium you want. Deleting this one destroys its data by default"))]
+        .message("storage.medium cannot be changed. Copy the data into a new cluster with the medium you want"))]
     pub medium: StorageMedium,
 
     /// StorageClass of the PersistentVolumeClaim. Absent means the default class; "" means no dynamic
@@ -49,7 +49,8 @@ pub struct StorageSpec {
     pub storage_class_name: Option<String>,
 
     /// "Retain" keeps the PersistentVolumeClaims, and the Secrets that the operator has written, when the EtcdCluster or its
-    /// CRD is deleted. Absent means "Delete". Only the value in the spec of the EtcdCluster counts.
+    /// CRD is deleted. "Delete" deletes them. Absent means "Retain", except with medium Memory. Only the value in the spec of the
+    /// EtcdCluster counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when_deleted: Option<WhenDeleted>,
 }
@@ -58,7 +59,13 @@ impl StorageSpec {
     /// Whether the volumes outlive their EtcdCluster.
     #[must_use]
     pub fn retains(&self) -> bool {
-        self.when_deleted == Some(WhenDeleted::Retain)
+        self.when_deleted != Some(WhenDeleted::Delete)
+    }
+
+    /// Whether the Secrets that the operator writes outlive their EtcdCluster. By default they stay only for the volumes.
+    #[must_use]
+    pub fn retains_secrets(&self) -> bool {
+        self.when_deleted.map_or(self.medium == StorageMedium::Volume, |when| when == WhenDeleted::Retain)
     }
 }
 

@@ -20,7 +20,7 @@ pub struct VolumeRecord {
     /// UID of the EtcdMember that wrote this record.
     #[serde(rename = "memberUID", default)]
     pub member_uid: String,
-    /// Whether the PVC has no owner because of `whenDeleted: Retain`, and not because a user removed the owner reference.
+    /// Whether the PVC has no owner because it is retained, and not because a user removed the owner reference.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retain: bool,
     /// When the cluster's last recovery began. Volumes from before it have the same cluster ID.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -58,7 +58,7 @@ pub fn plan(observed: &Observed, live: Result<&EtcdState, &str>, overrides: &Ove
     let mut plan = Plan::new(observed);
     if observed.cluster.is_some() && observed.successor().is_none() {
         plan.refusals.push(format!(
-            "the new API has an EtcdCluster {} already, which is not a migration of this cluster. If it has members, save a snapshot of it. Then delete it, which destroys its data by default",
+            "the new API has an EtcdCluster {} already, which is not a migration of this cluster. If it has members, save a snapshot of it. Then delete it and its PVCs, which destroys its data",
             observed.name()
         ));
         return plan;
@@ -82,7 +82,7 @@ pub fn plan(observed: &Observed, live: Result<&EtcdState, &str>, overrides: &Ove
                 return plan;
             }
             // The StatefulSet may have recreated a Pod just before it was deleted.
-            plan.steps.extend(retain(observed, cluster));
+            plan.steps.extend(retain(cluster));
             plan.steps.extend(transfer_ownership(observed, cluster, &ours));
             plan.steps.extend(delete_statefulset(observed));
             plan.steps.extend(finish(observed, cluster));
@@ -147,7 +147,6 @@ fn plan_before_cutover(
         );
     }
     plan.manifest = manifest(&cluster);
-    retain_volumes(observed, &mut plan.manifest);
     let members: Vec<EtcdMember> = observed
         .ordinals()
         .iter()
@@ -180,7 +179,7 @@ fn plan_before_cutover(
     plan.steps.extend(create(observed, live, &cluster, &members));
     plan.steps.extend(transfer_ownership(observed, &cluster, &members));
     plan.steps.extend(delete_statefulset(observed));
-    plan.steps.extend(retain(observed, &cluster));
+    plan.steps.extend(retain(&cluster));
     if observed.legacy.standalone {
         plan.steps.extend(transfer_volumes(observed, &members, true));
     }
@@ -191,11 +190,13 @@ fn plan_before_cutover(
 fn manifest(cluster: &EtcdCluster) -> Value {
     let auto = cluster.annotations().get(labels::PEER_AUTO_TLS);
     let annotations = auto.map(|value| json!({ labels::PEER_AUTO_TLS: value }));
+    let mut spec = cluster.spec.clone();
+    spec.storage.when_deleted = None;
     let mut manifest = json!({
         "apiVersion": etcd_operator_api::API_VERSION,
         "kind": "EtcdCluster",
         "metadata": { "name": cluster.name_any(), "namespace": cluster.namespace() },
-        "spec": cluster.spec,
+        "spec": spec,
     });
     if let Some(annotations) = annotations {
         manifest["metadata"]["annotations"] = annotations;
@@ -203,20 +204,11 @@ fn manifest(cluster: &EtcdCluster) -> Value {
     manifest
 }
 
-/// The volumes would have outlived a standalone StatefulSet: any other is refused. Not for the old API, because Cozystack
-/// restores such a cluster by deleting it and creating it again.
-fn retain_volumes(observed: &Observed, cluster: &mut Value) {
-    if observed.legacy.standalone {
-        cluster["spec"]["storage"]["whenDeleted"] = json!(WhenDeleted::Retain);
-    }
-}
-
 /// The first step after the point of no return. Before that, the EtcdCluster must own the Secrets that a running operator
 /// writes for it, or they would outlive a rollback.
-fn retain(observed: &Observed, cluster: &EtcdCluster) -> Option<Step> {
-    let mut change = json!({});
-    retain_volumes(observed, &mut change);
-    let is_due = observed.legacy.standalone && !cluster.spec.storage.retains();
+fn retain(cluster: &EtcdCluster) -> Option<Step> {
+    let change = json!({ "spec": { "storage": { "whenDeleted": null } } });
+    let is_due = !cluster.spec.storage.retains();
     let action = is_due.then(|| patch(Kind::EtcdCluster, &cluster.metadata, change, false));
     step("keep the volumes if the EtcdCluster is deleted", action)
 }

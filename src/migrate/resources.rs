@@ -27,6 +27,8 @@ pub(crate) const PENDING_UID: &str = "(known when it exists)";
 /// The new EtcdCluster. It is paused until the migration has finished.
 pub(crate) fn cluster(observed: &Observed, translated: &Translated) -> EtcdCluster {
     let mut cluster = EtcdCluster::new(observed.name(), translated.spec.clone());
+    // Until the point of no return, so that a rollback leaves no Secret behind.
+    cluster.spec.storage.when_deleted = Some(etcd_operator_api::WhenDeleted::Delete);
     let from = observed.legacy.metadata.uid.clone().unwrap_or_default();
     let mut annotations = BTreeMap::from([
         (MIGRATED_FROM.to_owned(), from),

@@ -147,7 +147,7 @@ intended:
     says: never rises above `derivedSnapshotCount`
   - edits: [EtcdCluster.storage.whenDeleted=*]
     lines: ["+*.annotations.argocd.argoproj.io/*"]
-    page: docs/production.md
+    page: docs/maintenance.md
     says: annotations stop Argo CD from pruning them, even after a change back
   - edits: [EtcdCluster.options.*, EtcdCluster.image*]
     lines: ["*=TLS1.2", "*=map", "*.imageTagSuffix=", "*=periodic", "*.autoCompactionRetention=0", "*=basic", "*.verifyPeersByName=false", "*san-verification=false", "*nterval=10m"]

@@ -289,6 +289,7 @@ fn secrets_are_retained_although_their_new_annotation_is_refused() {
     let has_owned_secret = |outcome: Outcome| {
         outcome.lines.keys().any(|line| line.starts_with("Secret ") && line.contains("ownerReferences"))
     };
+    specs["EtcdCluster"]["storage"] = json!({"whenDeleted": "Delete"});
     assert!(has_owned_secret(world.apply(&specs).unwrap()));
     let entries = BTreeSet::from(["Secret .metadata.annotations.a=a".to_owned()]);
     world.api.state().bad = Some(Bad { failure: Failure::Refused, entries, has_struck: false });

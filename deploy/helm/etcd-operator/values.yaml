@@ -37,7 +37,7 @@ etcdImage:
 crds:
   # Install the CustomResourceDefinitions, and upgrade them with the chart.
   enabled: true
-  # Keep the CRDs when the chart is uninstalled. Deleting the CRDs deletes every EtcdCluster and, by default, its data.
+  # Keep the CRDs when the chart is uninstalled. Deleting the CRDs deletes every EtcdCluster, which stops etcd.
   keep: true
 
 deletionProtection:

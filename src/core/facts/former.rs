@@ -56,6 +56,17 @@ pub enum AdoptionBlocker {
     NoRecord,
     /// The spec has `bootstrap.restore`, and the member is not known to have been restored from that source.
     RestoreSource,
+    /// The spec has `storage.medium: Memory`, and the member has a PVC.
+    Medium,
+    /// The member required client certificates, and the spec has client TLS without them.
+    MutualTls,
+}
+
+impl AdoptionBlocker {
+    /// Whether it is about the spec of a new cluster. It does not apply once the cluster has formed.
+    pub fn is_of_spec(&self) -> bool {
+        matches!(self, Self::RestoreSource | Self::Medium | Self::MutualTls)
+    }
 }
 
 impl FormerMember {

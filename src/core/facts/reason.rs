@@ -60,7 +60,7 @@ reasons! {
     Normal QuorumAvailable,
     /// The Go operator found a running cluster and recognised it by its cluster ID.
     Reserved ClusterDiscovered,
-    /// The cluster is scaled to zero, so no Pod runs. The data is kept.
+    /// The cluster is scaled to zero, so no Pod runs. Every member keeps its volume.
     ///
     /// Raise replicas to resume, as with `kubectl scale etcdcluster <cluster> --replicas=3`.
     Normal Paused,
@@ -554,7 +554,7 @@ reasons! {
     /// volume until a replacement is a voter.
     ///
     /// Delete no Pod, and follow the replacements with `kubectl etcd wait <cluster>`. If the cluster was meant to go, delete
-    /// the EtcdCluster instead. That destroys its data by default.
+    /// the EtcdCluster instead.
     Warning LastMemberKept,
     /// All EtcdMembers of the cluster are gone, and their volumes with them. The operator starts no new cluster under this
     /// name.
@@ -783,7 +783,7 @@ reasons! {
     Warning VoterNotServing,
     /// The operator refuses to remove the last voter.
     ///
-    /// To remove the cluster, delete the EtcdCluster. That destroys its data by default.
+    /// To remove the cluster, delete the EtcdCluster.
     Warning LastVoter,
     /// etcd refused a change with "unhealthy cluster", because its voters must have been connected for 5 seconds. The
     /// operator retries. If that lasts, check the network between the members.

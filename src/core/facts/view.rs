@@ -52,7 +52,7 @@ pub struct ClusterView {
     pub generation: u64,
     /// When it was created, by the API server's clock.
     pub created: Time,
-    /// Whether its status says that no member has served since it was scaled to zero.
+    /// Whether its status says that it is scaled to zero, or that its members are starting after that.
     pub was_scaled_to_zero: bool,
     /// Whether it has a deletionTimestamp.
     pub deleting: bool,
@@ -121,7 +121,7 @@ pub struct ClusterView {
     pub warnings: Vec<SpecWarning>,
     /// Seconds after which Progressing stops claiming progress.
     pub progress_deadline_seconds: u64,
-    /// An object that would still be deleted with the cluster, although the spec asks to retain it.
+    /// An object that would still be deleted with the cluster, although it is to be retained.
     pub unretained: Option<String>,
     /// Why its schedules fail, if one does.
     pub failing_backups: Option<String>,

@@ -159,7 +159,7 @@ fn all_voters_deleted(case: &StatusInput<'_>) -> Option<ReasonMessage> {
     let lead = "all voters are marked for deletion. Each keeps running";
     let message = if lost.is_empty() {
         format!(
-            "{lead}, with its volume, until its replacement is a voter. To remove the cluster, delete the EtcdCluster. That destroys its data by default"
+            "{lead}, with its volume, until its replacement is a voter. To remove the cluster, delete the EtcdCluster"
         )
     } else {
         format!(

@@ -25,7 +25,6 @@ use crate::{
 
 pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::False, halted),
-    (ConditionStatus::True, retaining),
     (ConditionStatus::False, storage_waits_for_resume),
     (ConditionStatus::False, paused),
     (ConditionStatus::False, certificates_missing),
@@ -46,6 +45,7 @@ pub(super) const FACTS: &[(ConditionStatus, Fact)] = &[
     (ConditionStatus::True, measuring),
     (ConditionStatus::False, held),
     (ConditionStatus::False, tls_waits),
+    (ConditionStatus::True, retaining),
     (ConditionStatus::True, configuring_service),
     (ConditionStatus::False, settled),
     (ConditionStatus::False, nothing_left),
@@ -165,9 +165,9 @@ fn tls_changes(case: &StatusInput<'_>) -> Option<ReasonMessage> {
 
 /// Until then, the cluster must not look safe to delete.
 fn retaining(case: &StatusInput<'_>) -> Option<ReasonMessage> {
-    let object = case.s.cluster.unretained.as_ref()?;
+    let object = case.s.cluster.unretained.as_ref().filter(|_| settled(case).is_some())?;
     let message = format!(
-        "storage.whenDeleted: Retain is not in effect yet. {object} would still be deleted with the cluster"
+        "{object} still has an owner, and would be deleted with the cluster. The operator removes the owner"
     );
     Some((Reason::InProgress, message))
 }

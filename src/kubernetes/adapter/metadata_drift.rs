@@ -178,7 +178,7 @@ impl Kubernetes {
     /// Repairs the metadata of each Secret that the operator has written.
     pub(super) async fn repair_secret_metadata(&self, key: &ClusterKey) -> ActionResult {
         let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
-        if !cluster.spec.storage.retains() && !self.cluster_is_live(key).await? {
+        if !cluster.spec.storage.retains_secrets() && !self.cluster_is_live(key).await? {
             return Ok(Outcome::Outdated);
         }
         // All owners first: a label that the API server refuses must not keep a Secret from being retained.

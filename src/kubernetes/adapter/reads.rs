@@ -315,7 +315,7 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
                 view.client_service_keeps_selector = keeps_selector(&service);
                 view.warnings.splice(..0, client_service::warnings(&service, cluster));
             }
-            let unretained = (cluster.spec.storage.retains() && view.recorded.cluster_id.is_some())
+            let unretained = (cluster.spec.storage.retains_secrets() && view.recorded.cluster_id.is_some())
                 .then(|| unretained(cached, &secrets))
                 .flatten();
             ClusterView { tls, root, users, pre_upgrade_snapshot, in_place, unretained, ..view }

@@ -102,6 +102,10 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
         {
             Some(AdoptionBlocker::RestoreSource)
         }
+        _ if pvc.is_some() && cluster.spec.storage.medium == StorageMedium::Memory => {
+            Some(AdoptionBlocker::Medium)
+        }
+        Some(record) if drops_mtls(record, cluster) => Some(AdoptionBlocker::MutualTls),
         _ => None,
     };
     let version = record.as_ref().map(|record| &record.version).or(member.map(|member| &member.spec.version));
@@ -123,6 +127,15 @@ pub(crate) fn view(left: &Leftovers, cluster: &EtcdCluster) -> Option<FormerMemb
         }),
         obstacle,
     })
+}
+
+/// Whether the members would be restarted without mTLS, although no user has confirmed that. Without `tls.client`, they keep
+/// their TLS settings until the annotation `turn-off-tls` is set.
+fn drops_mtls(record: &VolumeRecord, cluster: &EtcdCluster) -> bool {
+    let had = record.tls.as_ref().is_some_and(|tls| tls.client_mtls && !tls.client_also_plain);
+    let tls = cluster.spec.tls.as_ref();
+    let lacks = tls.is_some_and(|tls| tls.client.is_some() && tls.operator_secret("").is_none());
+    had && lacks && !cluster.annotations().contains_key(labels::ACKNOWLEDGE_MTLS_OFF)
 }
 
 /// The metadata that makes an existing EtcdMember belong to the cluster.
@@ -210,6 +223,7 @@ pub(crate) fn member(
     let annotations = address.into_iter().chain([(labels::ADOPTED, Some(String::new()))]);
     member.annotations_mut().extend(annotations.filter_map(|(key, value)| Some((key.to_owned(), value?))));
     member.spec.initial_cluster = PeerUrl(resources::peer_url(&member)).entries(&left.name);
+    member.spec.dormant = cluster.spec.replicas == 0;
     Ok(member)
 }
 

@@ -122,7 +122,7 @@ pub(crate) fn of_cluster_object(cluster: &EtcdCluster) -> Vec<OwnerReference> {
 
 /// The owner of a Secret that the operator writes.
 pub(crate) fn of_secret(cluster: &EtcdCluster) -> Vec<OwnerReference> {
-    if cluster.spec.storage.retains() { Vec::new() } else { of_cluster_object(cluster) }
+    if cluster.spec.storage.retains_secrets() { Vec::new() } else { of_cluster_object(cluster) }
 }
 
 /// The owners of a member's Pod.

@@ -195,7 +195,7 @@ async fn settings_in_variables_are_carried_over_and_members_stay_apart() {
         assert_eq!(plan.refusals, [""; 0]);
         assert_eq!(plan.manifest["spec"]["options"], json!({"quotaBackendBytes": 500_000_000}));
         assert!(!plan.warnings.concat().contains("--on-k8s"), "{:?}", plan.warnings);
-        assert_eq!(plan.manifest["spec"]["storage"]["whenDeleted"], "Retain");
+        assert_eq!(plan.manifest["spec"]["storage"]["whenDeleted"], Value::Null);
         plan.manifest["spec"].clone()
     };
     assert_eq!(spec(PLAIN).await["additionalMetadata"]["labels"], json!({"app": "store"}));

@@ -200,6 +200,7 @@ async fn a_name_used_again_before_the_old_objects_are_gone_gives_a_cluster_of_it
     let scene = Scene::new("again").await;
     // One member, so that the old cluster goes on serving by itself as long as its Pod runs.
     scene.cluster("db", 1).await;
+    scene.edit("db", json!({"spec": {"storage": {"whenDeleted": "Delete"}}})).await;
     let old = converged(&scene, "db", 1, LIMIT).await;
     let held = scene.members().await.remove(0).name_any();
     let members = scene.api::<EtcdMember>();

@@ -39,7 +39,7 @@ mod slow {
     async fn a_cluster_deleted_while_no_operator_runs_is_let_go_by_the_next_one_without_a_word_to_etcd() {
         let mut scene = Scene::new("gone").await;
         scene.cluster("db", 3).await;
-        converged(&scene, "db", 3, LIMIT).await;
+        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
         let before = membership_log::check(&scene, &[]);
         scene.stop().await;
         scene.api::<EtcdCluster>().delete("db", &DeleteParams::background()).await.unwrap();
@@ -51,9 +51,9 @@ mod slow {
         .await
         .unwrap();
         scene.start(&[]).await;
-        eventually("nothing left of the cluster", LIMIT, async || {
+        eventually("only the volumes left of the cluster", LIMIT, async || {
             let count = scene.count().await;
-            if count == [0, 0, 0, 0] { Ok(()) } else { Err(format!("{count:?}")) }
+            if count == [0, 0, 3, 0] { Ok(()) } else { Err(format!("{count:?}")) }
         })
         .await
         .unwrap();
@@ -62,6 +62,8 @@ mod slow {
             before,
             "the membership was changed for a cluster that is gone"
         );
+        scene.cluster("db", 3).await;
+        assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
         scene.finish().await;
     }
 }

@@ -1,6 +1,6 @@
 //! Kubernetes objects are lost and the volumes are not: the rows of docs/restore.md.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, WhenDeleted, conditions, labels};
@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::auth::{wish, with_root};
 use crate::support::converged::{behind, check, converged, wait_condition};
 use crate::support::history::History;
+use crate::support::identity::{Identity, identities};
 use crate::support::velero::{self, Backup};
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, VERSION, etcd, spec, tls};
@@ -173,7 +174,7 @@ async fn a_namespace_that_velero_restores_is_adopted_with_tls_and_auth() {
 
 #[tokio::test]
 async fn orphaned_members_and_restored_pods_are_adopted_without_a_restart() {
-    let site = Site::new("orphan", false, None).await;
+    let site = Site::new("orphan", false, Some(WhenDeleted::Delete)).await;
     let scene = &site.scene;
     let (pods, writer) = (History::<Pod>::start(scene.api()).await, Writer::start(scene, "db").await);
     site.delete(&DeleteParams::orphan()).await;
@@ -224,6 +225,32 @@ async fn orphaned_members_and_restored_pods_are_adopted_without_a_restart() {
     site.finish().await;
 }
 
+#[tokio::test]
+async fn a_cluster_that_is_deleted_and_applied_again_has_its_data() {
+    let mut site = Site::new("again", true, None).await;
+    let ids =
+        |all: BTreeMap<String, Identity>| Vec::from_iter(all.into_values().map(|[_, id, pvc]| (id, pvc)));
+    let before = ids(identities(&site.scene).await);
+    // As `kubectl replace --force`: the old members are still terminating.
+    site.delete(&DeleteParams::background()).await;
+    site.survives("applied at once", site.apply()).await;
+    assert_eq!(ids(identities(&site.scene).await), before);
+
+    site.scene.scale("db", 0).await;
+    site.manifest.spec.replicas = 0;
+    for _ in 0..2 {
+        wait_condition(&site.scene, "db", [conditions::AVAILABLE, "False", "Paused", "data-db-"]).await;
+        site.has([3, 0, 3]).await;
+        site.delete(&DeleteParams::foreground()).await;
+        site.has([0, 0, 3]).await;
+        site.apply().await;
+        site.manifest.spec.replicas = 3;
+    }
+    site.survives("deleted while paused", async {}).await;
+    assert_eq!(ids(identities(&site.scene).await), before);
+    site.finish().await;
+}
+
 mod slow {
     use super::*;
 
@@ -257,7 +284,7 @@ mod slow {
 
     #[tokio::test]
     async fn two_clusters_and_another_restore_source_stop_until_a_person_chooses() {
-        let site = Site::new("ambiguous", false, Some(WhenDeleted::Retain)).await;
+        let site = Site::new("ambiguous", false, None).await;
         let scene = &site.scene;
         // The EtcdCluster comes back before all else, and forms a new cluster.
         let backup = Backup::take_and_lose(scene).await;

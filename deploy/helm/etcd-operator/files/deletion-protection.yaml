@@ -19,8 +19,8 @@ spec:
         !has(oldObject.spec) || !has(oldObject.spec.deletionProtection) || !oldObject.spec.deletionProtection
         || has(oldObject.metadata.deletionTimestamp) || has(namespaceObject.metadata.deletionTimestamp)
       messageExpression: >-
-        'EtcdCluster ' + oldObject.metadata.name + ' has spec.deletionProtection. Deleting it destroys its data, unless
-        spec.storage.whenDeleted is Retain. To delete it, first set spec.deletionProtection to false'
+        'EtcdCluster ' + oldObject.metadata.name + ' has spec.deletionProtection.
+        To delete it, first set spec.deletionProtection to false'
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -58,7 +58,7 @@ spec:
         || has(params.metadata.deletionTimestamp) || has(oldObject.metadata.deletionTimestamp)
       messageExpression: >-
         'EtcdCluster ' + params.metadata.name + ' in this namespace has spec.deletionProtection. Deleting the namespace destroys
-        its data, even with spec.storage.whenDeleted Retain. To delete it, first set spec.deletionProtection to false'
+        its data, even its retained volumes. To delete it, first set spec.deletionProtection to false'
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -121,7 +121,7 @@ fn is_listed(s: &ClusterSituation, f: &FormerMember) -> Option<bool> {
 fn belongs(s: &ClusterSituation, f: &FormerMember, id: ClusterId) -> bool {
     let exists =
         f.member == Ownership::Orphan || (f.member == Ownership::Absent && f.data() == Ownership::Orphan);
-    let barred = f.obstacle.as_ref().is_some_and(|obstacle| *obstacle != AdoptionBlocker::RestoreSource);
+    let barred = f.obstacle.as_ref().is_some_and(|obstacle| !obstacle.is_of_spec());
     if !exists || barred || s.is_left_behind(&f.name) || has_other_data(s, f, id) {
         return false;
     }
@@ -291,13 +291,21 @@ fn obstacle(s: &ClusterSituation) -> Option<String> {
             "nothing records that their data came from the snapshot in bootstrap.restore".to_owned(),
             "To continue with their data, delete this EtcdCluster, which keeps these objects, and create it without bootstrap".to_owned(),
         ),
+        AdoptionBlocker::Medium => (
+            "storage.medium is Memory".to_owned(),
+            "To continue with their data, delete this EtcdCluster, which keeps these objects, and create it without storage.medium".to_owned(),
+        ),
+        AdoptionBlocker::MutualTls => (
+            "that cluster required client certificates, which tls.client does not".to_owned(),
+            "Put back operatorClientSecretRef, operatorClientIssuerRef or selfSigned. To serve their data to clients without a certificate, set the annotation etcd-operator.cozystack.io/acknowledge-mtls-off".to_owned(),
+        ),
         AdoptionBlocker::NoRecord | AdoptionBlocker::LeftBehind => (
             "nothing records the addresses of their members".to_owned(),
             "Put their EtcdMembers back, or restore a snapshot into an EtcdCluster of another name".to_owned(),
         ),
     };
     Some(format!(
-        "{found} hold a former cluster of this name, and {why}. The operator neither adopts nor overwrites them. {step}. To start with empty data, delete them, which destroys their data"
+        "{found} hold a former cluster of this name, and {why}. The operator neither adopts nor overwrites them. {step}. To start without their data, delete them, which destroys their data"
     ))
 }
 

@@ -16,8 +16,8 @@ fn formed(uid: &str, spec: Value) -> EtcdCluster {
     cluster(uid, json!({"spec": spec, "status": {"clusterID": "00000000000000c1"}}))
 }
 
-fn retains() -> Value {
-    json!({"storage": {"whenDeleted": "Retain"}})
+fn deletes() -> Value {
+    json!({"storage": {"whenDeleted": "Delete"}})
 }
 
 fn member_of(cluster: &EtcdCluster, seed: bool) -> EtcdMember {
@@ -117,7 +117,8 @@ fn a_pvc_that_is_being_deleted_is_of_a_former_cluster_only_if_it_is_older_than_t
 
 #[test]
 fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
-    let (deletes, retaining) = (formed("c", json!({})), formed("c", retains()));
+    let specs = [deletes(), json!({})];
+    let [deletes, retaining] = specs.clone().map(|spec| formed("c", spec));
     let member = member_of(&deletes, false);
     let follow = |pvc: &ObjectMeta, cluster| volume_record::wanted(pvc, &member, cluster, false);
     let owned = pvc_of(&member, &deletes);
@@ -128,7 +129,7 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
         retained.annotations.as_ref().unwrap()["argocd.argoproj.io/sync-options"].contains("Prune=false")
     );
     assert_eq!(owners_of(&follow(&retained, &deletes)), ["member", "c"]);
-    for unformed in [json!({}), retains()].map(|spec| cluster("c", json!({ "spec": spec }))) {
+    for unformed in specs.map(|spec| cluster("c", json!({ "spec": spec }))) {
         let seed = member_of(&unformed, true);
         let empty = pvc_of(&seed, &unformed);
         assert_eq!(owners_of(&empty), ["member"], "it has no data yet");
@@ -145,6 +146,55 @@ fn the_owners_of_a_pvc_follow_the_spec_unless_a_person_has_removed_them() {
     let kept = ObjectMeta { owner_references: None, ..owned };
     assert!(!owners::is_of_member(&kept, &member));
     assert_eq!(follow(&follow(&kept, &retaining), &deletes), kept);
+}
+
+#[test]
+fn without_a_word_in_the_spec_a_pvc_of_the_go_operator_or_an_earlier_release_loses_its_owners() {
+    let cluster = formed("c", json!({}));
+    let member = member_of(&cluster, false);
+    let of_go = ObjectMeta { uid: Some("pvc".into()), ..resources::pvc(&member).unwrap().metadata };
+    for owned in [of_go, pvc_of(&member, &formed("c", deletes()))] {
+        assert!(owners::has_owner(&owned));
+        let kept = volume_record::wanted(&owned, &member, &cluster, false);
+        assert!(owners_of(&kept).is_empty() && owners::is_of_member(&kept, &member));
+        let seen = view(&restored(&kept), &self::cluster("new", json!({}))).unwrap();
+        assert_eq!((seen.pvc, seen.obstacle, seen.cluster_id.unwrap().0), (Ownership::Orphan, None, 0xc1));
+    }
+}
+
+#[test]
+fn secrets_stay_with_the_volumes_unless_the_spec_says_otherwise() {
+    let stay = |storage| owners::of_secret(&formed("c", json!({ "storage": storage }))).is_empty();
+    assert!(stay(json!({})) && stay(json!({"medium": "Memory", "whenDeleted": "Retain"})));
+    assert!(!stay(json!({"whenDeleted": "Delete"})) && !stay(json!({"medium": "Memory"})));
+}
+
+#[test]
+fn volumes_are_not_adopted_into_memory_nor_served_without_their_mtls_unasked() {
+    let old = formed("old", json!({}));
+    let mut before = member_of(&old, false);
+    let mutual = json!({"clientServerSecretRef": {"name": "db-server-copy-a"}, "clientMTLS": true});
+    before.spec.tls = serde_json::from_value(mutual).unwrap();
+    let left = restored(&pvc_of(&before, &old));
+    let obstacle = |change| view(&left, &cluster("new", change)).unwrap().obstacle;
+    assert_eq!(obstacle(json!({"spec": {"storage": {"medium": "Memory"}}})), Some(AdoptionBlocker::Medium));
+    let server_only = json!({"tls": {"client": {"serverSecretRef": {"name": "s"}}}});
+    assert_eq!(obstacle(json!({ "spec": server_only })), Some(AdoptionBlocker::MutualTls));
+    let confirmed = json!({"annotations": {labels::ACKNOWLEDGE_MTLS_OFF: "yes"}});
+    assert_eq!(obstacle(json!({"spec": server_only, "metadata": confirmed})), None);
+    assert_eq!(obstacle(json!({"spec": {"tls": {"client": {"selfSigned": {}}}}})), None);
+    assert_eq!(obstacle(json!({})), None);
+    assert_eq!(member(&left, None, &cluster("new", json!({}))).unwrap().spec.tls, before.spec.tls);
+}
+
+#[test]
+fn a_cluster_that_is_applied_again_with_zero_replicas_starts_no_member() {
+    let old = formed("old", json!({}));
+    let left = restored(&pvc_of(&member_of(&old, false), &old));
+    let is_dormant = |replicas: i32| {
+        member(&left, None, &cluster("new", json!({"spec": {"replicas": replicas}}))).unwrap().spec.dormant
+    };
+    assert!(is_dormant(0) && !is_dormant(1));
 }
 
 #[test]
@@ -166,7 +216,7 @@ fn an_existing_pvc_gets_the_record_and_a_fenced_one_its_mark() {
 
 #[test]
 fn a_restored_etcdmember_forgets_the_uids_and_generations_of_its_former_life() {
-    let (old, new) = (formed("old", json!({})), formed("new", json!({})));
+    let (old, new) = (formed("old", deletes()), formed("new", deletes()));
     let mut member = member_of(&old, true);
     let pvc = pvc_of(&member, &old);
     member.metadata.owner_references = None;

@@ -239,9 +239,9 @@ async fn the_shipped_operator_is_allowed_all_that_it_does_and_nothing_else_and_c
     scene.already_all("no Pod is restarted", |all| before.is_subset(&uids(all))).await;
 
     scene.api::<EtcdCluster>().delete("db", &DeleteParams::default()).await.unwrap();
-    eventually("nothing left of the cluster", LIMIT, async || {
+    eventually("only the volumes left of the cluster", LIMIT, async || {
         let count = scene.count().await;
-        if count == [0, 0, 0, 0] { Ok(()) } else { Err(format!("{count:?}")) }
+        if count == [0, 0, 3, 0] { Ok(()) } else { Err(format!("{count:?}")) }
     })
     .await
     .unwrap();

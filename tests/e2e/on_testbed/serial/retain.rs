@@ -1,23 +1,17 @@
-//! `whenDeleted: Retain` when the CRDs are deleted, which would break every other test.
+//! Retained volumes when the CRDs are deleted, which would break every other test.
 
-use etcd_operator_api::{EtcdMember, WhenDeleted, conditions, crds};
+use etcd_operator_api::{EtcdMember, crds};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::DeleteParams;
 use kube::{Api, ResourceExt as _};
-use serde_json::json;
 
 use crate::disasters::Site;
-use crate::support::converged::converged;
 use crate::support::{LIMIT, install_crds};
 
 #[tokio::test]
 async fn retained_volumes_and_secrets_outlive_the_crds_while_the_operator_is_down() {
     let mut site = Site::new("retain", true, None).await;
-    site.manifest.spec.storage.when_deleted = Some(WhenDeleted::Retain);
-    site.scene.edit("db", json!({"spec": {"storage": {"whenDeleted": "Retain"}}})).await;
-    let retaining = converged(&site.scene, "db", 3, LIMIT).await;
-    assert!(conditions::is_true(&retaining.status_or_default().conditions, conditions::READY));
     site.scene.stop().await;
 
     let api = Api::<CustomResourceDefinition>::all(site.scene.testbed.client());

@@ -140,6 +140,9 @@ impl Tenant {
             .await;
         let uri = complete(&self.scene, "nightly").await.artifact.unwrap().uri;
         println!("the snapshot is at {uri}\n");
+        // Cozystack waits for the volumes to go.
+        self.scene.edit("etcd", json!({"spec": {"storage": {"whenDeleted": "Delete"}}})).await;
+        converged(&self.scene, "etcd", 3, LIMIT).await;
         self.kubectl("delete etcdcluster etcd").await;
         let volumes = ListParams::default().labels("app.kubernetes.io/instance=etcd");
         eventually("no volume of the cluster", LIMIT, async || {

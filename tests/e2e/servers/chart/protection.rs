@@ -121,10 +121,7 @@ async fn a_protected_cluster_and_its_namespace_cannot_be_deleted_and_all_else_ca
     until("EtcdCluster db in this namespace has", async || deletion(&namespaces, "kept").await).await;
     for params in [DeleteParams::default(), DeleteParams::foreground(), DeleteParams::orphan()] {
         let refused = kept.delete("db", &params).await.unwrap_err().to_string();
-        assert!(
-            refused.contains("EtcdCluster db has spec.deletionProtection. Deleting it destroys"),
-            "{refused}"
-        );
+        assert!(refused.contains("EtcdCluster db has spec.deletionProtection. To delete it"), "{refused}");
     }
     assert_eq!(deletion(&kept, "plain").await, "accepted");
     assert_eq!(deletion(&other, "db").await, "accepted");
