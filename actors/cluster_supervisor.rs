@@ -7,6 +7,7 @@
 //! returns a requeue delay, or none if it waits for nothing.
 
 mod actions;
+mod compaction;
 mod etcd_actions;
 mod exclusion;
 mod maintenance;
@@ -24,6 +25,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use etcd_operator_core::{
     cluster::RESYNC_INTERVAL,
     endpoint::endpoints,
+    etcd::Alarm,
     memory::{ClusterMemory, idle},
     reconcile::{MemberReport, REQUEUE_WHILE_FAILING},
     situation::ClusterSituation,
@@ -45,6 +47,7 @@ use crate::{
     wake::{Waker, WakerSlot},
 };
 use actions::Actions;
+use compaction::Compaction;
 use maintenance::Maintenance;
 use member_list::ListRefresh;
 use monitor::Monitor;
@@ -83,6 +86,7 @@ pub(crate) struct SupervisorState {
     status: StatusWriter,
     actions: Actions,
     maintenance: Maintenance,
+    compaction: Compaction,
     member_list: ListRefresh,
 }
 
@@ -111,6 +115,7 @@ impl SupervisorState {
         let scope = &mut self.scope;
         self.children.reconcile(&view.cached, &scope.memory, s.now).await?;
         let (report, gauges) = report_and_metrics(s);
+        self.monitor.sample_below(self.compaction.step(scope, s, &view.cached));
         let delays = [
             self.monitor.step(scope, s, &view.cached),
             self.users.step(scope, s),
@@ -270,10 +275,25 @@ impl SupervisorState {
                 }
                 return Ok(false);
             }
-            SupervisorMsg::Heartbeat(member, it) if !self.monitor.shows_change(scope, &member, &it) => {
+            SupervisorMsg::Heartbeat(member, it) => {
+                self.compaction.on_sample(scope, &it.status);
+                if !self.monitor.shows_change(scope, &member, &it) {
+                    return Ok(false);
+                }
+                self.on_signal();
+            }
+            SupervisorMsg::Sampled(status) => {
+                self.compaction.on_sample(scope, &status);
+                if !status.has_alarm(Alarm::NoSpace) {
+                    return Ok(false);
+                }
+                self.on_signal();
+            }
+            SupervisorMsg::Compaction(message) => {
+                self.compaction.handle(scope, message);
                 return Ok(false);
             }
-            SupervisorMsg::Heartbeat(..) | SupervisorMsg::LinkChanged => self.on_signal(),
+            SupervisorMsg::LinkChanged => self.on_signal(),
             SupervisorMsg::MonitorEnded(failure) => {
                 self.monitor.on_ended(&failure, now);
                 self.on_signal();
@@ -320,6 +340,7 @@ impl Actor for ClusterSupervisor {
             status: StatusWriter::default(),
             actions: Actions::default(),
             maintenance: Maintenance::default(),
+            compaction: Compaction::default(),
             member_list: ListRefresh::default(),
         }))
     }

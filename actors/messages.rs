@@ -5,12 +5,12 @@ use std::sync::Arc;
 use etcd_operator_core::{
     accounts::EtcdAccounts,
     api::{ActionResult, ApiFailure},
-    etcd::{EtcdFailure, Heartbeat, KvHash, Probe},
+    etcd::{Compacted, EtcdFailure, Heartbeat, KvHash, MemberStatus, Probe},
     guard::{Answer, Change, Defragmentation, GuardReport, Request},
     ids::{MemberName, Uid},
     links::PeerMetrics,
     observed::{Endpoint, ObservedCluster},
-    reconcile::{MemberInput, MemberReport},
+    reconcile::{MemberInput, MemberReport, Recorded},
     situation::MemberSituation,
 };
 use ractor::ActorId;
@@ -51,6 +51,10 @@ pub(crate) enum SupervisorMsg {
     GuardReported(GuardReport),
     /// A heartbeat from the member with this UID, over the standing connection.
     Heartbeat(Uid, Box<Heartbeat>),
+    /// The Status of that member, while clients write.
+    Sampled(Box<MemberStatus>),
+    /// Result of a call for a compaction.
+    Compaction(CompactionMsg),
     /// A link of an idle cluster has changed.
     LinkChanged,
     /// The standing connection has ended.
@@ -80,6 +84,15 @@ pub(crate) enum MaintenanceMsg {
     SnapshotInterrupted(u64, ActionResult),
     /// The members' data hashes.
     Compared(Vec<KvHash>),
+}
+
+/// Results of the supervisor's calls for a compaction.
+#[derive(Debug)]
+pub(crate) enum CompactionMsg {
+    /// The answer of the recorders.
+    Recorded(Recorded),
+    /// Result of compacting to this revision.
+    Compacted(u64, Result<Box<Compacted>, EtcdFailure>),
 }
 
 /// Messages to a member's actor.

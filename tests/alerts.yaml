@@ -269,15 +269,15 @@ tests:
   - name: a database at nine tenths of its quota raises an alert, one at half or of another etcd does not
     interval: 1m
     input_series:
-      - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="c", pod="c-full"}
+      - series: etcd_mvcc_db_total_size_in_use_in_bytes{namespace="a", etcd_cluster="c", pod="c-full"}
         values: 90x20
       - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="c", pod="c-full"}
         values: 100x20
-      - series: etcd_mvcc_db_total_size_in_bytes{namespace="a", etcd_cluster="c", pod="c-half"}
+      - series: etcd_mvcc_db_total_size_in_use_in_bytes{namespace="a", etcd_cluster="c", pod="c-half"}
         values: 50x20
       - series: etcd_server_quota_backend_bytes{namespace="a", etcd_cluster="c", pod="c-half"}
         values: 100x20
-      - series: etcd_mvcc_db_total_size_in_bytes{namespace="kube-system", pod="etcd"}
+      - series: etcd_mvcc_db_total_size_in_use_in_bytes{namespace="kube-system", pod="etcd"}
         values: 90x20
       - series: etcd_server_quota_backend_bytes{namespace="kube-system", pod="etcd"}
         values: 100x20

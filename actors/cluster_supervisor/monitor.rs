@@ -16,7 +16,9 @@ use etcd_operator_core::{
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
+use etcd_operator_etcd::Growth;
 use ractor::ActorId;
+use tokio::sync::watch;
 
 use super::scope::Scope;
 use crate::{
@@ -33,6 +35,8 @@ pub(super) struct Monitor {
     first: Option<Box<MemberStatus>>,
     /// The followers whose links are read while the cluster is idle, and the task that reads them.
     links: Option<(Vec<(ActorId, Endpoint)>, Tasks)>,
+    /// See [`Growth::quota`].
+    quota: watch::Sender<Option<u64>>,
     backoff: Backoff,
     not_before: Time,
 }
@@ -40,7 +44,14 @@ pub(super) struct Monitor {
 impl Default for Monitor {
     fn default() -> Self {
         let backoff = Backoff::new(Duration::from_millis(500), RESYNC_INTERVAL);
-        Self { running: None, first: None, links: None, backoff, not_before: Time(0) }
+        Self {
+            running: None,
+            first: None,
+            links: None,
+            quota: watch::Sender::new(None),
+            backoff,
+            not_before: Time(0),
+        }
     }
 }
 
@@ -78,9 +89,18 @@ impl Monitor {
         let on_heartbeat =
             move |heartbeat| drop(me.cast(SupervisorMsg::Heartbeat(uid.clone(), Box::new(heartbeat))));
         let (reader, monitored, mut task) = (scope.reader.clone(), target.clone(), Tasks::default());
-        let monitor = async move { reader.monitor(&monitored, &on_heartbeat).await };
+        let (me, quota) = (scope.me.actor().clone(), self.quota.subscribe());
+        let on_sample = move |status| drop(me.cast(SupervisorMsg::Sampled(Box::new(status))));
+        let monitor = async move {
+            reader.monitor(&monitored, &on_heartbeat, Some(Growth { quota, on_sample: &on_sample })).await
+        };
         task.run(scope.me.actor(), monitor, SupervisorMsg::MonitorEnded, SupervisorMsg::Panicked);
         self.running = Some((target, task));
+    }
+
+    /// Has the database measured while clients write, often enough to keep it below `quota`.
+    pub(super) fn sample_below(&self, quota: Option<u64>) {
+        self.quota.send_if_modified(|known| std::mem::replace(known, quota) != quota);
     }
 
     /// Whether this member's heartbeat shows a change in etcd.

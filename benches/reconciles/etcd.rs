@@ -104,6 +104,7 @@ fn status(target: &Endpoint) -> MemberStatus {
         term: 2,
         raft_index: 9,
         applied_index: 9,
+        revision: 1,
         db_size: 24_576,
         db_size_in_use: 24_576,
         version: "3.6.16".parse().ok(),
@@ -140,6 +141,7 @@ impl EtcdReads for Etcd {
         &'a self,
         _: &'a Endpoint,
         _: &'a (dyn Fn(Heartbeat) + Send + Sync),
+        _: Option<etcd_operator_etcd::Growth<'a>>,
     ) -> BoxFuture<'a, EtcdFailure> {
         Box::pin(pending())
     }
@@ -200,6 +202,7 @@ impl EtcdMaintenance for Unused {
         pad_log(&'a [Endpoint], u64) -> Answer<'a, ()>;
         downgrade(&'a Endpoint, Downgrade) -> Answer<'a, ()>;
         disarm_nospace(&'a [Endpoint]) -> Answer<'a, ()>;
+        compact_to(&'a Endpoint, u64) -> Answer<'a, etcd_operator_core::etcd::Compacted>;
         recount_free_pages(&'a [Endpoint]) -> BoxFuture<'a, ()>;
     }
 }

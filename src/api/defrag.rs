@@ -39,7 +39,7 @@ pub struct EtcdDefragSpec {
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub cluster_ref: LocalObjectReference,
 
-    /// Which members are defragmented. Absent means those with more than 200Mi to reclaim.
+    /// Which members are defragmented. Absent means the defaults of its fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<DefragRule>,
 
@@ -69,18 +69,18 @@ pub struct DefragRule {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all: bool,
 
-    /// Defragment a member with more reclaimable space than this. Absent means 200Mi.
+    /// Defragment a member with more reclaimable space than this. Absent means 200Mi, or a tenth of the quota if that is less.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub free_space_above: Option<Quantity>,
 
     /// If the database uses more than this share of its quota ("1%" to "100%"), minReclaim applies instead of
-    /// freeSpaceAbove.
+    /// freeSpaceAbove. Absent means 80%, unless freeSpaceAbove is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = crate::patterns::PERCENTAGE))]
     pub quota_usage_above: Option<String>,
 
-    /// Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi.
+    /// Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi, or 1/64 of the quota if that is less.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub min_reclaim: Option<Quantity>,

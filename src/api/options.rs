@@ -138,8 +138,7 @@ options! {
     )]
     pub struct EtcdOptions {
         /// `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-        /// 0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
-        /// that: see status.derivedQuotaBytes.
+        /// 0 means etcd's own default of 2 GiB. Absent means the same, or less if storage.size does not hold that.
         #[schemars(range(min = 0))]
         quota_backend_bytes "quotaBackendBytes": i64, "quota-backend-bytes" 5..=7;
         "from 0, which means etcd's default; [absent](space.md#quota-and-storage), what the volume holds", else "2 GiB";
@@ -149,10 +148,11 @@ options! {
         "periodic or revision", else "periodic";
 
         /// `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-        /// mode periodic, revisions in mode revision).
+        /// mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
+        /// database nears its quota. 0 turns both off.
         #[schemars(regex(pattern = crate::values::RETENTION))]
         auto_compaction_retention "autoCompactionRetention": String, "auto-compaction-retention" 5..=7;
-        "a duration, or a number of hours or revisions", else "off";
+        "a duration, or a number of hours or revisions; [absent](space.md#compaction), the operator compacts near the quota", else "off";
 
         /// `--snapshot-count`: committed Raft entries that etcd keeps in memory before it writes a Raft snapshot. Unrelated
         /// to EtcdSnapshot. Absent means as many as the volumes hold: see status.derivedSnapshotCount.
@@ -183,9 +183,10 @@ options! {
         max_snapshots "maxSnapshots": i32 [0, 2_147_483_647], "max-snapshots" 5..=7;
         "files; 0 keeps all", else "5";
 
-        /// `--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd's 5.
+        /// `--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd's 5, or fewer if
+        /// storage.size is below 1Gi.
         max_wals "maxWals": i32 [0, 2_147_483_647], "max-wals" 5..=7;
-        "files of 64 MB; 0 keeps all, until the volume is full", else "5";
+        "files of 64 MB; 0 keeps all, until the volume is full; [absent](space.md#quota-and-storage), what the volume holds", else "5";
 
         /// `--log-level`. Absent means etcd's info.
         log_level "logLevel": LogLevel, "log-level" 5..=7;
@@ -241,10 +242,14 @@ impl EtcdOptions {
         options.and_then(|options| u64::try_from(options.max_request_bytes?).ok()).unwrap_or(3 << 19)
     }
 
-    /// Bytes that the WAL may take: the files that are kept, and one that is preallocated.
-    pub fn wal_bytes(options: Option<&Self>) -> u64 {
-        let kept = options.and_then(|options| u64::try_from(options.max_wals?).ok());
-        (kept.unwrap_or(5) + 1) * (64 << 20)
+    /// Bytes that the WAL may take by `maxWals`: the files that are kept, and one that is preallocated.
+    pub fn max_wal_bytes(options: Option<&Self>) -> Option<u64> {
+        Some((u64::try_from(options?.max_wals?).ok()? + 1) * disk::WAL_FILE)
+    }
+
+    /// Bytes that the WAL may take on a volume of this size.
+    pub fn wal_bytes(options: Option<&Self>, volume: u64) -> u64 {
+        Self::max_wal_bytes(options).unwrap_or(disk::wal_for(volume))
     }
 
     /// The options that are set, with their values as etcd reads them. 0 means etcd's default, like an absent option, and is

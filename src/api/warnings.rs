@@ -48,16 +48,6 @@ impl EtcdClusterSpec {
         })
     }
 
-    /// A warning if authentication is on and the spec does not configure compaction.
-    #[must_use]
-    pub fn compaction_needs_root(&self) -> Option<String> {
-        let auth = self.auth.as_ref().is_some_and(|auth| auth.enabled);
-        let decided =
-            self.options.as_ref().is_some_and(|options| options.auto_compaction_retention.is_some());
-        let message = "with auth only the role root may compact, so the database may grow until it is full. Set options.autoCompactionRetention, for example to 1h, which destroys older revisions, or to 0 if a client with that role compacts";
-        (auth && !decided).then(|| message.to_owned())
-    }
-
     /// A warning for as long as authentication does not need client TLS.
     #[must_use]
     pub fn passwords_unencrypted(&self) -> Option<String> {

@@ -426,6 +426,8 @@ pub enum MemberAction {
         successor: Option<Successor>,
         /// Whether it has the label `role=voter` from the start.
         voter_label: bool,
+        /// What fits etcd to the volume.
+        budget: crate::disk::PodBudget,
     },
     /// Create the Pod in which the survivor of a recovery runs once with `--force-new-cluster`. Live reads must first
     /// confirm that the recovery is still active, that all other members are being deleted, and that none of them has a Pod.

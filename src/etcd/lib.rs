@@ -17,6 +17,7 @@ mod credentials;
 mod dial;
 mod downgrade;
 mod etcd;
+mod growth;
 mod history;
 mod keys;
 mod maintenance;
@@ -45,8 +46,8 @@ pub use keys::{Edit, Entry, Keys, LARGEST_ENTRY, Scan};
 pub use maintenance::{AlarmMember, Chunk, Snapshot};
 pub use metrics::CallObserver;
 pub use ports::{
-    Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, MayWrite, MemberReader, MembershipWriter,
-    RootAccess,
+    Added, EtcdMaintenance, EtcdReads, EtcdUsers, EtcdWrites, Growth, MayWrite, MemberReader,
+    MembershipWriter, RootAccess,
 };
 pub use session::{LoginSource, Session};
 pub use snapshot::{Access, Database};

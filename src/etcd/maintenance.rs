@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 use etcd_operator_core::{
-    etcd::{Alarm, Downgrade, EtcdFailure, KvHash, Refusal},
+    etcd::{Alarm, Compacted, Downgrade, EtcdFailure, KvHash, Refusal},
     ids::MemberId,
     observed::Endpoint,
 };
@@ -28,7 +28,10 @@ use crate::{
 const LOG_TARGET: &str = "etcd_operator_etcd::upkeep";
 
 /// The longest gRPC timeout: eight digits of milliseconds.
-const NO_LIMIT: Duration = Duration::from_millis(99_999_999);
+pub(crate) const NO_LIMIT: Duration = Duration::from_millis(99_999_999);
+
+/// etcd removes 1,000 revisions in about 20 ms, so this is enough for 8 GiB of small values.
+const COMPACTION_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// Padding entries in flight, which share one write to disk. A hundredth of the backlog at which etcd refuses its clients.
 const PADDING_CONCURRENCY: usize = 50;
@@ -141,6 +144,23 @@ impl EtcdMaintenance for Etcd {
         Box::pin(self.downgrade_through(voter, call))
     }
 
+    fn compact_to<'a>(
+        &'a self,
+        voter: &'a Endpoint,
+        revision: u64,
+    ) -> BoxFuture<'a, Result<Compacted, EtcdFailure>> {
+        Box::pin(async move {
+            let channel = self.connect_verified(voter, self.deadlines().read).await?;
+            let call = Call { channel, target: voter, limit: COMPACTION_LIMIT };
+            failpoints::delay("compact").await;
+            let is_new = self.compact_physically(&call, i64::try_from(revision).unwrap_or(-1)).await?;
+            // A read that was open at the last commit has kept the pages from being counted as free.
+            self.compact_physically(&call, -1).await?;
+            let call = Call { limit: self.deadlines().read, ..call };
+            Ok(Compacted { is_new, status: self.timed_call(&call, Rpc::status).await? })
+        })
+    }
+
     fn recount_free_pages<'a>(&'a self, members: &'a [Endpoint]) -> BoxFuture<'a, ()> {
         let recount = move |target: &'a Endpoint| async move {
             // etcd refuses to compact to revision -1, but commits its backend first.
@@ -198,6 +218,17 @@ fn answered<T>((target, answer): (&Endpoint, Result<T, EtcdFailure>)) -> Option<
 }
 
 impl Etcd {
+    /// False if the revision was compacted already. Either way etcd answers when all compactions are done and committed.
+    async fn compact_physically(&self, call: &Call<'_>, revision: i64) -> Result<bool, EtcdFailure> {
+        let compact = |rpc: Rpc| async move {
+            rpc.client().await?.compact(revision, Some(CompactionOptions::new().with_physical())).await
+        };
+        match self.timed_call(call, compact).await {
+            Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("compacted") => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
     /// This member's newest revision, after verifying its identity. The linearizable read waits until the member has caught
     /// up.
     async fn newest_revision(&self, target: &Endpoint) -> Result<i64, EtcdFailure> {

@@ -1,6 +1,6 @@
 //! The standing connection to one member, on which etcd itself reports a lost leader.
 //!
-//! It carries a Watch stream without watches, and a heartbeat.
+//! It carries a Watch stream without watches, a heartbeat, and the samples of [`crate::growth`].
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::{
     classify,
     connection::Connection,
     etcd::{Call, Etcd},
-    rpc::{Rpc, boxed},
+    ports::Growth,
+    rpc::{Channel, Rpc, boxed},
 };
 
 /// The member list is read with one in so many heartbeats.
@@ -29,11 +30,18 @@ pub(crate) async fn run(
     etcd: &Etcd,
     target: &Endpoint,
     on_heartbeat: &(dyn Fn(Heartbeat) + Send + Sync),
+    growth: Option<Growth<'_>>,
 ) -> EtcdFailure {
     // The calls are boxed, because this future lives as long as the cluster and they do not.
     let connection = match Box::pin(connect(etcd, target)).await {
         Ok(connection) => connection,
         Err(failure) => return failure,
+    };
+    let samples = async {
+        match growth {
+            Some(growth) => crate::growth::run(etcd, target, channel(&connection), growth).await,
+            None => std::future::pending().await,
+        }
     };
     tokio::select! {
         // A terminating etcd sends GOAWAY, and waits up to 7 s for open streams before it hands over its leadership.
@@ -43,6 +51,7 @@ pub(crate) async fn run(
             Err(error) => EtcdFailure::Ambiguous(classify::chain(&*error)),
         },
         failure = heartbeats(etcd, target, &connection, on_heartbeat) => failure,
+        failure = samples => failure,
     }
 }
 
@@ -52,6 +61,11 @@ async fn connect(etcd: &Etcd, target: &Endpoint) -> Result<Connection, EtcdFailu
     let connected = timeout(etcd.deadlines().read, channel.connection()).await;
     let why = |error: BoxError| format!("member {} at {}: {error}", target.member, target.address);
     connected.unwrap_or_else(|late| Err(late.into())).map_err(|error| EtcdFailure::Unreachable(why(error)))
+}
+
+fn channel(connection: &Connection) -> Channel {
+    let connection = connection.clone();
+    boxed(tower::service_fn(move |request| connection.clone().call(request).boxed()))
 }
 
 /// Sends heartbeats until one fails.
@@ -79,9 +93,7 @@ async fn heartbeat(
     connection: &Connection,
     with_list: bool,
 ) -> Result<Heartbeat, EtcdFailure> {
-    let connection = connection.clone();
-    let channel = boxed(tower::service_fn(move |request| connection.clone().call(request).boxed()));
-    let call = Call { channel, target, limit: etcd.deadlines().read };
+    let call = Call { channel: channel(connection), target, limit: etcd.deadlines().read };
     let status = etcd.timed_call(&call, Rpc::status).await?;
     let list = if with_list { Some(etcd.timed_call(&call, Rpc::list).await?.1) } else { None };
     Ok(Heartbeat { status, list })

@@ -4,7 +4,6 @@ use std::{error::Error, io::BufRead as _, net::SocketAddr, time::Duration};
 
 use etcd_operator_core::{
     etcd::EtcdFailure,
-    history::StoreMetrics,
     ids::MemberId,
     links::PeerMetrics,
     observed::{Endpoint, METRICS_PORT},
@@ -82,7 +81,8 @@ async fn metrics(stream: Box<dyn Stream>, target: &Endpoint) -> Result<String, B
 
 /// None if another member than `expected` has answered. Pod IPs are reused.
 fn parse(text: &str, expected: Option<MemberId>) -> Option<PeerMetrics> {
-    let mut read = PeerMetrics { store: store(text), wal: wal(text), ..PeerMetrics::default() };
+    let mut read =
+        PeerMetrics { compacted: compacted(text).unwrap_or(0), wal: wal(text), ..PeerMetrics::default() };
     for (name, labels) in text.lines().filter_map(|line| line.split_once('{')) {
         let positive = |label: &str| sample(labels, label).filter(|(_, value)| *value > 0).map(|(id, _)| id);
         match name {
@@ -109,14 +109,8 @@ fn wal(text: &str) -> Option<WalSyncs> {
     })
 }
 
-fn store(text: &str) -> Option<StoreMetrics> {
-    let gauge = |name: &str| number(unlabelled(text, name)?);
-    Some(StoreMetrics {
-        revision: gauge("etcd_debugging_mvcc_current_revision")?,
-        compacted: gauge("etcd_debugging_mvcc_compact_revision")?,
-        keys: gauge("etcd_debugging_mvcc_keys_total")?,
-        in_use: gauge("etcd_mvcc_db_total_size_in_use_in_bytes")?,
-    })
+fn compacted(text: &str) -> Option<u64> {
+    number(unlabelled(text, "etcd_debugging_mvcc_compact_revision")?)
 }
 
 /// A negative value, as the revision before the first compaction, becomes 0.
@@ -165,10 +159,7 @@ etcd_network_peer_round_trip_time_seconds_bucket{To="b",le="+Inf"} 7
 etcd_network_peer_round_trip_time_seconds_count{To="b"} 1.2e+06
 etcd_network_snapshot_send_inflights_total{To="b"} 0
 etcd_network_snapshot_send_inflights_total{To="c"} 1
-etcd_debugging_mvcc_compact_revision -1
-etcd_debugging_mvcc_current_revision 9
-etcd_debugging_mvcc_keys_total 2
-etcd_mvcc_db_total_size_in_use_in_bytes 1.6e+06
+etcd_debugging_mvcc_compact_revision 7
 etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 2.5e+06
 etcd_disk_wal_fsync_duration_seconds_sum 1234.5
 etcd_disk_wal_fsync_duration_seconds_count 2.5e+06
@@ -179,7 +170,7 @@ etcd_server_id{server_id="a"} 1
             active: [b].into(),
             checks: [(b, 1_200_000)].into(),
             receiving: [c].into(),
-            store: Some(StoreMetrics { revision: 9, compacted: 0, keys: 2, in_use: 1_600_000 }),
+            compacted: 7,
             wal: Some(WalSyncs { count: 2_500_000, micros: 1_234_500_000 }),
         };
         assert_eq!((parse(text, Some(a)), parse(text, Some(b))), (Some(wanted), None));

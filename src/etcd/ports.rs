@@ -4,7 +4,7 @@ use std::{fmt, ops::Deref, sync::Arc, time::Duration};
 
 use etcd_operator_core::{
     accounts::{EtcdAccounts, UsersView},
-    etcd::{Downgrade, EtcdFailure, Heartbeat, KvHash, MemberList, MemberStatus, Probe},
+    etcd::{Compacted, Downgrade, EtcdFailure, Heartbeat, KvHash, MemberList, MemberStatus, Probe},
     ids::{MemberId, PeerUrl},
     links::PeerMetrics,
     login::{Login, Password, PasswordId},
@@ -20,6 +20,20 @@ pub struct Added {
     pub member_id: MemberId,
     /// The member list after the change, as the answering voter applied it. It becomes the learner's `--initial-cluster`.
     pub list: MemberList,
+}
+
+/// The part of [`EtcdReads::monitor`] that measures the database while clients write.
+pub struct Growth<'a> {
+    /// The size that the database must stay below. None stops the samples.
+    pub quota: tokio::sync::watch::Receiver<Option<u64>>,
+    /// Gets each sample.
+    pub on_sample: &'a (dyn Fn(MemberStatus) + Send + Sync),
+}
+
+impl fmt::Debug for Growth<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Growth")
+    }
 }
 
 /// Reads from etcd. Implemented by [`crate::Etcd`].
@@ -57,6 +71,7 @@ pub trait EtcdReads: Send + Sync {
         &'a self,
         target: &'a Endpoint,
         on_heartbeat: &'a (dyn Fn(Heartbeat) + Send + Sync),
+        growth: Option<Growth<'a>>,
     ) -> BoxFuture<'a, EtcdFailure>;
 
     /// Closes the connection that reads keep open to this member. A call in flight finishes first.
@@ -146,6 +161,16 @@ pub trait EtcdMaintenance: Send + Sync {
     /// # Errors
     /// The last failure, if no voter succeeded.
     fn disarm_nospace<'a>(&'a self, voters: &'a [Endpoint]) -> BoxFuture<'a, Result<(), EtcdFailure>>;
+
+    /// Compacts the history before `revision`, after verifying this voter's identity. Returns when the voter has freed the pages.
+    ///
+    /// # Errors
+    /// The history may be compacted despite an error.
+    fn compact_to<'a>(
+        &'a self,
+        voter: &'a Endpoint,
+        revision: u64,
+    ) -> BoxFuture<'a, Result<Compacted, EtcdFailure>>;
 
     /// Makes each member recount the free pages of its database. Changes no data and drops no history.
     fn recount_free_pages<'a>(&'a self, members: &'a [Endpoint]) -> BoxFuture<'a, ()>;

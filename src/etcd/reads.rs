@@ -57,8 +57,9 @@ impl EtcdReads for Etcd {
         &'a self,
         target: &'a Endpoint,
         on_heartbeat: &'a (dyn Fn(Heartbeat) + Send + Sync),
+        growth: Option<crate::ports::Growth<'a>>,
     ) -> BoxFuture<'a, EtcdFailure> {
-        Box::pin(crate::monitor::run(self, target, on_heartbeat))
+        Box::pin(crate::monitor::run(self, target, on_heartbeat, growth))
     }
 
     fn disconnect(&self, target: &Endpoint) {

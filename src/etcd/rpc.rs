@@ -140,6 +140,11 @@ impl Rpc {
         Ok(grpc)
     }
 
+    /// For a call whose messages are framed by hand.
+    pub(crate) async fn send(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
+        self.service.oneshot(request).await.map_err(Status::from_error)
+    }
+
     pub(crate) async fn list(self) -> Result<(Responder, MemberList), etcd_client::Error> {
         let mut grpc = self.grpc().await?.max_decoding_message_size(MAX_LIST_BYTES);
         let response: MemberListResponse = grpc
@@ -179,6 +184,7 @@ impl Rpc {
             term: response.raft_term(),
             raft_index: response.raft_index(),
             applied_index: response.raft_applied_index(),
+            revision: response.header().map_or(0, |header| header.revision().unsigned_abs()),
             db_size: u64::try_from(response.db_size()).unwrap_or(0),
             db_size_in_use: u64::try_from(response.raft_used_db_size()).unwrap_or(0),
             version: response.version().parse().ok(),

@@ -69,6 +69,7 @@ fn probe(id: u64) -> MemberProbe {
         term: 3,
         raft_index: 1200 + id,
         applied_index: 1200 + id,
+        revision: 1,
         db_size: 20_480_000,
         db_size_in_use: 15_000_000,
         version: "3.6.16".parse().ok(),

@@ -12,6 +12,7 @@ use etcd_operator_core::{
     nodes::NodesView,
     observed::{Endpoint, ObservedCluster},
     reason::Reason,
+    reconcile::Recorded,
     situation::MemberFacts,
     spec::Target,
     status::Report,
@@ -56,6 +57,11 @@ pub trait KubeReads: Send + Sync {
 
     /// The cluster's unfinished EtcdDefrags and its running snapshot, from the cache.
     fn defrag_queue(&self, key: &ClusterKey) -> DefragQueue;
+
+    /// Asks the recorders of the cluster's continuous backups how far they have got. It takes two seconds at most.
+    fn recorded(&self, _key: &ClusterKey) -> BoxFuture<'static, Recorded> {
+        Box::pin(std::future::ready(Recorded::NotNeeded))
+    }
 
     /// The nodes of the cluster's members, from the cache. `None` while Nodes are not synced or may not be read. After a call,
     /// a Node that changes the result wakes the cluster's supervisor.

@@ -75,6 +75,7 @@ pub(crate) fn live() -> EtcdState {
         term: 2,
         raft_index: 9,
         applied_index: 9,
+        revision: 1,
         db_size: 1,
         db_size_in_use: 1,
         version: "3.5.12".parse().ok(),

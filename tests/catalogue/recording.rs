@@ -96,6 +96,7 @@ impl Recording {
             term: 1,
             raft_index: it.indexes.0,
             applied_index: it.indexes.1,
+            revision: 1,
             db_size: it.sizes.0,
             db_size_in_use: it.sizes.1,
             version: it.version.and_then(|version| version.parse().ok()),

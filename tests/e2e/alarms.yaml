@@ -17,7 +17,7 @@ causes:
 # A test has the entries of every beginning of its name.
 tests:
   # True of the testbed's nodes, of the tests' smallest specs, and of the oldest etcd.
-  "": [SingleFailureDomain, CompactionNeedsRoot, VersionHasKnownBug]
+  "": [SingleFailureDomain, VersionHasKnownBug]
   agent_pods::a_snapshot_and_a_restore_succeed_under_a_label_policy_a_quota_a_range_of_user_ids_and_a_sidecar: [outage]
   "auth::": [member-down]
   auth::a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_behind_it: [lost-data, AuthCredentialsUnusable]
@@ -32,6 +32,7 @@ tests:
   continuous::slow::a_recovery_begins_a_new_window_and_retention_deletes_only_segments_of_that: [recovery]
   continuous::slow::the_advice_for_a_time_in_a_gap_loses_no_recorded_write: [BackupGap, FormerCluster, RestoreFailed]
   "defrag::": [member-down]
+  defrag::a_cluster_full_of_history: [full-database]
   defrag::a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_is_given_back_leader_last: [full-database]
   defrag::a_policy_defragments_the_clusters_that_it_chooses_and_no_others: [DefragMissed]
   "degraded::": [outage, crash]

@@ -166,7 +166,7 @@ intended:
     page: docs/tls.md
     says: Delete leftover cert-manager Certificates yourself
   - edits: [EtcdCluster.tls*]
-    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved", "-*.reason=CompactionNeedsRoot"]
+    lines: ["+*.mtlsRemoval=Unacknowledged", "+*.reason=MutualTlsRemoved"]
     page: docs/tls.md
     says: "`SpecWarnings` says `MutualTlsRemoved` until this annotation gets a new value"
 

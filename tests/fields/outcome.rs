@@ -103,7 +103,7 @@ impl Outcome {
     fn wrong_snapshot_count(&self) -> Option<String> {
         let view = observed::cluster(&serde_json::from_value(self.cluster.clone()).unwrap());
         let (spec, quota) = (view.blueprint, view.recorded.target.unwrap().blueprint.quota);
-        let fits = snapshot_count_for(spec.size.unwrap(), quota, spec.wal, spec.max_request);
+        let fits = snapshot_count_for(spec.size.unwrap(), quota, spec.wal_bytes(), spec.max_request);
         let count = spec.snapshot_count.unwrap_or(fits.min(view.recorded.derived.snapshot_count.unwrap()));
         let line = format!("Pod MEMBER .spec.containers[etcd].args[]={COUNT_FLAG}{count}");
         (self.lines.get(&line) != Some(&view.replicas)).then(|| format!("-{line}"))

@@ -216,17 +216,6 @@ fn passwords_are_encrypted_once_tls_is_on_and_the_field_is_removed() {
 }
 
 #[test]
-fn a_cluster_with_authentication_gets_a_retention() {
-    let retention = |value: Value| json!({"options": {"autoCompactionRetention": value}});
-    follow_edit(
-        Reason::CompactionNeedsRoot,
-        secured(json!({})),
-        retention(Value::Null),
-        retention(json!("1h")),
-    );
-}
-
-#[test]
 fn a_duration_gets_the_periodic_mode() {
     let mode = |mode: &str| json!({"options": {"autoCompactionMode": mode}});
     follow_edit(Reason::RetentionNotRevisions, json!({}), mode("revision"), mode("periodic"));

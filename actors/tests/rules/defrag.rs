@@ -5,7 +5,7 @@ use etcd_operator_kubernetes::client::error::ApiFailure;
 
 use crate::world::{Fault, Outcome, World, secs};
 
-const ALL: Rule = Rule { min_free_space: 0, percent: 100, min_reclaim: 0 };
+const ALL: Rule = Rule { min_free_space: Some(0), percent: 100, min_reclaim: Some(0) };
 
 fn ask(world: &World, name: &str) {
     let defrag =
@@ -80,7 +80,7 @@ async fn each_member_leaves_the_client_service_before_its_defragmentation_and_co
     // The last probes of the idle cluster show nothing to reclaim.
     fill(&world, 5_000, 1_000);
     ask(&world, "first");
-    world.at(|s| s.defrags[0].rule = Ok(Rule { min_free_space: 3_000, ..ALL }));
+    world.at(|s| s.defrags[0].rule = Ok(Rule { min_free_space: Some(3_000), ..ALL }));
     let mut last = None;
     for done in 0..3 {
         world.until("the next is out", secs(60), |w| ![&None, &last].contains(&&excluded(w))).await;

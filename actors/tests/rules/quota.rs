@@ -45,3 +45,23 @@ async fn a_refused_quota_goes_ahead_whichever_member_is_defragmented_last() {
         world.until("a member gets it", secs(60), has_updated).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_history_has_filled_cures_itself_unless_it_has_a_retention() {
+    for has_retention in [false, true] {
+        let mut world = World::new(1);
+        world.create_cluster("c", 3);
+        world.edit_cluster("c", |c| {
+            (c.blueprint.quota, c.has_quota, c.has_retention) = (1_000_000, true, has_retention);
+        });
+        world.start_operator().await;
+        world.until_settled("c", 3, secs(120)).await;
+        world.run_for(secs(300)).await;
+        world.at(|s| {
+            s.etcd.sizes = s.etcd.instances[0].members.iter().map(|m| (m.id, (1_000_000, 990_000))).collect();
+            (s.etcd.revision, s.etcd.no_space) = (824, true);
+        });
+        world.run_for(secs(60)).await;
+        assert_eq!(world.at(|s| s.etcd.no_space), has_retention);
+    }
+}

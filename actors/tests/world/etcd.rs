@@ -64,6 +64,8 @@ pub(crate) struct Etcd {
     pub(crate) defragmenting: Option<MemberId>,
     /// Size of a member's database and what of it is in use, where that matters.
     pub(crate) sizes: BTreeMap<MemberId, (u64, u64)>,
+    /// The newest revision. All bytes of `sizes` that are in use are history before it.
+    pub(crate) revision: u64,
     /// Whether the alarm NOSPACE is raised.
     pub(crate) no_space: bool,
     /// The member that holds other data than the rest. The alarm CORRUPT is raised while there is one.
@@ -197,6 +199,7 @@ impl Etcd {
             term: i.term,
             raft_index: i.index,
             applied_index: applied,
+            revision: self.revision,
             db_size,
             db_size_in_use,
             version: Some(p.version),

@@ -200,6 +200,7 @@ impl EtcdReads for Reads {
         &'a self,
         target: &'a Endpoint,
         on_heartbeat: &'a (dyn Fn(Heartbeat) + Send + Sync),
+        _: Option<etcd_operator_etcd::Growth<'a>>,
     ) -> BoxFuture<'a, EtcdFailure> {
         Box::pin(self.monitor_now(target, on_heartbeat))
     }
@@ -245,6 +246,7 @@ impl EtcdReads for GuardReads {
         &'a self,
         _: &'a Endpoint,
         _: &'a (dyn Fn(Heartbeat) + Send + Sync),
+        _: Option<etcd_operator_etcd::Growth<'a>>,
     ) -> BoxFuture<'a, EtcdFailure> {
         panic!("only the supervisor monitors")
     }
@@ -598,6 +600,23 @@ impl EtcdMaintenance for Writes {
         call: etcd_operator_core::etcd::Downgrade,
     ) -> BoxFuture<'a, Result<(), EtcdFailure>> {
         Box::pin(async move { panic!("no cluster of these tests changes its minor: {call:?}") })
+    }
+
+    fn compact_to<'a>(
+        &'a self,
+        voter: &'a Endpoint,
+        revision: u64,
+    ) -> BoxFuture<'a, Result<etcd_operator_core::etcd::Compacted, EtcdFailure>> {
+        Box::pin(async move {
+            let (now, state) = (self.shared.now(), &mut *self.shared.lock());
+            let Found::Here(p) = find(state, voter) else {
+                return Err(EtcdFailure::Unreachable("nobody answers".into()));
+            };
+            state.log(now, "", "Compact", "");
+            let newest = state.etcd.revision;
+            state.etcd.sizes.values_mut().for_each(|(_, in_use)| *in_use -= *in_use * revision / newest);
+            Ok(etcd_operator_core::etcd::Compacted { is_new: true, status: state.etcd.status(&p, now) })
+        })
     }
 
     fn recount_free_pages<'a>(&'a self, _: &'a [Endpoint]) -> BoxFuture<'a, ()> {

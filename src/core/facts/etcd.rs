@@ -164,6 +164,8 @@ pub struct MemberStatus {
     pub raft_index: u64,
     /// The last applied Raft index.
     pub applied_index: u64,
+    /// The revision of its keys.
+    pub revision: u64,
     /// Size of the database file in bytes.
     pub db_size: u64,
     /// Bytes of the database file that are in use.
@@ -226,6 +228,15 @@ pub struct Heartbeat {
     pub status: MemberStatus,
     /// The member list. Only some heartbeats read it.
     pub list: Option<MemberList>,
+}
+
+/// The result of a compaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Compacted {
+    /// False if the revision was compacted already.
+    pub is_new: bool,
+    /// The member's Status after it has freed the pages.
+    pub status: MemberStatus,
 }
 
 /// A call of etcd's downgrade API.

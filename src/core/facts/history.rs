@@ -1,100 +1,114 @@
-//! How fast old revisions fill a member's database while nothing compacts them.
+//! What the operator knows of a database's history. etcd reports only the bytes in use, and not which revisions hold them.
 
-use std::time::Duration;
+use std::collections::VecDeque;
 
-use crate::time::Time;
-
-/// How long a database that was never compacted is observed. A Kubernetes API server first compacts after ten minutes.
-const NEVER_COMPACTED: Duration = Duration::from_secs(15 * 60);
-/// The same for any other database. A client may compact once a day.
-const ONCE_COMPACTED: Duration = Duration::from_secs(25 * 3_600);
-
-/// What a member's metrics say about its key-value store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StoreMetrics {
-    /// The current revision.
-    pub revision: u64,
-    /// The revision of the last compaction, or 0.
-    pub compacted: u64,
-    /// The number of keys.
-    pub keys: u64,
-    /// Bytes of the database that are in use.
-    pub in_use: u64,
+/// What the operator's compaction means for other decisions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Compaction {
+    /// Nothing.
+    #[default]
+    Idle,
+    /// It runs against the NOSPACE alarm, so the sizes are about to change.
+    Running,
+    /// It has freed space during this NOSPACE alarm, so history had filled the database.
+    Freed,
+    /// It has left over 80 % of the quota in use, and no history to remove.
+    FullOfKeys,
 }
 
-/// The rate is that of the last one or two such periods.
-const RECENT: Duration = Duration::from_secs(3_600);
+/// Consecutive revisions, and the bytes by which they have grown the database.
+#[derive(Debug, Clone, Copy)]
+struct Span {
+    last: u64,
+    bytes: u64,
+}
 
-/// The readings since the last compaction.
-#[derive(Debug, Clone, Copy, PartialEq)]
+/// An estimate of the bytes that each uncompacted revision takes. Within a span, all revisions count the same.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct History {
-    since: Time,
-    /// The base of the rate, the next base, and the latest reading.
-    readings: [(Time, StoreMetrics); 3],
+    compacted: u64,
+    /// Oldest first.
+    spans: VecDeque<Span>,
+}
+
+/// `amount * part / whole`, rounded up.
+fn share(amount: u64, part: u64, whole: u64) -> u64 {
+    let share = (u128::from(amount) * u128::from(part)).div_ceil(u128::from(whole.max(1)));
+    u64::try_from(share).unwrap_or(u64::MAX)
 }
 
 impl History {
-    pub(crate) fn read(before: Option<Self>, store: StoreMetrics, now: Time) -> Self {
-        let latest = (now, store);
-        match before {
-            Some(Self { since, readings: [base, next, _] }) if base.1.compacted == store.compacted => {
-                let readings =
-                    if now.since(next.0) < RECENT { [base, next, latest] } else { [next, latest, latest] };
-                Self { since, readings }
+    /// The revision before the first span. Older revisions are gone, or are taken to hold no bytes.
+    pub(crate) fn compacted(&self) -> u64 {
+        self.compacted
+    }
+
+    /// The bytes of all revisions.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.spans.iter().map(|span| span.bytes).sum()
+    }
+
+    /// Each span, with the revision before it.
+    fn spans(&self) -> impl Iterator<Item = (u64, Span)> {
+        self.spans
+            .iter()
+            .scan(self.compacted, |before, span| Some((std::mem::replace(before, span.last), *span)))
+    }
+
+    /// Records that the writes up to `revision` have added `bytes`. Spans are joined up to `grain` bytes.
+    pub(crate) fn record(&mut self, revision: u64, bytes: u64, grain: u64) {
+        match self.spans.back_mut() {
+            // etcd counts the bytes of a write at its next commit.
+            Some(span) if revision <= span.last || span.bytes + bytes <= grain => {
+                *span = Span { last: revision.max(span.last), bytes: span.bytes + bytes };
             }
-            _ => Self { since: now, readings: [latest; 3] },
+            _ if revision > self.compacted => self.spans.push_back(Span { last: revision, bytes }),
+            _ => {}
         }
     }
 
-    /// The revision of the last compaction, or 0.
-    pub(crate) fn compacted(&self) -> u64 {
-        self.readings[0].1.compacted
+    /// The bytes that so many further revisions take, if they are like the newest.
+    pub(crate) fn bytes_of_next(&self, revisions: u64) -> u64 {
+        self.spans().last().map_or(0, |(before, span)| share(span.bytes, revisions, span.last - before))
     }
 
-    /// Bytes a day. None if it is too early to tell, or if most writes add keys, which no compaction would remove.
-    pub(crate) fn growth(&self) -> Option<u64> {
-        let [(from, first), _, (to, last)] = self.readings;
-        let is_long =
-            to.since(self.since) >= if last.compacted == 0 { NEVER_COMPACTED } else { ONCE_COMPACTED };
-        let rewrites =
-            last.revision.saturating_sub(first.revision) / 2 > last.keys.saturating_sub(first.keys);
-        let grown = last.in_use.checked_sub(first.in_use).filter(|_| is_long && rewrites)?;
-        grown.saturating_mul(86_400).checked_div(to.since(from).as_secs())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quiet_weeks_do_not_hide_a_new_writer() {
-        let read = |before, hour: u64| {
-            let busy = hour.saturating_sub(1_000);
-            let store = StoreMetrics { revision: 10 * busy, compacted: 0, keys: 1, in_use: 1_000 * busy };
-            Some(History::read(before, store, Time(hour * 3_600_000)))
-        };
-        assert_eq!((0..=1_002).fold(None, read).unwrap().growth(), Some(24_000));
+    /// Takes bytes from the oldest revisions until `in_use` are left. A client may have compacted them.
+    pub(crate) fn shrink_to(&mut self, in_use: u64) {
+        let mut excess = self.bytes().saturating_sub(in_use);
+        while let Some(oldest) = self.spans.front_mut().filter(|_| excess > 0) {
+            let taken = oldest.bytes.min(excess);
+            (oldest.bytes, excess) = (oldest.bytes - taken, excess - taken);
+            if let Some(empty) = self.spans.pop_front_if(|oldest| oldest.bytes == 0) {
+                self.compacted = empty.last;
+            }
+        }
     }
 
-    #[test]
-    fn only_rewrites_that_nothing_compacts_count_as_growth() {
-        let growth = |minutes: u64, keys: u64, compacted: fn(u64) -> u64| {
-            let read = |before, minute: u64| {
-                let store = StoreMetrics {
-                    revision: 10 * minute,
-                    compacted: compacted(minute),
-                    keys: keys * minute,
-                    in_use: 1_000 * minute,
-                };
-                Some(History::read(before, store, Time(minute * 60_000)))
-            };
-            (0..=minutes).fold(None, read).unwrap().growth()
-        };
-        assert_eq!([growth(15, 1, |_| 0), growth(1_500, 1, |_| 7)], [Some(1_440_000); 2]);
-        assert_eq!(
-            [growth(14, 1, |_| 0), growth(60, 10, |_| 0), growth(4_000, 1, |minute| minute / 1_440)],
-            [None; 3]
-        );
+    /// The lowest revision to which a compaction frees `bytes`. The newest revision if none does.
+    pub(crate) fn revision_freeing(&self, mut bytes: u64) -> u64 {
+        for (before, span) in self.spans() {
+            if bytes <= span.bytes {
+                return before + share(span.last - before, bytes, span.bytes);
+            }
+            bytes -= span.bytes;
+        }
+        self.spans.back().map_or(self.compacted, |span| span.last)
+    }
+
+    /// Records a compaction that has just freed the revisions up to this one.
+    pub(crate) fn compact(&mut self, revision: u64) {
+        while let Some(span) = self.spans.pop_front_if(|span| span.last <= revision) {
+            self.compacted = span.last;
+        }
+        if let Some(span) = self.spans.front_mut().filter(|_| revision > self.compacted) {
+            span.bytes = share(span.bytes, span.last - revision, span.last - self.compacted);
+        }
+        self.compacted = self.compacted.max(revision);
+    }
+
+    /// Records that the revisions up to this one were gone already. So the bytes of its span belong to the later revisions.
+    pub(crate) fn was_compacted(&mut self, revision: u64) {
+        self.spans.retain(|span| span.last > revision);
+        self.compacted = self.compacted.max(revision);
     }
 }

@@ -11,7 +11,6 @@ use std::{
 };
 
 use crate::{
-    history::StoreMetrics,
     ids::MemberId,
     time::Time,
     wal::{WalLatency, WalSyncs},
@@ -38,8 +37,8 @@ pub struct PeerMetrics {
     pub checks: BTreeMap<MemberId, u64>,
     /// The peers to which the member is sending a raft snapshot.
     pub receiving: BTreeSet<MemberId>,
-    /// The key-value store. None if etcd lacks one of its metrics.
-    pub store: Option<StoreMetrics>,
+    /// The revision of its last compaction, or 0.
+    pub compacted: u64,
     /// The syncs of the WAL.
     pub wal: Option<WalSyncs>,
 }

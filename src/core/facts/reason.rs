@@ -294,15 +294,6 @@ reasons! {
     ///
     /// Set the mode to periodic, or the retention to a number of revisions.
     Warning RetentionNotRevisions,
-    /// With authentication, only clients with the role root may compact, and auto-compaction is off. The database may grow
-    /// until it is full.
-    ///
-    /// Set options.autoCompactionRetention, or set it to 0 if such a client compacts.
-    Warning CompactionNeedsRoot,
-    /// Nothing compacts the cluster, and old revisions will fill its quota within 30 days. The message has the estimate.
-    ///
-    /// Set [options.autoCompactionRetention](space.md#compaction).
-    Warning HistoryNotCompacted,
     /// The cluster has auth.allowPlaintext, so passwords may be readable on the network.
     ///
     /// [Turn TLS on](tls.md#turning-tls-on-and-off), then remove that field.
@@ -340,7 +331,7 @@ reasons! {
     ///
     /// Install [what the message names as missing](production.md#deletion-protection).
     Warning DeletionNotProtected,
-    /// A database takes more than 80% of its quota. At the quota, etcd accepts no writes.
+    /// A database takes more than 80% of its quota, and the operator cannot make room by compacting. At the quota, etcd accepts no writes.
     ///
     /// Raise options.quotaBackendBytes with `kubectl edit etcdcluster <cluster>`, and storage.size if it lacks room for twice
     /// that. Or see what fills it with `kubectl etcd usage <cluster>`, then [compact and defragment](alerts.md#etcddatabasenearquota).
@@ -469,6 +460,8 @@ reasons! {
     Normal AnotherDefragFirst,
     /// The operator has disarmed the NOSPACE alarm, because every database has room again.
     Normal SpaceFreed,
+    /// A database was near its quota, so the operator has [compacted the oldest history](space.md#compaction).
+    Normal HistoryCompacted,
 
     // Schedules of snapshots and defragmentations.
 
@@ -624,8 +617,8 @@ reasons! {
     /// A rolling restart was requested with `kubectl etcd restart` or the annotation restarted-at. Each member restarts
     /// once, while all others serve.
     Normal RestartRequested,
-    /// A volume was expanded, and its file system grows only with a new Pod. The operator restarts the members one at a
-    /// time.
+    /// A volume was expanded, and its file system or etcd's quota grows only with a new Pod. The operator restarts the members
+    /// one at a time.
     Normal VolumeGrows,
     /// A volume cannot be expanded, because its StorageClass or CSI driver does not allow that.
     ///

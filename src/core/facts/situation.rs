@@ -8,8 +8,10 @@ use std::{
 
 use crate::{
     backoff::BackoffKey,
+    disk::PodBudget,
     etcd::{Alarm, KvHash, ListedMember, MemberList, Probe, quorum},
     former::FormerMember,
+    history::Compaction,
     ids::{ClusterId, MemberId, MemberName, PeerUrl, Uid},
     links::Peers,
     login::Login,
@@ -245,8 +247,10 @@ pub struct ClusterSituation {
     pub snapshot: Option<String>,
     /// See [`crate::kinds::defrag::pending`].
     pub to_defragment: Vec<MemberName>,
-    /// Bytes a day by which old revisions grow, if nothing compacts them.
-    pub history_growth: Option<u64>,
+    /// The state of the operator's compaction.
+    pub compaction: Compaction,
+    /// Bytes of the largest database file, by each member's last answer to this process.
+    pub largest_file: Option<u64>,
     /// The revision of the last compaction, or 0.
     pub compacted: u64,
     /// Entries with which etcd's log is still to be padded.
@@ -561,6 +565,8 @@ pub struct MemberSituation {
     pub spec_unproved: bool,
     /// The quota that the cluster derives for restored data on this member's volume.
     pub restore_quota: Option<u64>,
+    /// What fits its next Pod to its volume.
+    pub budget: PodBudget,
     /// Whether the members are to stop for a pause. `spec.dormant` on an EtcdMember counts only then. Set by hand on the
     /// members of a running cluster, it would be an outage.
     pub scales_to_zero: bool,

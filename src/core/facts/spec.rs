@@ -52,8 +52,8 @@ pub struct Blueprint {
     pub size: Option<u64>,
     /// StorageClass of its volume. None for the default class.
     pub class: Option<String>,
-    /// Bytes that its WAL may take.
-    pub wal: u64,
+    /// Bytes that its WAL may take by `maxWals`. None without that option.
+    pub wal: Option<u64>,
     /// Bytes of the largest request, and so of the largest entry in the WAL.
     pub max_request: u64,
     /// The settings that need a new Pod and have no field here, as one comparable text.
@@ -69,6 +69,11 @@ pub struct Blueprint {
 }
 
 impl Blueprint {
+    /// Bytes that its WAL may take.
+    pub fn wal_bytes(&self) -> u64 {
+        self.wal.unwrap_or_else(|| crate::disk::wal_for(self.size.unwrap_or(u64::MAX)))
+    }
+
     /// Whether the Pods differ in more than their version and TLS.
     pub fn settings_differ(&self, other: &Blueprint) -> bool {
         (&self.pod, self.quota, self.snapshot_count) != (&other.pod, other.quota, other.snapshot_count)

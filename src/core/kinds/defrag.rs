@@ -9,6 +9,7 @@ pub use crate::guard::MemberOutcome;
 use crate::{
     action::{ClusterDecision, Wait},
     cluster,
+    disk::MIB,
     etcd::{Alarm, Probe},
     guard::{Change, DefragThreshold},
     ids::{MemberId, MemberName, Uid},
@@ -89,19 +90,22 @@ impl DefragView {
 /// Which members are defragmented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
-    /// A member with at least this many free bytes in its database is defragmented.
-    pub min_free_space: u64,
+    /// A member with at least this many free bytes in its database is defragmented. None for the default.
+    pub min_free_space: Option<u64>,
     /// Above this percentage of the quota, `min_reclaim` is enough.
     pub percent: u64,
-    /// The free bytes that such a large database needs.
-    pub min_reclaim: u64,
+    /// The free bytes that such a large database needs. None for the default.
+    pub min_reclaim: Option<u64>,
 }
 
 impl Rule {
-    fn threshold(self, quota: u64) -> DefragThreshold {
+    /// The defaults are 200 MiB and 32 MiB at etcd's default quota, and the same shares of a smaller quota.
+    pub fn threshold(self, quota: u64) -> DefragThreshold {
         let size = u128::from(quota) * u128::from(self.percent) / 100;
         let size = u64::try_from(size).unwrap_or(u64::MAX);
-        DefragThreshold { min_free_space: self.min_free_space, size, min_reclaim: self.min_reclaim }
+        let min_free_space = self.min_free_space.unwrap_or((200 * MIB).min(quota / 10) + 1);
+        let min_reclaim = self.min_reclaim.unwrap_or((32 * MIB).min(quota / 64).min(min_free_space));
+        DefragThreshold { min_free_space, size, min_reclaim }
     }
 }
 
@@ -374,7 +378,7 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
         }
         NospaceStep::Defragment(_) if s.snapshot.is_some() => interrupt(),
         NospaceStep::Defragment(m) => {
-            let size = nospace::room(m);
+            let size = nospace::room(s, m);
             Some(ask(m, DefragThreshold { min_free_space: u64::MAX, size, min_reclaim: 1 }, None))
         }
     }

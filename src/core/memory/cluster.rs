@@ -35,7 +35,7 @@ use crate::{
             pdb::{self, covers_label},
             pod, restart, shutdown,
         },
-        rollout::{budget, log_padding::Padding, rollback},
+        rollout::{budget, log_padding::Padding, pod_budget, rollback},
         tls::repair,
         window,
     },
@@ -137,7 +137,7 @@ impl ClusterMemory {
             unschedulable_since: own.unschedulable_since.clone(),
             leader_transferred: self.leader_transferred,
             window: own.window.clone(),
-            compacted: self.members.values().filter_map(|m| Some(m.history?.compacted())).max().unwrap_or(0),
+            compacted: self.members.values().map(|m| m.compacted).max().unwrap_or(0),
             former: observed.former.clone(),
             list: self.guard.list.clone(),
             members_confirmed: own.members_confirmed,
@@ -150,12 +150,15 @@ impl ClusterMemory {
             rollout_held: own.rollout_held,
             login: own.login,
             hashes: own.hashes.clone(),
-            history_growth: self.members.values().filter_map(|m| m.history?.growth()).max(),
+            compaction: own.compaction,
+            largest_file: None,
             snapshot: own.snapshot.clone(),
             fault: own.fault.as_ref().or(self.guard.list_failure.as_ref()).cloned(),
             lost_node_after: self.lost_node_after,
             padding: 0,
         };
+        let present = s.members.iter().filter(|m| !s.is_left_behind(&m.member.name));
+        s.largest_file = present.filter_map(|m| self.members.get(&m.member.uid)?.file).max();
         set_member_states(&mut s);
         while let Some(at) = s.members.iter().position(|m| lingers(&s, m)) {
             s.removed.push(s.members.remove(at));
@@ -247,6 +250,7 @@ impl ClusterMemory {
             awaited: situation.is_some_and(|situation| idle::is_awaited(situation, &facts)),
             from_snapshot: situation.is_some_and(|situation| situation.cluster.from_snapshot),
             restore_quota: situation.and_then(|situation| budget::for_restore(situation, &facts)),
+            budget: situation.map(|s| pod_budget::of(s, &facts)).unwrap_or_default(),
             spec_unproved: situation.is_some_and(|s| rollback::proving(s).next().is_some()),
             removed: facts.member.waiting && facts.member.deleting.is_some(),
             granted: false,

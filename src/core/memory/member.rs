@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::{
     backoff::Backoff,
     etcd::{MemberStatus, Probe},
-    history::History,
     ids::{MemberId, Uid},
     links::{PeerMetrics, Peers},
     observed::ObservedMember,
@@ -39,7 +38,10 @@ pub struct MemberMemory {
     pub(super) serving_since: Option<Time>,
     /// The last reading of the peer connections, and its Pod.
     peers: Option<(Uid, Peers)>,
-    pub(super) history: Option<History>,
+    /// The revision of the member's last compaction, or 0.
+    pub(super) compacted: u64,
+    /// Bytes of its database file when it last answered.
+    pub(super) file: Option<u64>,
     pub(super) attempts: Attempts,
     /// The error of a write that keeps failing. Only reported: no decision may depend on it.
     pub(super) failing_write: Option<String>,
@@ -188,7 +190,8 @@ impl MemberMemory {
         if self.knows(&pod, &probe) {
             return false;
         }
-        if probe.status().is_some() {
+        if let Some(status) = probe.status() {
+            self.file = Some(status.db_size);
             (self.attempts.pods, self.attempts.failed_pods) = (None, FailedPods::default());
         }
         let was_failing = matches!(self.first_reads, FirstReads::FailingSince(_));
@@ -221,7 +224,7 @@ impl MemberMemory {
         let peers = Peers::read(before.as_ref(), metrics, now);
         let changed =
             before.is_none_or(|before| before.differs(&peers) || before.receiving != peers.receiving);
-        self.history = metrics.store.map(|store| History::read(self.history, store, now));
+        self.compacted = metrics.compacted;
         self.peers = Some((pod, peers));
         changed
     }

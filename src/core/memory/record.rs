@@ -112,6 +112,11 @@ impl ClusterMemory {
         self.invalidate();
     }
 
+    /// Records the state of the operator's compaction. Returns whether it has changed.
+    pub fn set_compaction(&mut self, state: crate::history::Compaction) -> bool {
+        self.set(|all| &mut all.supervisor.compaction, state)
+    }
+
     /// Records the members' hashes. Empty once they are outdated.
     pub fn compared(&mut self, hashes: Vec<KvHash>) {
         self.set(|all| &mut all.supervisor.hashes, hashes);

@@ -27,6 +27,7 @@ pub(super) struct SupervisorPart {
     pub creation_held: bool,
     pub rollout_held: bool,
     pub login: Login,
+    pub compaction: crate::history::Compaction,
     pub hashes: Vec<KvHash>,
     /// The EtcdSnapshot that is being taken.
     pub snapshot: Option<String>,

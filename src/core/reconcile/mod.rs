@@ -2,6 +2,7 @@
 //! told the result. The actors drive them with real calls, and the simulation with simulated ones.
 
 mod cluster;
+mod compaction;
 mod defrag;
 mod member;
 mod member_input;
@@ -13,6 +14,7 @@ mod write_backoff;
 mod write_loop;
 
 pub use cluster::ClusterReconciler;
+pub use compaction::{CompactionStep, Compactor, Recorded};
 pub use defrag::{DefragReconciler, DefragStep};
 pub use member::{MemberCommand, MemberReconciler};
 pub use member_input::{MemberFeed, MemberInput, MemberReport};

@@ -36,7 +36,7 @@ use crate::{
         auth::{self, jwt_key, root_password},
         clients,
         halt::halt_reason,
-        maintenance::{compaction, nospace},
+        maintenance::nospace,
         membership::{adoption, bootstrap, pause},
         recovery::{from_snapshot, quorum_loss, restore_in_place},
         resources::pdb,
@@ -188,7 +188,6 @@ fn spec_warnings(s: &ClusterSituation, record: &ClusterRecord) -> Option<Conditi
     all.extend(record.refused_recovery.iter().map(|r| (Reason::RecoveryRefused, r.why.clone())));
     all.extend(restore_in_place::refused(s).map(|why| (Reason::RestoreRefused, why.to_owned())));
     all.extend(nospace::pressure(s));
-    all.extend(compaction::warning(s));
     all.extend(s.cluster.warnings.iter().map(|w| (w.reason, w.message.clone())));
     all.extend(auth::warnings::all(s));
     all.extend(jwt_key::warning(s));

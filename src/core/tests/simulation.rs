@@ -25,6 +25,7 @@ use sim::{
     defrags::DEFRAGS,
     disasters::DISASTERS,
     edits::EDITS,
+    history::HISTORY,
     planted,
     restores::RESTORES,
     rotations::ROTATIONS,
@@ -70,6 +71,13 @@ fn defragmentation_stops_one_voter_at_most_and_ends_the_alarm() {
     let ends = ["Complete", "Failed", "the alarm is disarmed"];
     let others = ["outlives the operator", "arrives late", "its process ends", "beside a rollout"];
     family.passes(&hits(&[("defrag", &ends), ("defrag", &others), ("judge waits", &["Defragmenting"])]));
+}
+
+#[test]
+fn history_is_compacted_only_near_the_quota_and_never_leaves_a_cluster_full() {
+    let family = Family { first: HISTORY.start, one_in: 10, enough: 500, percent_converging: 80 };
+    let compactions = ["in time", "under the alarm", "passes the recorder", "fails"];
+    family.passes(&hits(&[("compaction", &compactions), ("defrag", &["the alarm is disarmed"])]));
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub fn is_lifted(s: &ClusterSituation) -> bool {
         let has = &m.member.blueprint;
         // etcd is not meant to run two minors for long.
         s.staying().any(|other| minor(other) != minor(m))
-            || (needs_space && (m.quota() < target.quota || has.size < target.size))
+            || (needs_space && (super::rollout::pod_budget::awaits_higher_quota(s, m) || has.size < target.size))
             // Clients may have moved to a new CA already.
             || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
             || drift::is_restart_requested(s, m)

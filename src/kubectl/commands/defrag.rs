@@ -109,7 +109,8 @@ fn danger(
     let pvc = pvc.filter(|_| storage.medium == StorageMedium::Volume);
     let capacity = pvc.and_then(|pvc| pvc.status.as_ref()?.capacity.as_ref()?.get("storage"));
     let volume = bytes(capacity.unwrap_or(&storage.size)).and_then(|volume| u64::try_from(volume).ok());
-    let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref());
+    let size = bytes(&member.spec.storage.size).and_then(|size| u64::try_from(size).ok());
+    let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref(), size.unwrap_or(u64::MAX));
     // Most disks are fast enough, so only a member that has been killed before is spared.
     let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let is_killed = containers.any(|c| {

@@ -97,11 +97,12 @@ impl Kubernetes {
                 }
                 Ok(outcome)
             }
-            MemberAction::CreatePod { instruction, successor, voter_label, .. } => {
+            MemberAction::CreatePod { instruction, successor, voter_label, budget, .. } => {
                 if self.risks_split_brain(key, &member).await? {
                     return Ok(Outcome::Outdated);
                 }
                 let mut pod = self.next_pod(key, &member, &instruction)?;
+                resources::flags::apply_budget(&mut pod, budget);
                 if voter_label {
                     pod.labels_mut().insert(labels::ROLE.to_owned(), labels::ROLE_VOTER.to_owned());
                 }

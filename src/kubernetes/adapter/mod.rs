@@ -23,6 +23,7 @@ mod nodes;
 mod owned;
 mod parts;
 mod reads;
+mod recorders;
 mod restore_in_place;
 mod secrets;
 mod subscribe;

@@ -119,6 +119,10 @@ impl KubeReads for Kubernetes {
         self.pending_defrags(key)
     }
 
+    fn recorded(&self, key: &ClusterKey) -> BoxFuture<'static, etcd_operator_core::reconcile::Recorded> {
+        Box::pin(self.clone().ask_recorders(key.clone()))
+    }
+
     fn nodes(&self, key: &ClusterKey, observed: &ObservedCluster) -> Option<NodesView> {
         self.nodes_of(key, observed)
     }

@@ -42,6 +42,7 @@ use crate::{
     resources,
 };
 
+pub(crate) use continuous::stored_revision;
 pub use metrics::{ScheduleMetrics, ScheduleReads};
 
 // Released: users filter by it.

@@ -13,12 +13,8 @@ use kube::ResourceExt;
 
 use crate::convert::{set_ready, was_refused};
 
-const MIB: u64 = 1 << 20;
-
-/// Defaults of the rule.
-const FREE_SPACE: u64 = 200 * MIB;
-
-const RECLAIM: u64 = 32 * MIB;
+/// The default of `quotaUsageAbove`, unless the rule sets `freeSpaceAbove`.
+const QUOTA_USAGE: u64 = 80;
 
 /// Whether the EtcdDefrag's phase is final. Later changes to its spec are ignored.
 pub(crate) fn has_ended(defrag: &EtcdDefrag) -> bool {
@@ -40,17 +36,19 @@ pub(crate) fn view(defrag: &EtcdDefrag) -> DefragView {
 fn rule(rule: Option<&DefragRule>) -> Result<Rule, String> {
     let rule = rule.cloned().unwrap_or_default();
     if rule.all {
-        return Ok(Rule { min_free_space: 0, percent: 100, min_reclaim: 0 });
+        return Ok(Rule { min_free_space: Some(0), percent: 100, min_reclaim: Some(0) });
     }
-    let amount = |field: &str, quantity: &Option<Quantity>, default: u64| match quantity {
-        None => Ok(default),
+    let amount = |field: &str, quantity: &Option<Quantity>| match quantity {
+        None => Ok(None),
         Some(quantity) => bytes(quantity)
             .and_then(|bytes| u64::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0)
+            .map(Some)
             .ok_or_else(|| format!("rule.{field} is not a size: {}. Write for example 100Mi", quantity.0)),
     };
-    let free = amount("freeSpaceAbove", &rule.free_space_above, FREE_SPACE)?;
+    let free = amount("freeSpaceAbove", &rule.free_space_above)?;
     let percent = match &rule.quota_usage_above {
+        None if free.is_none() => QUOTA_USAGE,
         // No database is that large.
         None => u64::MAX,
         Some(text) => text
@@ -59,8 +57,8 @@ fn rule(rule: Option<&DefragRule>) -> Result<Rule, String> {
             .filter(|percent| (1..=100).contains(percent))
             .ok_or_else(|| format!("rule.quotaUsageAbove is not between 1% and 100%: {text}"))?,
     };
-    let min_reclaim = amount("minReclaim", &rule.min_reclaim, RECLAIM.min(free))?;
-    Ok(Rule { min_free_space: free.saturating_add(1), percent, min_reclaim })
+    let min_reclaim = amount("minReclaim", &rule.min_reclaim)?;
+    Ok(Rule { min_free_space: free.map(|free| free.saturating_add(1)), percent, min_reclaim })
 }
 
 pub(crate) fn progress(status: Option<&EtcdDefragStatus>) -> Progress {

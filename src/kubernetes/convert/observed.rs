@@ -138,7 +138,6 @@ fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
         (Reason::MemoryLimitTooSmall, object.spec.memory_limit_too_small()),
         (Reason::QuotaExceedsStorage, object.spec.wal_never_fits()),
         (Reason::RetentionNotRevisions, object.spec.retention_not_revisions()),
-        (Reason::CompactionNeedsRoot, object.spec.compaction_needs_root()),
         (Reason::ClientServiceFieldIgnored, object.invalid_address()),
         (Reason::UserNameReserved, resources::certificate::reserved_user(object)),
     ];

@@ -90,7 +90,7 @@ impl ContainerInputs {
         let (mut database, mut request, mut operations) = (u64::MAX, i64::MAX, i32::MAX);
         for (options, storage) in specs.chain([(cluster.spec.options.as_ref(), &cluster.spec.storage)]) {
             let volume = bytes(&storage.size).and_then(|size| u64::try_from(size).ok()).unwrap_or(u64::MAX);
-            let room = volume.saturating_sub(EtcdOptions::wal_bytes(options));
+            let room = volume.saturating_sub(EtcdOptions::wal_bytes(options, volume));
             database = database.min(room).min(EtcdOptions::quota(options));
             // The numbers are etcd's defaults.
             request = request.min(options.and_then(|o| o.max_request_bytes).unwrap_or(1_572_864));

@@ -4,7 +4,12 @@
 //! member*, which differs from the cluster's during an upgrade.
 
 use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, labels, names};
-use etcd_operator_core::{certificates::Port, disk::DEFAULT_QUOTA, stage::Stage, version::EtcdVersion};
+use etcd_operator_core::{
+    certificates::Port,
+    disk::{DEFAULT_QUOTA, PodBudget},
+    stage::Stage,
+    version::EtcdVersion,
+};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
@@ -144,6 +149,20 @@ pub(crate) fn quota(pod: &Pod) -> Option<u64> {
         Some(bytes) => bytes.parse().ok().map(|bytes| if bytes == 0 { DEFAULT_QUOTA } else { bytes }),
         // Another program's Pod may have the quota in a variable.
         None => pod.annotations().contains_key(labels::MEMBER_GENERATION).then_some(DEFAULT_QUOTA),
+    }
+}
+
+/// Adds the flags that fit etcd to its volume. A Pod that runs no etcd stays as it is.
+pub(crate) fn apply_budget(pod: &mut Pod, budget: PodBudget) {
+    let etcd = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers).find(|c| c.name == names::CONTAINER);
+    let args = etcd.and_then(|etcd| etcd.args.as_mut());
+    let Some(args) = args.filter(|args| args.iter().any(|arg| arg.starts_with("--data-dir="))) else {
+        return;
+    };
+    for (flag, value) in [(QUOTA_FLAG, budget.quota), ("--max-wals=", budget.max_wals)] {
+        if !args.iter().any(|arg| arg.starts_with(flag)) {
+            args.extend(value.map(|value| format!("{flag}{value}")));
+        }
     }
 }
 

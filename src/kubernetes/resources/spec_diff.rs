@@ -73,7 +73,7 @@ fn parts(spec: &ObservedClusterSpec, mut fields: Fields) -> Blueprint {
         version: spec.version.parse().ok(),
         size: bytes(&spec.storage.size).and_then(|size| u64::try_from(size).ok()),
         class: spec.storage.storage_class_name.clone(),
-        wal: EtcdOptions::wal_bytes(spec.options.as_ref()),
+        wal: EtcdOptions::max_wal_bytes(spec.options.as_ref()),
         max_request: EtcdOptions::max_request(spec.options.as_ref()),
         pod: pod_text(fields),
         metadata: metadata.to_string(),

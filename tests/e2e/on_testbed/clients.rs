@@ -164,7 +164,7 @@ async fn root_logs_in_to_a_plain_member_only_once_the_spec_allows_that() {
     wait_condition_within(
         &scene,
         "db",
-        [SPEC_WARNINGS, "True", "CompactionNeedsRoot", "until all members take only TLS"],
+        [SPEC_WARNINGS, "True", "PasswordsUnencrypted", "until all members take only TLS"],
         LIMIT,
     )
     .await;

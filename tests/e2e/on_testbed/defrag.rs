@@ -10,10 +10,10 @@ use etcd_operator_testbed::{eventually, object};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::PostParams;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::converged::{converged, current_status, wait_condition};
-use crate::support::{LIMIT, Scene, etcd, spec};
+use crate::support::{LIMIT, Scene, bulk, etcd, spec};
 
 const QUOTA: i64 = 4 << 20;
 
@@ -40,8 +40,8 @@ async fn empty(scene: &Scene) {
     assert!(said.contains("compacted revision"), "{said}");
 }
 
-/// Waits until every member knows that its database is empty.
-async fn counted(scene: &Scene) {
+/// Waits until every member knows that no more than so many bytes are in use.
+async fn counted_below(scene: &Scene, most: i64) {
     let voters = etcd::endpoints(scene, "db", true).await;
     eventually("no history is left", LIMIT, async || {
         // A member counts its free pages when something is written.
@@ -49,7 +49,7 @@ async fn counted(scene: &Scene) {
         for voter in voters.values() {
             let said = etcd::etcdctl(scene, voter, &["endpoint", "status"]).await?;
             let in_use = said[0]["Status"]["dbSizeInUse"].as_i64();
-            if in_use.is_none_or(|bytes| bytes > 1 << 18) {
+            if in_use.is_none_or(|bytes| bytes > most) {
                 return Err(said.to_string());
             }
         }
@@ -63,9 +63,9 @@ fn uids(pods: &[Pod]) -> Vec<Option<String>> {
     pods.iter().map(Pod::uid).collect()
 }
 
-async fn complete(scene: &Scene, name: &str) -> EtcdDefragStatus {
+async fn complete(scene: &Scene, name: &str, rule: Value) -> EtcdDefragStatus {
     let manifest = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdDefrag",
-        "metadata": {"name": name}, "spec": {"clusterRef": {"name": "db"}, "rule": {"freeSpaceAbove": "1Mi"}}});
+        "metadata": {"name": name}, "spec": {"clusterRef": {"name": "db"}, "rule": rule}});
     let defrag: EtcdDefrag = serde_json::from_value(manifest).unwrap();
     scene.api::<EtcdDefrag>().create(&PostParams::default(), &defrag).await.unwrap();
     let done = |defrag: Option<&EtcdDefrag>| {
@@ -87,7 +87,7 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     assert!(fill(&scene, 100).await < 100);
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"]).await;
     wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "NoSpaceAlarm", "delete keys"]).await;
-    empty(&scene).await;
+    etcd::ask(&scene, "db", &["del", "--prefix", "key"]).await.unwrap();
     eventually("etcd takes writes again", LIMIT, async || {
         etcd::ask(&scene, "db", &["put", "again", "1"]).await.map(drop)
     })
@@ -98,11 +98,13 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     converged(&scene, "db", 3, LIMIT).await;
 
     // Enough to give back 1Mi. A file can take twice what it holds.
+    etcd::ask(&scene, "db", &["put", "key", "1"]).await.unwrap();
+    empty(&scene).await;
     assert_eq!(fill(&scene, 13).await, 13);
     empty(&scene).await;
-    counted(&scene).await;
+    counted_below(&scene, 1 << 18).await;
     let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let status = complete(&scene, "by-hand").await;
+    let status = complete(&scene, "by-hand", json!({"freeSpaceAbove": "1Mi"})).await;
     assert_eq!((status.defragmented, status.members.len()), (3, 3), "{status:?}");
     let mut ended = BTreeMap::new();
     for member in &status.members {
@@ -113,9 +115,44 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     }
     assert_eq!(ended.get(&leader), ended.values().max(), "{ended:?}");
     // Nothing is left to give back.
-    let again = complete(&scene, "again").await;
+    let again = complete(&scene, "again", json!({"freeSpaceAbove": "1Mi"})).await;
     assert_eq!(again.defragmented, 0, "{again:?}");
     assert!(again.members.iter().all(|m| m.outcome == Some(DefragOutcome::Skipped)), "{again:?}");
+    scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_takes_every_rewrite() {
+    let scene = Scene::new("history").await;
+    let options = serde_json::from_value(json!({"autoCompactionRetention": "0"})).unwrap();
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.options = Some(options))).await;
+    converged(&scene, "db", 3, LIMIT).await;
+    let before = uids(&scene.pods().await);
+    let mut client = bulk::client(&scene, "db").await.unwrap();
+    let mut rewrite = async || client.put("one", vec![b'x'; 250_000], None).await.map_err(|e| e.to_string());
+    let refusal = loop {
+        match rewrite().await {
+            Ok(put) => assert!(put.header().unwrap().revision() < 1_000, "the history was compacted"),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert!(refusal.contains("database space exceeded"), "{refusal}");
+
+    scene.edit("db", json!({"spec": {"options": null}})).await;
+    eventually("etcd takes writes again", LIMIT, async || {
+        etcd::ask(&scene, "db", &["put", "again", "1"]).await.map(drop)
+    })
+    .await
+    .unwrap();
+    converged(&scene, "db", 3, LIMIT).await;
+    for n in 0..1_700 {
+        rewrite().await.unwrap_or_else(|refusal| panic!("write {n}: {refusal}"));
+    }
+
+    empty(&scene).await;
+    counted_below(&scene, 2 << 20).await;
+    assert_eq!(complete(&scene, "default", Value::Null).await.defragmented, 3);
     scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
     scene.finish().await;
 }

@@ -229,6 +229,10 @@ async fn taken_over(quiet: Duration) {
     settled(&scene, "paused", 1).await;
     let now = pods(&scene).await;
     assert!(before.iter().all(|(name, pod)| now.get(name) == Some(pod)), "{before:?}, then {now:?}");
+    let is_fitted = |pod: &Pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504");
+    let mut new = scene.pods().await;
+    new.retain(|pod| pod.name_any().starts_with("running") && !before.contains_key(&pod.name_any()));
+    assert!(new.len() == 2 && new.iter().all(is_fitted), "new Pods get the quota that 1Gi holds");
     let ids = |all: BTreeMap<String, [Option<String>; 3]>| {
         all.into_iter().map(|(name, [uid, id, _])| (name, (uid, id))).collect::<BTreeMap<_, _>>()
     };

@@ -369,8 +369,9 @@ impl PbMaintenanceService for Members {
 
 #[async_trait]
 impl PbWatchService for Members {
-    type WatchStream = futures::stream::Empty<Result<PbWatchResponse, Status>>;
-    /// Holds a stream without requests open. Like etcd, it sends nothing meanwhile, not even the response headers.
+    type WatchStream = futures::stream::BoxStream<'static, Result<PbWatchResponse, Status>>;
+    /// Holds a stream without requests open. Like etcd, it sends nothing meanwhile, not even the response headers. A
+    /// watch is created, and gets no event.
     async fn watch(
         &self,
         r: Request<Streaming<PbWatchRequest>>,
@@ -390,7 +391,12 @@ impl PbWatchService for Members {
         }
         tokio::select! {
             _ = ended => Err(status(Refusal::NoLeader)),
-            Ok(Some(_)) = requests.message() => no(),
+            Ok(Some(_)) = requests.message() => {
+                let header = self.header(&self.etcd(), seat);
+                let created = PbWatchResponse { header, created: true, ..Default::default() };
+                let events = futures::StreamExt::chain(futures::stream::iter([Ok(created)]), futures::stream::pending());
+                Ok(Response::new(Box::pin(events)))
+            }
         }
     }
 }

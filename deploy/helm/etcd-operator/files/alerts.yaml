@@ -191,9 +191,10 @@ groups:
   # The chart's PodMonitor sets etcd_cluster. Selecting by it keeps other etcds out, such as that of the control plane.
   - name: etcd-members
     rules:
+      # The operator compacts at 80%. The file keeps its size, and its free pages are used again.
       - alert: EtcdDatabaseNearQuota
         expr: |
-          max by (namespace, etcd_cluster, pod) (etcd_mvcc_db_total_size_in_bytes{etcd_cluster!=""} / (etcd_server_quota_backend_bytes > 0)) > 0.8
+          max by (namespace, etcd_cluster, pod) (etcd_mvcc_db_total_size_in_use_in_bytes{etcd_cluster!=""} / (etcd_server_quota_backend_bytes > 0)) > 0.85
         for: 10m
         labels:
           severity: warning

@@ -213,6 +213,7 @@ fn an_adopted_member_never_gets_an_empty_volume_and_never_forms_or_joins() {
         pvc_uid: Some(pvc(0).uid),
         successor: None,
         voter_label: false,
+        budget: Default::default(),
     });
     assert_eq!(member::decide(&unformed(adopted(0))), starts);
     let mut waits = MemberFacts { pvc: Presence::Absent, ..adopted(0) };

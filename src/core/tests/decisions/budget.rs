@@ -3,11 +3,12 @@
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, Wait},
     condition::ConditionStatus,
-    disk::{DEFAULT_QUOTA, MIB},
+    disk::{self, DEFAULT_QUOTA, MIB},
     reason::Reason,
     record::{ClusterRecord, Derived, VolumeReplacement},
     situation::ClusterSituation,
     spec::{Blueprint, Drift},
+    topics::rollout::pod_budget,
     view::PodFailure,
 };
 
@@ -69,8 +70,10 @@ fn warning(s: &ClusterSituation) -> Option<(Reason, String)> {
 fn a_new_cluster_gets_the_quota_that_its_volumes_hold_and_no_warning() {
     for (size, mib) in [
         (GIB, 204),
-        (640 * MIB, 32),
-        (1_000_000_000, 173),
+        (256 * MIB, 12),
+        (512 * MIB, 102),
+        (640 * MIB, 128),
+        (1_000_000_000, 191),
         (1_536 * MIB, 435),
         (4 * GIB, 1_587),
         (5 * GIB, 2_048),
@@ -84,11 +87,11 @@ fn a_new_cluster_gets_the_quota_that_its_volumes_hold_and_no_warning() {
         let formed = created(sized(size));
         assert_eq!(report(&formed).record, formed.cluster.recorded);
     }
-    assert_eq!(quota(&new(Blueprint { wal: 128 * MIB, ..sized(GIB) })), 332);
+    assert_eq!(quota(&new(Blueprint { wal: Some(128 * MIB), ..sized(GIB) })), 332);
 }
 
 #[test]
-fn a_quota_in_the_spec_and_that_of_an_existing_or_restored_cluster_stay_and_are_warned_of() {
+fn a_quota_in_the_spec_and_that_of_a_cluster_whose_data_does_not_fit_stay_and_are_warned_of() {
     let (mut default, mut restored, mut begun) = (new(sized(GIB)), new(sized(GIB)), new(sized(GIB)));
     (default.cluster.has_quota, restored.cluster.restores) = (true, true);
     assert_eq!(warning(&restored), None, "its quota follows when the data is known");
@@ -98,7 +101,9 @@ fn a_quota_in_the_spec_and_that_of_an_existing_or_restored_cluster_stay_and_are_
     let mut unrecorded = existing(sized(GIB));
     unrecorded.cluster.recorded.target = None;
     let explicit = new(Blueprint { quota: 4_080_218_931, ..sized(4 * GIB) });
-    for s in [default, restored, begun, unrecorded, explicit, new(sized(256 * MIB)), existing(sized(GIB))] {
+    for mut s in [default, restored, begun, unrecorded, explicit, new(sized(200 * MIB)), existing(sized(GIB))]
+    {
+        s.largest_file = Some(300 * MIB);
         assert_eq!(report(&s).record.target.unwrap().blueprint.quota, s.cluster.blueprint.quota);
         assert_eq!(warning(&s).unwrap().0, Reason::QuotaExceedsStorage);
     }
@@ -119,7 +124,12 @@ fn a_restored_cluster_derives_the_quota_that_its_seed_has_got_and_keeps_that_see
 
 #[test]
 fn the_warning_about_the_quota_has_numbers_that_lead_out_of_it() {
-    let with = |size, quota| existing(Blueprint { quota, snapshot_count: Some(1), ..sized(size) });
+    let with = |size, quota| {
+        let mut s =
+            existing(Blueprint { quota, snapshot_count: Some(1), wal: Some(384 * MIB), ..sized(size) });
+        s.cluster.has_quota = true;
+        s
+    };
     let message = |size, quota| warning(&with(size, quota)).map(|(_, message)| message);
     assert_has(
         &message(GIB, DEFAULT_QUOTA).unwrap(),
@@ -392,18 +402,64 @@ fn a_lower_snapshot_count_waits_for_all_voters_and_holds_back_no_cure() {
 }
 
 #[test]
-fn a_history_that_nothing_compacts_gets_a_warning_with_the_time_that_is_left() {
-    let warning = |mib_a_day: u64, has_retention: bool| {
-        let mut s = healthy(3);
-        fill(&mut s, 1_024);
-        (s.history_growth, s.cluster.has_retention) = (Some(mib_a_day << 20), has_retention);
-        report(&s).spec_warnings.filter(|warning| warning.reason == Reason::HistoryNotCompacted)
-    };
-    assert_has(
-        &warning(200, false).unwrap().message,
-        &["2048 MiB within a week", "options.autoCompactionRetention"],
+fn a_larger_volume_never_holds_less_and_the_advised_size_holds_the_quota() {
+    let held = |mib: u64| disk::held(mib * MIB, disk::wal_for(mib * MIB));
+    for mib in 240..6_000 {
+        assert!((8 * MIB..=held(mib + 1)).contains(&held(mib)), "{mib}");
+        let needed = disk::needed_mib(held(mib), None);
+        assert!(needed <= mib + 1 && held(needed) >= held(mib), "{mib}: {needed}");
+    }
+    assert_eq!(
+        [256, 512, 640, 1_023, 1_024].map(|mib| disk::max_wals_for(mib * MIB)),
+        [Some(1), Some(1), Some(2), Some(4), None]
     );
-    assert_eq!([warning(200, true), warning(30, false), warning(0, false)], [None, None, None]);
+}
+
+#[test]
+fn a_small_cluster_of_an_earlier_release_keeps_its_settings_even_near_its_quota() {
+    let derived = Derived { quota: Some(32 * MIB), snapshot_count: Some(170) };
+    let has = Blueprint { quota: 32 * MIB, snapshot_count: Some(170), ..sized(640 * MIB) };
+    let mut s = running(sized(640 * MIB), &has, derived);
+    fill(&mut s, 30);
+    assert_eq!((&report(&s).record, decide(&s)), (&s.cluster.recorded, ClusterDecision::Settled));
+}
+
+#[test]
+fn an_existing_cluster_is_not_restarted_and_its_next_pod_fits_the_volume_if_the_data_does() {
+    let next_pod = |size, file: Option<u64>, has_quota| {
+        let mut s = existing(Blueprint { snapshot_count: Some(10), ..sized(size) });
+        (s.largest_file, s.cluster.has_quota) = (file.map(|mib| mib * MIB), has_quota);
+        assert_eq!((&report(&s).record, decide(&s)), (&s.cluster.recorded, ClusterDecision::Settled));
+        let budget = pod_budget::of(&s, &s.members[0]);
+        (budget.quota.map(|quota| quota / MIB), budget.max_wals, warning(&s).is_some())
+    };
+    assert_eq!(next_pod(GIB, Some(183), false), (Some(204), None, false));
+    assert_eq!(next_pod(512 * MIB, Some(1), false), (Some(102), Some(1), false));
+    assert_eq!(next_pod(GIB, Some(184), false), (None, None, true));
+    assert_eq!(next_pod(GIB, None, false), (None, None, false));
+    assert_eq!(next_pod(GIB, Some(1), true), (None, None, true));
+    assert_eq!(next_pod(5 * GIB, Some(1), false), (None, None, false));
+}
+
+#[test]
+fn a_pod_with_a_fitted_quota_restarts_only_when_the_data_needs_a_higher_one_that_it_can_get() {
+    let restarts = |file: u64, volume: u64, has_quota| {
+        let mut s = existing(sized(GIB));
+        for m in &mut s.members {
+            (pod_of(m).quota, pvc_of(m).capacity) = (Some(204 * MIB), Some(volume));
+        }
+        (s.largest_file, s.cluster.has_quota) = (Some(file * MIB), has_quota);
+        next(&s).is_some()
+    };
+    assert!(restarts(170, 2 * GIB, false) && restarts(170, 9 * GIB, false) && restarts(170, GIB, true));
+    assert!(!restarts(100, 2 * GIB, false) && !restarts(204, GIB, false));
+}
+
+#[test]
+fn an_existing_cluster_gets_the_snapshot_count_that_fits_with_its_next_rollout() {
+    let mut s = existing(sized(GIB));
+    edit(&mut s, |b| b.pod = "new".into());
+    assert_eq!((settle(&mut s), target(&s).snapshot_count, warning(&s)), (3, Some(170), None));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::{fixtures::*, steps};
 const MIB: u64 = 1 << 20;
 
 fn defrag(name: &str) -> DefragView {
-    let rule = Rule { min_free_space: 200 * MIB + 1, percent: 80, min_reclaim: 32 * MIB };
+    let rule = Rule { min_free_space: None, percent: 80, min_reclaim: None };
     DefragView { name: name.into(), uid: name.into(), rule: Ok(rule), status: Progress::default() }
 }
 
@@ -270,7 +270,11 @@ fn a_larger_quota_counts_when_every_pod_runs_with_it() {
 
 #[test]
 fn a_database_near_its_quota_is_a_warning_that_does_not_change_with_each_write() {
-    let warning = |m| crate::fixtures::report(&cluster(3, vec![voter(0), m, voter(2)])).spec_warnings;
+    let warning = |m| {
+        let mut s = cluster(3, vec![voter(0), m, voter(2)]);
+        s.cluster.has_retention = true;
+        crate::fixtures::report(&s).spec_warnings
+    };
     let takes = |mib: u64| {
         let status = MemberStatus { db_size: mib * MIB, ..status(1) };
         warning(MemberFacts { probe: Probe::Answered { at: NOW, status, linearizable: true }, ..voter(1) })

@@ -17,6 +17,7 @@ mod client_ca_grace;
 mod client_service;
 mod clients;
 mod cluster;
+mod compaction;
 mod conditions;
 mod corruption;
 mod creation_limit;

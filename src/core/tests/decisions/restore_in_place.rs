@@ -136,7 +136,7 @@ fn while_a_rollout_is_paused_a_restore_uses_the_last_good_spec_and_the_pause_out
 #[test]
 fn the_cluster_keeps_a_derived_quota_that_the_restored_data_fits_into() {
     let (size, derived) = (Some(GIB), 204 << 20);
-    let spec = Blueprint { size, wal: 384 << 20, ..blueprint() };
+    let spec = Blueprint { size, ..blueprint() };
     for (quota, recorded) in [(derived, Some(derived)), (spec.quota, None)] {
         let mut s = at(RestoreStage::Starting);
         (s.cluster.blueprint, s.cluster.recorded.derived.quota) = (spec.clone(), Some(derived));
@@ -232,7 +232,8 @@ fn the_new_member_starts_only_alone_and_never_as_a_new_cluster() {
             voter_label: false,
             instruction,
             pvc_uid: Some(pvc(8).uid),
-            successor: None
+            successor: None,
+            budget: Default::default(),
         })
     );
     s.members[0].pod = Presence::Present(idle_pod(0));

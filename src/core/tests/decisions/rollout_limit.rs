@@ -69,7 +69,10 @@ fn a_cluster_in_trouble_does_not_wait() {
     let changes: [fn(&mut ClusterSituation); 4] = [
         |s| s.members[1] = dead(1),
         |s| s.members[1].probe = reports(MemberStatus { errors: vec!["alarm:NOSPACE".into()], ..status(1) }),
-        |s| s.members[1].probe = reports(MemberStatus { db_size: 2 * GIB - 1, ..status(1) }),
+        |s| {
+            s.members[1].probe = reports(MemberStatus { db_size: 2 * GIB - 1, ..status(1) });
+            s.compaction = etcd_operator_core::history::Compaction::FullOfKeys;
+        },
         |s| *s = held(cluster(5, (0..4).map(voter).collect())),
     ];
     for (n, change) in changes.into_iter().enumerate() {

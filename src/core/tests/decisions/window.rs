@@ -59,6 +59,7 @@ fn cures_scaling_and_requested_restarts_do_not_wait() {
 
     let mut s = pending;
     fill(&mut s, 2_000);
+    s.compaction = etcd_operator_core::history::Compaction::FullOfKeys;
     assert!(!is_lifted(&s));
     s.cluster.has_quota = true;
     edit(&mut s, |b| b.quota *= 2);

@@ -65,6 +65,7 @@ pub(crate) struct Maintenance {
     /// The cache of the EtcdDefrags.
     queue: Vec<DefragView>,
     reconciler: DefragReconciler,
+    compaction: super::history::Compaction,
     /// The EtcdDefrag of the supervisor's last request to the guard.
     asked_for: Option<Uid>,
     /// What the guard awaits the end of, and whether the connection breaks first.
@@ -91,6 +92,8 @@ impl Operator {
         let (Some(s), Some(guard)) = (self.memory.situation(&seen, w.now), &mut self.guard) else {
             return false;
         };
+        let compacted = self.maintenance.compaction.step(w, &s, &seen);
+        self.memory.set_compaction(self.maintenance.compaction.compactor.state());
         let queue = DefragQueue { defrags: self.maintenance.queue.clone(), ..DefragQueue::default() };
         let next = self.maintenance.reconciler.step(&queue, &s);
         let cached = |uid: &Uid| queue.defrags.iter().find(|defrag| defrag.uid == *uid);
@@ -120,7 +123,7 @@ impl Operator {
             // Sizes are always up to date here.
             Some(DefragAction::Recount | DefragAction::InterruptSnapshot(_)) | None => {}
         }
-        written
+        written || compacted
     }
 
     /// The guard sends the call. Returns whether it was sent.
@@ -183,7 +186,7 @@ impl World {
         match self.chance.below(100) {
             0..3 if defrags.queue.len() < 2 => {
                 let uid = self.server.new_uid("defrag");
-                let rule = Ok(Rule { min_free_space: QUOTA / 10, percent: 80, min_reclaim: 1 });
+                let rule = Ok(Rule { min_free_space: Some(QUOTA / 10), percent: 80, min_reclaim: Some(1) });
                 defrags.queue.push(DefragView {
                     name: uid.0.clone(),
                     uid,
@@ -192,7 +195,7 @@ impl World {
                 });
                 self.log(|| "user: creates an EtcdDefrag".into());
             }
-            3..8 => self.free_pages(),
+            3..8 if self.clients.is_none() => self.free_pages(),
             8 => {
                 let request = self.server.new_version().to_string();
                 self.log(|| format!("user: restarted-at {request}"));

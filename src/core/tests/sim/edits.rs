@@ -39,7 +39,7 @@ impl Server {
     /// A cluster with the defaults of the real API.
     pub(crate) fn with_real_sizes(&mut self) {
         self.edit_cluster(|c| {
-            let (size, wal, max_request) = (Some(1_024 * MIB), 384 * MIB, 3 * MIB / 2);
+            let (size, wal, max_request) = (Some(1_024 * MIB), None, 3 * MIB / 2);
             let spec = c.view.blueprint.clone();
             c.view.blueprint =
                 Blueprint { size, wal, max_request, quota: DEFAULT_QUOTA, snapshot_count: None, ..spec };

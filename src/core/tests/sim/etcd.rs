@@ -61,6 +61,7 @@ pub(crate) struct Instance {
     pub(crate) nospace: bool,
     /// Bytes in use in each database.
     pub(crate) in_use: u64,
+    pub(crate) revisions: super::history::Revisions,
     next_id: u64,
 }
 
@@ -179,6 +180,7 @@ impl Etcd {
                 source: None,
                 nospace: false,
                 in_use: 1,
+                revisions: Default::default(),
                 next_id: 1,
             });
             self.volumes.push(Some(Data { instance: self.instances.len() - 1, id, applied: 500, free: 0 }));
@@ -267,6 +269,7 @@ impl Etcd {
             term: instance.term,
             raft_index: applied,
             applied_index: applied,
+            revision: instance.revisions.newest,
             db_size: instance.in_use + free,
             db_size_in_use: instance.in_use,
             version: None,
@@ -294,6 +297,7 @@ impl Etcd {
             source,
             nospace: false,
             in_use: 1,
+            revisions: Default::default(),
             next_id: 1,
         });
         Data { instance: self.instances.len() - 1, id, applied: 10, free: 0 }
@@ -394,6 +398,7 @@ impl Etcd {
                 source: old.source.clone(),
                 nospace: old.nospace,
                 in_use: old.in_use,
+                revisions: old.revisions.clone(),
                 next_id: old.next_id + 100,
             };
             // Those that went on from another member before are left behind as well.

@@ -183,7 +183,7 @@ pub(crate) fn blueprint_of(template: &str) -> Blueprint {
         version,
         size: Some(1),
         class: None,
-        wal: 0,
+        wal: Some(0),
         max_request: 1,
         snapshot_count: Some(10_000),
         pod: template.into(),

@@ -305,6 +305,7 @@ impl World {
         }
         self.log(|| format!("clients: {} MiB are in use", in_use / MIB));
         self.etcd.instances[index].in_use = in_use;
+        self.etcd.instances[index].revisions.newest += 1;
         for data in self.etcd.volumes.iter_mut().flatten() {
             data.free = (data.free + before).saturating_sub(in_use);
         }
@@ -325,7 +326,7 @@ impl World {
             // The status warns of a quota that the volume does not hold, and of a count that cannot fall while a voter is away.
             let is_held = has.max_request > 2 * MIB && has.snapshot_count == Some(170);
             !is_held
-                && self.file(p) <= disk::held(volume, has.wal)
+                && self.file(p) <= disk::held(volume, has.wal_bytes())
                 && self.file(p) + entries + 3 * 64 * MIB > volume
         };
         if let Some(m) = self.etcd.processes.iter().find(fills).map(|p| p.m) {

@@ -191,6 +191,7 @@ impl Reconcile {
             term: 2,
             raft_index: 5,
             applied_index: 5,
+            revision: 1,
             db_size: 1,
             db_size_in_use: 1,
             version: None,

@@ -239,14 +239,19 @@ pub(crate) fn decide_member(
                 pod.is_some_and(|p| p.instruction.as_ref() == Some(&new))
             };
             match member::decide(s) {
-                MemberDecision::Act(MemberAction::CreatePod { pvc_uid, successor, voter_label, .. }) => {
-                    MemberDecision::Act(MemberAction::CreatePod {
-                        instruction: new,
-                        pvc_uid,
-                        successor,
-                        voter_label,
-                    })
-                }
+                MemberDecision::Act(MemberAction::CreatePod {
+                    pvc_uid,
+                    successor,
+                    voter_label,
+                    budget,
+                    ..
+                }) => MemberDecision::Act(MemberAction::CreatePod {
+                    budget,
+                    instruction: new,
+                    pvc_uid,
+                    successor,
+                    voter_label,
+                }),
                 MemberDecision::Act(MemberAction::PatchPod { pod_uid, voter_label, .. })
                     if !label(s.facts.pod.present())
                         || s.facts.pod.present().is_some_and(|p| p.voter_label != voter_label) =>

@@ -7,6 +7,7 @@ use super::{
     disasters::{DISASTERS, Disasters},
     edits::EDITS,
     faults::Profile,
+    history::{Clients, HISTORY},
     kube::Server,
     maintenance::{Calendar, EVACUATE_AFTER},
     mutants::Mutant,
@@ -91,11 +92,15 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         }
         (w.fair, w.restores) = (false, Some(Restores::new(seed % 11 < 2)));
     }
-    if DEFRAGS.contains(&seed) {
+    if DEFRAGS.contains(&seed) || HISTORY.contains(&seed) {
         w.server = Server::new([1, 2, 3, 3, 3, 3, 5][seed as usize % 7], seed % 11 == 5);
         (profile.by_hand, profile.end_of_cluster) = (false, false);
         fair(&mut w);
         (w.fair, w.defrags) = (false, Some(Defrags::default()));
+    }
+    if HISTORY.contains(&seed) {
+        w.clients = Some(Clients { recorded: seed.is_multiple_of(3).then_some(0) });
+        w.server.edit_cluster(|c| c.view.has_retention = seed % 8 == 5);
     }
     if EDITS.contains(&seed) || SLOW.contains(&seed) {
         // A restart of one of two voters is an outage, and so is that of a member in memory without a quorum.
@@ -130,6 +135,7 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         w.rotate();
         w.restore();
         w.fragment();
+        w.write_history();
         w.edit();
         if w.violation.is_some() {
             break;
@@ -400,6 +406,7 @@ pub(crate) fn round(w: &mut World) -> bool {
 pub(crate) fn fair(w: &mut World) -> Option<u64> {
     w.fair = true;
     w.end_edits();
+    w.end_history();
     w.let_the_switch_end();
     w.end_disaster();
     w.correct_the_secrets();

@@ -148,6 +148,7 @@ pub(crate) struct World {
     pub(crate) restores: Option<Restores>,
     /// In schedules that defragment.
     pub(crate) defrags: Option<Defrags>,
+    pub(crate) clients: Option<super::history::Clients>,
     /// In schedules with edits of every field.
     pub(crate) load: Option<Load>,
     /// In those of them that have maintenance windows and evacuation.
@@ -208,6 +209,7 @@ impl World {
             rotations: None,
             restores: None,
             defrags: None,
+            clients: None,
             load: None,
             calendar: None,
             fair: false,

@@ -1,35 +1,70 @@
-//! The warning about a history that nothing compacts.
+//! Whether the operator compacts a cluster's history, and which size it keeps the databases below.
+//! [`crate::reconcile::Compactor`] decides when, and to which revision.
+
+use std::time::Duration;
 
 use crate::{
-    condition::ReasonMessage,
-    disk::MIB,
+    disk,
     etcd::Alarm,
-    reason::Reason,
-    running::{is_up_to_date, largest_database},
     situation::{ClusterSituation, MemberFacts},
+    topics::{
+        halt::is_halted_anyway,
+        recovery::{quorum_loss, restore_in_place},
+        rollout::{budget::volume, pod_budget},
+    },
 };
 
-/// Hours, and their words. An exact estimate would change the status with every reading.
-const WITHIN: [(u64, &str); 5] =
-    [(1, "an hour"), (6, "six hours"), (24, "a day"), (7 * 24, "a week"), (30 * 24, "30 days")];
+/// Bytes a second that no cluster's clients exceed. One client writes a third of that to a single member on a fast disk.
+const FASTEST_WRITES: u64 = 250_000_000;
+/// etcd updates a database's size when it commits, which it does this often.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// None if the members have been told how to compact, or if the quota is far away.
-pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
-    let has_arrived = |m: &MemberFacts| m.member.blueprint.pod == s.cluster.blueprint.pod && is_up_to_date(m);
-    let compacts = s.cluster.has_retention && s.voters().all(has_arrived);
-    let growth = s.history_growth.filter(|_| !compacts && !s.has_alarm(Alarm::NoSpace))?;
-    let (m, _) = largest_database(s)?;
-    let hours =
-        m.quota().saturating_sub(m.probe.status()?.db_size_in_use).saturating_mul(24).checked_div(growth)?;
-    let (_, within) = WITHIN.iter().find(|(limit, _)| hours < *limit)?;
-    let advice = match s.cluster.has_retention {
-        true => "The spec has not reached all members: see the condition Progressing",
-        false => "Set options.autoCompactionRetention, for example to 1h, which destroys older revisions",
-    };
-    let message = format!(
-        "nothing compacts this cluster. At the present rate, old revisions fill its quota of {} MiB within {within}, and then etcd takes no writes. {advice}. `kubectl etcd usage {}` shows which keys grow",
-        m.quota() / MIB,
-        s.cluster.name
-    );
-    Some((Reason::HistoryNotCompacted, message))
+/// What a compaction must achieve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// The size in bytes that no database is to reach.
+    pub quota: u64,
+    /// The bytes in use with which defragmentations can end the NOSPACE alarm.
+    pub curable: u64,
+    /// A revision up to which the history is gone.
+    pub compacted: u64,
+    /// Whether a snapshot is being read. Its member counts freed pages as in use until the snapshot ends.
+    pub has_snapshot: bool,
+}
+
+/// None while the operator must not compact. A refused spec does not stop it, because clients go on writing.
+pub fn limits(s: &ClusterSituation) -> Option<Limits> {
+    let replaces_data = quorum_loss::active(s).is_some() || restore_in_place::is_fencing(s);
+    let is_stopped = s.cluster.deleting || is_halted_anyway(s) || s.has_alarm(Alarm::Corrupt);
+    if s.cluster.has_retention || !s.is_formed() || replaces_data || is_stopped {
+        return None;
+    }
+    let members = || s.members.iter().filter(|m| !s.is_left_behind(&m.member.name));
+    Some(Limits {
+        quota: members().map(|m| largest_size(s, m)).min()?,
+        curable: members().map(curable).min()?,
+        compacted: s.compacted,
+        has_snapshot: s.snapshot.is_some(),
+    })
+}
+
+/// The member's quota, or less if its volume would be full first. A file that is larger already shows that nothing enforces
+/// the volume's size.
+fn largest_size(s: &ClusterSituation, m: &MemberFacts) -> u64 {
+    let of_volume = volume(m).map(|volume| disk::largest_file(volume, m.member.blueprint.wal_bytes()));
+    let of_volume = of_volume.filter(|largest| s.largest_file.is_some_and(|file| file < *largest));
+    let lower = pod_budget::quota(s, m).or(of_volume).filter(|_| !s.has_alarm(Alarm::NoSpace));
+    lower.map_or(m.quota(), |lower| lower.min(m.quota()))
+}
+
+fn curable(m: &MemberFacts) -> u64 {
+    let copy = volume(m)
+        .zip(m.probe.status())
+        .map(|(volume, status)| disk::room_for_copy(volume, m.member.blueprint.wal_bytes(), status.db_size));
+    disk::room(m.quota()).min(copy.unwrap_or(u64::MAX))
+}
+
+/// How long a database may go unmeasured while clients write: too short for them to fill it.
+pub fn sample_interval(quota: u64, in_use: u64) -> Duration {
+    Duration::from_millis(quota.saturating_sub(in_use) / (FASTEST_WRITES / 1_000)).max(COMMIT_INTERVAL)
 }

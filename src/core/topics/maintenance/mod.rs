@@ -1,6 +1,6 @@
-//! etcd's alarms NOSPACE and CORRUPT. Defragmentation is in [`crate::kinds::defrag`].
+//! Compaction, and etcd's alarms NOSPACE and CORRUPT. Defragmentation is in [`crate::kinds::defrag`].
 
-pub(crate) mod compaction;
+pub mod compaction;
 pub mod corruption;
 pub mod nospace;
 pub mod raft_entry;

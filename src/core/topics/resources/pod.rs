@@ -62,6 +62,7 @@ pub(crate) fn create(s: &MemberSituation) -> Option<MemberDecision> {
                 pvc_uid,
                 successor: s.successor.clone(),
                 voter_label: s.starts_labelled && s.pdb_covers_label,
+                budget: s.budget,
             })
         }
     })

@@ -2,7 +2,8 @@
 //!
 //! etcd's quota is per member, but its alarm stops the writes of the whole cluster. So the quota falls only while the data is
 //! known to fit, and goes up again if the data outgrows it before the last member has it. A new cluster derives both settings
-//! from its volumes. An existing cluster without them is not restarted, and gets a warning.
+//! from its volumes. An existing cluster without them is not restarted: it gets the count with its next rollout, and each new
+//! Pod gets a quota from `pod_budget`.
 
 use super::log_padding;
 use crate::{
@@ -26,7 +27,7 @@ pub(crate) fn volume(m: &MemberFacts) -> Option<u64> {
 }
 
 /// The size of the volume in the member's next Pod. A file system grows when it is mounted, at the latest.
-fn next_volume(m: &MemberFacts) -> Option<u64> {
+pub(super) fn next_volume(m: &MemberFacts) -> Option<u64> {
     match m.pvc.present() {
         Some(pvc) if m.is_down() || pvc.resize_pending.is_some() => pvc.requested.max(pvc.capacity),
         None if m.is_down() => m.member.blueprint.size,
@@ -34,12 +35,13 @@ fn next_volume(m: &MemberFacts) -> Option<u64> {
     }
 }
 
-fn quota_for(size: Option<u64>, wal: u64) -> Option<u64> {
-    disk::quota_for(size?, wal)
+/// The quota for volumes of this size, with the WAL of `b`.
+fn quota_for(size: Option<u64>, b: &Blueprint) -> Option<u64> {
+    disk::quota_for(size?, b.wal.unwrap_or(disk::wal_for(size?)))
 }
 
 fn snapshot_count_for(b: &Blueprint) -> Option<u64> {
-    Some(disk::snapshot_count_for(b.size?, b.quota, b.wal, b.max_request))
+    Some(disk::snapshot_count_for(b.size?, b.quota, b.wal_bytes(), b.max_request))
 }
 
 /// The derived settings of a cluster that has not formed.
@@ -52,7 +54,7 @@ pub(crate) fn of_new_cluster(s: &ClusterSituation) -> Derived {
     let quota = if s.cluster.restores {
         s.staying().find_map(|seed| of_restored(s, seed))
     } else {
-        quota_for(spec.size, spec.wal).filter(|quota| *quota < DEFAULT_QUOTA)
+        quota_for(spec.size, spec).filter(|quota| *quota < DEFAULT_QUOTA)
     };
     let with_quota = Blueprint { quota: asked_quota(s, quota), ..spec.clone() };
     Derived { quota, snapshot_count: snapshot_count_for(&with_quota) }
@@ -62,8 +64,7 @@ pub(crate) fn of_new_cluster(s: &ClusterSituation) -> Derived {
 /// in a cluster that derives nothing.
 pub(crate) fn for_restore(s: &ClusterSituation, m: &MemberFacts) -> Option<u64> {
     let derives = s.cluster.recorded.derived != Derived::default() && !s.cluster.has_quota;
-    quota_for(m.member.blueprint.size, m.member.blueprint.wal)
-        .filter(|quota| derives && *quota < DEFAULT_QUOTA)
+    quota_for(m.member.blueprint.size, &m.member.blueprint).filter(|quota| derives && *quota < DEFAULT_QUOTA)
 }
 
 /// The derived quota, if the member has got it for its restored data.
@@ -89,15 +90,37 @@ pub(crate) fn derived(s: &ClusterSituation, next: &Blueprint, shrunk: bool) -> D
     let had = s.cluster.recorded.derived;
     let (quota, data) = (had.quota.unwrap_or(DEFAULT_QUOTA), largest_database(s).map(|(_, bytes)| bytes));
     let quota = if shrunk {
-        quota_for(next.size, next.wal)
+        quota_for(next.size, next)
             .filter(|lower| *lower < quota && data.is_some_and(|data| data <= room(*lower)))
     } else if data.is_some_and(|data| is_near(data, quota)) {
         let smallest = s.staying().map(|m| m.member.blueprint.size.min(next_volume(m))).min().flatten();
-        quota_for(smallest.min(next.size), next.wal).filter(|higher| *higher > quota)
+        let size = smallest.min(next.size);
+        // Earlier releases left room for etcd's default WAL on small volumes too. An upgrade must restart no member.
+        let is_as_derived =
+            |size: u64| size < disk::ROOMY_VOLUME && quota == disk::held(size, disk::DEFAULT_WAL);
+        quota_for(size, next).filter(|higher| *higher > quota && !size.is_some_and(is_as_derived))
     } else {
         None
     };
-    Derived { quota: quota.or(had.quota), ..had }
+    let snapshot_count = had.snapshot_count.or_else(|| count_with_rollout(s, next));
+    Derived { quota: quota.or(had.quota), snapshot_count }
+}
+
+/// The count for a cluster that has derived none, if it needs one and an edit restarts its members anyway. A lower count needs
+/// a padded log, so it cannot come with just any new Pod.
+fn count_with_rollout(s: &ClusterSituation, next: &Blueprint) -> Option<u64> {
+    let old = s.target().filter(|old| (&old.pod, old.version) != (&next.pod, next.version))?;
+    let next =
+        Blueprint { quota: old.quota.max(asked_quota(s, s.cluster.recorded.derived.quota)), ..next.clone() };
+    let is_due = next.snapshot_count.is_none() && wal_exceeds(&next, next.size?).is_some();
+    snapshot_count_for(&next).filter(|_| is_due && log_padding::is_possible(s) == Some(true))
+}
+
+/// Whether neither the spec nor the operator has chosen the cluster's quota.
+pub(super) fn is_unset(s: &ClusterSituation) -> bool {
+    !s.cluster.has_quota
+        && s.cluster.recorded.derived.quota.is_none()
+        && s.target().is_some_and(|target| target.quota == DEFAULT_QUOTA)
 }
 
 fn asked_quota(s: &ClusterSituation, derived: Option<u64>) -> u64 {
@@ -186,10 +209,12 @@ pub(crate) fn warnings(s: &ClusterSituation, target: &Blueprint) -> Vec<ReasonMe
 }
 
 fn quota_exceeds(s: &ClusterSituation, target: &Blueprint, size: u64) -> Option<ReasonMessage> {
-    let (quota, held) = (target.quota.div_ceil(MIB), disk::held(size, target.wal));
+    let (quota, held) = (target.quota.div_ceil(MIB), disk::held(size, target.wal_bytes()));
     // The derived quota follows when the last volume is replaced, or when the size of the restored data is known.
     let follows = s.cluster.recorded.volume_replacement.is_some() || (s.cluster.restores && !s.is_formed());
-    if quota <= held / MIB || (follows && !s.cluster.has_quota) {
+    let fits = |fitted: u64| s.largest_file.is_none_or(|file| file <= room(fitted));
+    let comes_with_pods = is_unset(s) && quota_for(Some(size), target).is_some_and(fits);
+    if quota <= held / MIB || (follows && !s.cluster.has_quota) || comes_with_pods {
         return None;
     }
     let lower = match held {
@@ -200,7 +225,7 @@ fn quota_exceeds(s: &ClusterSituation, target: &Blueprint, size: u64) -> Option<
     let message = format!(
         "storage.size {}Mi does not hold a database at its quota ({quota} MiB), the copy that a defragmentation makes, and etcd's WAL (up to {} MiB). The disks of all members may fill up, and then etcd exits. Raise storage.size to {}Mi or more{lower}",
         size / MIB,
-        (target.wal + UNPURGED) / MIB,
+        (target.wal_bytes() + UNPURGED) / MIB,
         disk::needed_mib(target.quota, target.wal),
     );
     Some((Reason::QuotaExceedsStorage, message))
@@ -208,7 +233,7 @@ fn quota_exceeds(s: &ClusterSituation, target: &Blueprint, size: u64) -> Option<
 
 fn wal_exceeds(target: &Blueprint, size: u64) -> Option<ReasonMessage> {
     let (count, fits) = (log_padding::snapshot_count(target), snapshot_count_for(target)?);
-    let room = disk::room_for_entries(size, target.quota, target.wal);
+    let room = disk::room_for_entries(size, target.quota, target.wal_bytes());
     let message = || {
         format!(
             "etcd keeps the last {count} writes in its WAL, and the volumes have {} MiB for them. Writes that average more than {} KiB fill the disks of all members, and then etcd exits. Set options.snapshotCount to {fits}, which restarts the members",

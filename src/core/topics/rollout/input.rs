@@ -3,7 +3,7 @@
 use super::{
     drift,
     holds::{self, Hold, Update, Urgency},
-    liveness, metadata,
+    liveness, metadata, pod_budget,
     policy::{self, Member, Phase, Revision, Rollout, State},
     volume_expansion,
 };
@@ -202,7 +202,7 @@ fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
         return drift::to_update(s, m).filter(|_| s.cluster.is_rolling_update);
     }
     let may_renew = rolls(s) && !m.awaits_restart();
-    let grows = may_renew && volume_expansion::wants_restart(s, m);
+    let grows = may_renew && (volume_expansion::wants_restart(s, m) || pod_budget::wants_restart(s, m));
     let for_metadata = may_renew && metadata::may_hold_up(s, m);
     let due = drift::due(s, m).or(grows.then_some(Reason::VolumeGrows));
     let due = due.filter(|why| *why != Reason::RestartRequested || can_restart(m) || !is_down(s, m));
@@ -228,7 +228,7 @@ pub(super) fn can_restart(m: &MemberFacts) -> bool {
 fn may_end_nospace(s: &ClusterSituation, m: &MemberFacts) -> bool {
     let needs_it = m.probe.status().is_some_and(|status| status.db_size_in_use > disk::room(m.quota()))
         || s.to_defragment.first() == Some(&m.member.name)
-        || s.target().is_some_and(|target| m.quota() < target.quota);
+        || pod_budget::awaits_higher_quota(s, m);
     s.has_alarm(Alarm::NoSpace) && !m.member.memory && needs_it
 }
 

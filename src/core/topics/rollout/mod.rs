@@ -14,6 +14,7 @@ pub mod log_padding;
 mod metadata;
 pub(crate) mod pause;
 pub(crate) mod plan;
+pub mod pod_budget;
 pub mod policy;
 pub(crate) mod rollback;
 pub mod upgrade;

@@ -146,6 +146,12 @@ impl ScheduleReconciler {
     }
 }
 
+/// The last revision that this Pod has stored. None if it is no recorder, does not answer, or has not joined a chain yet.
+pub(crate) async fn stored_revision(pod: &Pod) -> Option<u64> {
+    let report = report(Some(pod).filter(|pod| is_recorder(pod))?).await?.ok()?;
+    u64::try_from(report.recorded.last()?.to.revision).ok()
+}
+
 /// None while the Pod has no address.
 async fn report(pod: &Pod) -> Option<Result<RecorderReport, String>> {
     let answer = timeout(TIMEOUT, ask(address(pod)?)).await.unwrap_or_else(|_| Err("no answer".into()));

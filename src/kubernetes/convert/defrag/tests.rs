@@ -3,6 +3,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+const MIB: u64 = 1 << 20;
+
 fn defrag(spec: Value, status: Value) -> EtcdDefrag {
     let object = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdDefrag",
         "metadata": {"namespace": "ns", "name": "d", "uid": "u", "resourceVersion": "1", "generation": 1},
@@ -16,13 +18,21 @@ fn rule_of(rule: Value) -> Result<Rule, String> {
 
 #[test]
 fn a_rule_means_what_its_fields_say_and_a_damaged_one_is_refused() {
-    let rule = |min_free_space, percent, min_reclaim| Ok(Rule { min_free_space, percent, min_reclaim });
-    assert_eq!(rule_of(Value::Null), rule(200 * MIB + 1, u64::MAX, 32 * MIB));
-    assert_eq!(rule_of(json!({"all": true})), rule(0, 100, 0));
+    let at_default_quota = |rule: Value| {
+        let rule = rule_of(rule).unwrap();
+        let threshold = rule.threshold(2_048 * MIB);
+        (threshold.min_free_space, rule.percent, threshold.min_reclaim)
+    };
+    assert_eq!(at_default_quota(Value::Null), (200 * MIB + 1, 80, 32 * MIB));
+    assert_eq!(at_default_quota(json!({"all": true})), (0, 100, 0));
+    assert_eq!(at_default_quota(json!({"freeSpaceAbove": "1Gi"})), (1024 * MIB + 1, u64::MAX, 32 * MIB));
     let both = json!({"freeSpaceAbove": "1Gi", "quotaUsageAbove": "80%", "minReclaim": "64Mi"});
-    assert_eq!(rule_of(both), rule(1024 * MIB + 1, 80, 64 * MIB));
+    assert_eq!(at_default_quota(both), (1024 * MIB + 1, 80, 64 * MIB));
     // The default must not be more than freeSpaceAbove.
-    assert_eq!(rule_of(json!({"freeSpaceAbove": "1Mi", "quotaUsageAbove": "1%"})), rule(MIB + 1, 1, MIB));
+    assert_eq!(
+        at_default_quota(json!({"freeSpaceAbove": "1Mi", "quotaUsageAbove": "1%"})),
+        (MIB + 1, 1, MIB + 1)
+    );
     // Largest that there can be, and what an object may have that was stored under other rules.
     assert!(rule_of(json!({"freeSpaceAbove": "15E"})).is_ok());
     for wrong in [
@@ -35,6 +45,16 @@ fn a_rule_means_what_its_fields_say_and_a_damaged_one_is_refused() {
     ] {
         let field = wrong.as_object().unwrap().keys().next().unwrap().clone();
         assert!(rule_of(wrong.clone()).unwrap_err().contains(&field), "{wrong}");
+    }
+}
+
+#[test]
+fn without_a_rule_a_mostly_empty_file_is_reclaimed_at_every_quota() {
+    for quota in [12 * MIB, 102 * MIB, 204 * MIB, 2_048 * MIB, 8_192 * MIB] {
+        for rule in [Value::Null, json!({})] {
+            let free = rule_of(rule).unwrap().threshold(quota).min_free_space;
+            assert!((quota / 50..quota / 5).contains(&free), "{quota}");
+        }
     }
 }
 

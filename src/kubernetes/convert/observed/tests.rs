@@ -495,17 +495,6 @@ fn a_leading_v_changes_neither_the_target_nor_a_member_nor_its_image() {
 }
 
 #[test]
-fn auth_without_a_word_about_compaction_is_a_warning() {
-    let warned = |enabled: bool, retention: Option<&str>| {
-        let spec = json!({"auth": {"enabled": enabled}, "options": {"autoCompactionRetention": retention}});
-        let view = cluster(&cluster_object(json!({ "spec": spec })));
-        view.warnings.iter().any(|w| w.reason == Reason::CompactionNeedsRoot)
-    };
-    assert!(warned(true, None));
-    assert!(!warned(false, None) && !warned(true, Some("1h")) && !warned(true, Some("0")));
-}
-
-#[test]
 fn a_memory_limit_below_the_data_in_memory_is_a_warning_and_no_refusal_of_its_own() {
     let of = |limit: &str| {
         let spec = json!({"storage": {"medium": "Memory", "size": "512Mi"},

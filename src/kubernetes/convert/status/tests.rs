@@ -335,6 +335,7 @@ fn the_version_that_a_member_runs_is_told_and_kept_while_it_does_not_answer() {
             term: 2,
             raft_index: 9,
             applied_index: 9,
+            revision: 1,
             db_size: 0,
             db_size_in_use: 0,
             version: Some(version.parse().unwrap()),

@@ -25,8 +25,9 @@ async fn monitor(server: &Server, tls: Option<TlsConfig>) -> JoinHandle<EtcdFail
     let dialer = Dialer::new(deadlines, Arc::new(tls.map(Arc::new)));
     let reader = Etcd::new(Arc::new(Channels::new()), dialer, Arc::new(|| Time(0))).into_reader();
     let (target, (sender, mut heartbeats)) = (server.target(), mpsc::unbounded_channel::<Heartbeat>());
-    let task =
-        tokio::spawn(async move { reader.monitor(&target, &|heartbeat| drop(sender.send(heartbeat))).await });
+    let task = tokio::spawn(async move {
+        reader.monitor(&target, &|heartbeat| drop(sender.send(heartbeat)), None).await
+    });
     loop {
         let Some(heartbeat) = timeout(PATIENCE, heartbeats.recv()).await.unwrap() else {
             panic!("{:?}", task.await)
@@ -55,7 +56,7 @@ async fn etcd_ends_the_connection_when_it_has_lost_its_quorum() {
         let reader = Etcd::new(Arc::new(Channels::new()), dialer, Arc::new(|| Time(0))).into_reader();
         let target = a.target();
         // Without heartbeats, only the Watch stream can tell.
-        let task = tokio::spawn(async move { reader.monitor(&target, &|_| {}).await });
+        let task = tokio::spawn(async move { reader.monitor(&target, &|_| {}, None).await });
         monitor(&a, None).await.abort();
         assert!(!task.is_finished());
         b.kill();

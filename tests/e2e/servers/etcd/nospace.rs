@@ -107,7 +107,7 @@ fn on_disk(path: &std::path::Path) -> u64 {
 #[tokio::test]
 async fn the_derived_quota_stops_writes_while_the_default_volume_has_room_for_a_defragmentation() {
     let volume = 1 << 30;
-    let quota = disk::quota_for(volume, etcd_operator_api::EtcdOptions::wal_bytes(None)).unwrap();
+    let quota = disk::quota_for(volume, etcd_operator_api::EtcdOptions::wal_bytes(None, volume)).unwrap();
     let quota = format!("--quota-backend-bytes={quota}");
     for minor in minors() {
         let server = Server::seed(version(minor), &[&quota]).await;

@@ -55,7 +55,13 @@ async fn a_pod_is_annotated_once_when_its_copy_changes_and_not_after_its_creatio
     kubernetes
         .act_member(
             &member,
-            MemberAction::CreatePod { instruction, pvc_uid: None, successor: None, voter_label: false },
+            MemberAction::CreatePod {
+                instruction,
+                pvc_uid: None,
+                successor: None,
+                voter_label: false,
+                budget: Default::default(),
+            },
         )
         .await
         .unwrap();

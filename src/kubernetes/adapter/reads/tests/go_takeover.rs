@@ -15,6 +15,7 @@ use etcd_operator_api::{DriftMode, EtcdClusterStatus, conditions, labels};
 use etcd_operator_core::{
     action::{ClusterAction, ClusterDecision, MemberAction, MemberDecision},
     cluster::decide,
+    disk::SNAPSHOT_COUNT,
     etcd::{ListedMember, MemberList, MemberStatus, Probe},
     guard::GuardReport,
     member,
@@ -23,6 +24,7 @@ use etcd_operator_core::{
     situation::{MemberSituation, ObservedList},
     status::report,
     time::Time,
+    topics::rollout::log_padding::BATCH,
     view::{JoinInstruction, ServiceKind},
 };
 use k8s_openapi::api::{
@@ -176,6 +178,7 @@ impl World {
                 term: 2,
                 raft_index: 9,
                 applied_index: 9,
+                revision: 1,
                 db_size: 1,
                 db_size_in_use: 1,
                 version: None,
@@ -516,5 +519,8 @@ fn an_edit_that_was_never_rolled_waits_for_the_next_edit_that_means_something() 
     assert_eq!(drift(&world), Some(DriftMode::Accepted));
 
     world.edit(&json!({"replicas": 1, "options": {"logLevel": "warn"}}));
-    assert_eq!((world.run(), drift(&world)), (vec!["PutBudget", "RollMember"], Some(DriftMode::Rolled)));
+    assert_eq!((world.run(), drift(&world)), (vec!["PadLog", "PutBudget"], Some(DriftMode::Rolled)));
+    // The rollout brings the snapshot count that fits the volume.
+    (0..=SNAPSHOT_COUNT / BATCH).for_each(|_| world.memory.padded());
+    assert_eq!(world.run(), ["RollMember"]);
 }

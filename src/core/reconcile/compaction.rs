@@ -1,0 +1,271 @@
+//! When the operator compacts, and to which revision.
+//!
+//! A round begins when the bytes in use near the quota. Each step removes the oldest revisions by an estimate of their size, and
+//! then measures. The round ends when there is room again, or when only the newest writes are left. The next round needs new
+//! growth, so a database that is full of live keys causes no loop.
+
+use std::time::Duration;
+
+use crate::{
+    backoff::Backoff,
+    cluster::RESYNC_INTERVAL,
+    etcd::{Alarm, Compacted, MemberStatus},
+    history::{Compaction, History},
+    ids::{ClusterId, MemberId},
+    time::Time,
+    topics::{maintenance::compaction::Limits, rollout::budget::is_near},
+};
+
+/// Seconds of writes that must still fit when a round begins. The file is larger than the bytes in use, and a busy member
+/// takes a while to free pages.
+const LEAD_SECONDS: u64 = 3;
+/// How long the recorders' answer is used before they are asked again.
+const ANSWER_TTL: Duration = Duration::from_millis(500);
+
+/// How far the recorders of a cluster's continuous backups have got.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Recorded {
+    /// A recorder does not say.
+    #[default]
+    Unknown,
+    /// Every recorder has stored this revision.
+    UpTo(u64),
+    /// The cluster has no continuous backup.
+    NotNeeded,
+}
+
+/// The call to make.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CompactionStep {
+    /// Ask the recorders how far they have got.
+    AskRecorders,
+    /// Compact the history before this revision.
+    Compact(u64),
+}
+
+/// The part of a member's Status that counts here.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    at: Time,
+    cluster: ClusterId,
+    member: MemberId,
+    index: u64,
+    revision: u64,
+    in_use: u64,
+    is_full: bool,
+}
+
+/// A compaction in flight.
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    revision: u64,
+    ends_round: bool,
+}
+
+/// Decides on one member's samples. All members hold the same revisions.
+#[derive(Debug, Clone, Default)]
+pub struct Compactor {
+    limits: Option<Limits>,
+    sample: Option<Sample>,
+    history: History,
+    /// The revision of its last compaction.
+    compacted: u64,
+    /// Bytes a second of recent growth.
+    rate: u64,
+    /// The bytes in use after the last round, or the fewest since.
+    rest: u64,
+    /// Whether the last round has left only the newest writes.
+    is_exhausted: bool,
+    /// The bytes that compactions have freed during this NOSPACE alarm.
+    freed: u64,
+    /// The bytes in use that the present round aims at.
+    goal: Option<u64>,
+    pending: Option<Pending>,
+    recorded: Recorded,
+    is_asking: bool,
+    ask_after: Time,
+    backoff: Option<Backoff>,
+    not_before: Time,
+}
+
+impl Compactor {
+    /// Takes the limits of a reconcile, and the last probe of the sampled member. Without limits it forgets everything, because
+    /// the data may be replaced meanwhile.
+    pub fn reconciled(&mut self, limits: Option<Limits>, probed: Option<&MemberStatus>, now: Time) {
+        if limits.is_none() {
+            *self = Self::default();
+        }
+        self.limits = limits;
+        // During the alarm no write causes a sample.
+        let is_news = |status: &&MemberStatus| {
+            self.sample.is_none_or(|last| last.is_full || status.has_alarm(Alarm::NoSpace))
+        };
+        if let Some(status) = probed.filter(is_news) {
+            self.sampled(status, now);
+        }
+    }
+
+    /// Records a member's Status. While a compaction runs, the size says nothing.
+    pub fn sampled(&mut self, status: &MemberStatus, now: Time) {
+        let is_late = |last: Sample| last.member == status.member_id && status.applied_index < last.index;
+        if self.pending.is_none() && !self.sample.is_some_and(is_late) {
+            self.record(status, true, now);
+        }
+    }
+
+    /// `shows_growth` is false if the change in size includes a compaction.
+    fn record(&mut self, status: &MemberStatus, shows_growth: bool, now: Time) {
+        let Some(limits) = self.limits else { return };
+        let sample = Sample {
+            at: now,
+            cluster: status.cluster_id,
+            member: status.member_id,
+            index: status.applied_index,
+            revision: status.revision,
+            in_use: status.db_size_in_use,
+            is_full: status.has_alarm(Alarm::NoSpace),
+        };
+        if self.sample.is_some_and(|last| last.cluster != sample.cluster) {
+            *self = Self { limits: self.limits, ..Self::default() };
+        }
+        let grown = match self.sample.replace(sample) {
+            None => sample.in_use,
+            Some(last) => {
+                let measured = sample.in_use.checked_sub(last.in_use);
+                let measured = measured.filter(|_| shows_growth && last.member == sample.member);
+                let millis = u64::try_from(now.since(last.at).as_millis()).unwrap_or(u64::MAX);
+                // A sample between two commits shows no growth.
+                let recent = if millis < 1_000 { self.rate / 2 } else { 0 };
+                self.rate = recent.max(measured.unwrap_or(0).saturating_mul(1_000) / millis.max(100));
+                let revisions = sample.revision.saturating_sub(last.revision);
+                measured.unwrap_or_else(|| self.history.bytes_of_next(revisions).min(sample.in_use))
+            }
+        };
+        self.history.record(sample.revision, grown, limits.quota / 32);
+        if limits.compacted <= sample.revision {
+            self.history.was_compacted(limits.compacted);
+        }
+        if shows_growth {
+            self.history.shrink_to(sample.in_use);
+        }
+        self.rest = self.rest.min(sample.in_use);
+        if !sample.is_full {
+            self.freed = 0;
+        }
+    }
+
+    /// The bytes in use above which a round begins: 80 % of the quota, or two thirds under fast writes. After a round that
+    /// left more, a third of the remaining room must fill first.
+    fn threshold(&self, limits: Limits, sample: Sample) -> u64 {
+        let quota = limits.quota;
+        if sample.is_full {
+            return limits.curable.min(quota / 5 * 4);
+        }
+        let lead = self.rate.saturating_mul(LEAD_SECONDS).clamp(quota / 5, quota / 3);
+        (quota - lead).max(self.rest + (quota.saturating_sub(self.rest) / 3).max(quota / 64))
+    }
+
+    /// The next call. The caller reports its result.
+    pub fn next(&mut self, now: Time) -> Option<CompactionStep> {
+        let (limits, sample) = (self.limits?, self.sample?);
+        if self.pending.is_some() || now < self.not_before {
+            return None;
+        }
+        let (quota, in_use, threshold) = (limits.quota, sample.in_use, self.threshold(limits, sample));
+        // A round that is close to its goal would only chase the writes.
+        if in_use <= self.goal.map_or(threshold, |goal| threshold.min(goal + quota / 10)) {
+            if self.goal.is_some() {
+                self.end_round(in_use, false);
+            }
+            return None;
+        }
+        let goal = *self.goal.get_or_insert(threshold.min(quota / 5 * 4) / 4 * 3);
+        // Watchers may still be reading the newest writes.
+        let kept = if sample.is_full { 0 } else { quota.saturating_sub(in_use) / 4 };
+        let newest = match kept {
+            0 => sample.revision,
+            _ => self.history.revision_freeing(self.history.bytes().saturating_sub(kept)),
+        };
+        let wanted = self.history.revision_freeing(in_use - goal).min(newest);
+        if wanted <= self.history.compacted() {
+            self.end_round(in_use, true);
+            return None;
+        }
+        // Above this size, writes count for more than a backup without a gap.
+        let critical = if sample.is_full { limits.curable } else { threshold.midpoint(quota) };
+        let cannot_wait = in_use > critical && !sample.is_full;
+        if now >= self.ask_after && !cannot_wait {
+            return (!std::mem::replace(&mut self.is_asking, true)).then_some(CompactionStep::AskRecorders);
+        }
+        let mut revision = wanted.min(self.recorders_allow(limits));
+        if in_use > critical {
+            let margin = if sample.is_full { 0 } else { quota / 20 };
+            revision = revision.max(self.history.revision_freeing(in_use - critical + margin).min(wanted));
+        } else if revision
+            < wanted.min(self.history.revision_freeing(quota / 32)).max(self.history.compacted() + 1)
+        {
+            self.goal = None;
+            return None;
+        }
+        let is_unmeasurable = limits.has_snapshot && !sample.is_full;
+        self.pending = Some(Pending { revision, ends_round: revision == newest || is_unmeasurable });
+        Some(CompactionStep::Compact(revision))
+    }
+
+    /// The highest revision that costs no recorder its chain. A recorder resumes by reading its last revision again.
+    fn recorders_allow(&self, limits: Limits) -> u64 {
+        match self.recorded {
+            Recorded::Unknown => 0,
+            Recorded::UpTo(stored) if stored >= self.compacted.max(limits.compacted) => {
+                stored.saturating_sub(1)
+            }
+            // That recorder has the revisions in its spool, or has lost them.
+            Recorded::UpTo(_) | Recorded::NotNeeded => u64::MAX,
+        }
+    }
+
+    fn end_round(&mut self, in_use: u64, is_exhausted: bool) {
+        (self.goal, self.rest, self.is_exhausted) = (None, in_use, is_exhausted);
+    }
+
+    /// Records the answer to [`CompactionStep::AskRecorders`].
+    pub fn on_recorded(&mut self, recorded: Recorded, now: Time) {
+        (self.recorded, self.is_asking, self.ask_after) = (recorded, false, now + ANSWER_TTL);
+    }
+
+    /// Records the result of [`CompactionStep::Compact`], or None if the call has failed.
+    pub fn on_compacted(&mut self, result: Option<&Compacted>, now: Time) {
+        let Some(Pending { revision, ends_round }) = self.pending.take() else { return };
+        let Some(Compacted { is_new, status }) = result else {
+            let backoff =
+                self.backoff.get_or_insert_with(|| Backoff::new(Duration::from_millis(200), RESYNC_INTERVAL));
+            self.not_before = now + backoff.failed(now);
+            return;
+        };
+        self.backoff = None;
+        if let Some(before) = self.sample.filter(|before| before.is_full) {
+            self.freed += before.in_use.saturating_sub(status.db_size_in_use);
+        }
+        self.record(status, false, now);
+        self.compacted = revision;
+        if *is_new {
+            self.history.compact(revision);
+        } else {
+            self.history.was_compacted(revision);
+        }
+        if ends_round {
+            self.end_round(status.db_size_in_use, self.limits.is_some_and(|limits| !limits.has_snapshot));
+        }
+    }
+
+    /// What other decisions need to know.
+    pub fn state(&self) -> Compaction {
+        let Some((limits, sample)) = self.limits.zip(self.sample) else { return Compaction::Idle };
+        match sample.is_full {
+            true if self.pending.is_some() || self.is_asking => Compaction::Running,
+            true if self.freed > limits.quota / 100 => Compaction::Freed,
+            false if self.is_exhausted && is_near(self.rest, limits.quota) => Compaction::FullOfKeys,
+            _ => Compaction::Idle,
+        }
+    }
+}
