@@ -45,7 +45,7 @@ pub struct Context {
     /// One queue for each namespace. A rollout passes it before it joins [`Self::rollouts`].
     pub rollouts_in_namespace: Queues,
     pub starts: StartRateLimit,
-    /// How long a member's node may be gone before the member is replaced. None means never replace it.
+    /// `--replace-lost-node-after`. None if it is not set, and zero means never.
     pub lost_node_after: Option<Duration>,
     /// Generates a unique member name from the cluster's name.
     pub names: Arc<dyn Fn(&str) -> MemberName + Send + Sync>,

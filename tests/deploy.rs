@@ -125,6 +125,11 @@ const EVERYWHERE: Rights = &[
     ),
     ("", "pods/eviction", &[("create", "a restart stands in one queue with drains")]),
     ("", "nodes", &[LIST, ("watch", "which members to evacuate, and which nodes could take them")]),
+    (
+        "",
+        "persistentvolumes",
+        &[("get", "which nodes can mount the volume of a voter on a shared or deleted node")],
+    ),
     ("", "resourcequotas", &[("list", "whether a Pod that the quorum needs makes room for its successor")]),
     ("", "limitranges", &[("list", "what that successor will request")]),
     (

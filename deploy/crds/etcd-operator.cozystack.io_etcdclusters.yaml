@@ -96,8 +96,8 @@ spec:
                 type: object
               affinity:
                 description: |-
-                  Affinity of the members' Pods. With neither this nor topologySpreadConstraints, Pods prefer nodes and
-                  zones that have no other member of the cluster.
+                  Affinity of the members' Pods. Pods also prefer nodes and zones that have no other member of the cluster, unless a
+                  podAntiAffinity selects the members. An empty podAntiAffinity turns that preference off, and no voter is moved.
                 properties:
                   nodeAffinity:
                     properties:
@@ -1993,7 +1993,9 @@ spec:
                   type: object
                 type: array
               topologySpreadConstraints:
-                description: Topology spread constraints of the members' Pods. See affinity for the default.
+                description: |-
+                  Topology spread constraints of the members' Pods. They replace the default preference for different zones. One with the
+                  topologyKey kubernetes.io/hostname replaces that for different nodes too.
                 items:
                   properties:
                     labelSelector:
@@ -3754,6 +3756,39 @@ spec:
                   storageClassName:
                     description: StorageClass of the new volumes. Absent means the default class.
                     type: string
+                type: object
+              voterMove:
+                description: The attempts to move a voter off a node that it shares with another voter. Absent once a move has succeeded.
+                properties:
+                  failures:
+                    description: Number of attempts that have failed.
+                    format: int32
+                    type: integer
+                  freeNodes:
+                    description: The nodes that are free for this attempt.
+                    items:
+                      type: string
+                    type: array
+                  member:
+                    description: The voter that is to move. Absent between attempts.
+                    type: string
+                  podUID:
+                    description: UID of the Pod that the voter is to leave.
+                    type: string
+                  retryAfter:
+                    description: End of the backoff after the last failure.
+                    format: date-time
+                    type: string
+                  revision:
+                    description: Digest of the Pods' settings at the last attempt.
+                    type: string
+                  triedNodes:
+                    description: |-
+                      The free nodes that did not take a voter. They are tried again after an edit of the Pods' settings, or once they have
+                      stopped being free for a while.
+                    items:
+                      type: string
+                    type: array
                 type: object
             type: object
         required:

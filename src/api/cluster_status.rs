@@ -81,6 +81,10 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_replacement: Option<VolumeReplacementStatus>,
 
+    /// The attempts to move a voter off a node that it shares with another voter. Absent once a move has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub voter_move: Option<Box<VoterMoveStatus>>,
+
     /// What happens to members whose spec differs from `observed`. Absent until this operator has reconciled the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift: Option<DriftMode>,
@@ -270,6 +274,38 @@ pub struct VolumeReplacementStatus {
     /// Whether the new volumes are smaller than the old ones, which lowers a derived quota once the last is replaced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub smaller: bool,
+}
+
+/// The attempts to move a voter off a shared node.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VoterMoveStatus {
+    /// The voter that is to move. Absent between attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
+
+    /// UID of the Pod that the voter is to leave.
+    #[serde(rename = "podUID", skip_serializing_if = "Option::is_none")]
+    pub pod_uid: Option<String>,
+
+    /// The nodes that are free for this attempt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub free_nodes: Vec<String>,
+
+    /// The free nodes that did not take a voter. They are tried again after an edit of the Pods' settings, or once they have
+    /// stopped being free for a while.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tried_nodes: Vec<String>,
+
+    /// Digest of the Pods' settings at the last attempt.
+    pub revision: String,
+
+    /// Number of attempts that have failed.
+    pub failures: i32,
+
+    /// End of the backoff after the last failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_after: Option<Time>,
 }
 
 /// One of the rollouts that turn TLS on or off.

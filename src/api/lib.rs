@@ -72,7 +72,7 @@ pub use cluster_status::{
     BrokenLinkStatus, CertificatesStatus, ClientCaStatus, DriftMode, EtcdClusterStatus, LastGoodStatus,
     MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus, RefusedRecovery,
     RejectedCertificate, RequestStatus, RetryStatus, RollbackStatus, StalePodStatus, TlsPass, TlsRepair,
-    VolumeReplacementStatus,
+    VolumeReplacementStatus, VoterMoveStatus,
 };
 pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};
 pub use crd::{CrdError, crd_file_name, crds};

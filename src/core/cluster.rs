@@ -18,7 +18,7 @@ use crate::{
         recovery::{quorum_loss, restore_in_place},
         resources::{owned_objects, pdb},
         rollout::{budget, downgrade, log_padding, plan, rollback, volume_replacement},
-        rollout_limit,
+        rollout_limit, spread,
         tls::{cert_manager, rotation, self_signed, transition},
     },
 };
@@ -89,6 +89,7 @@ const FORMED: &[Check] = &[
     rollout_limit::wait,
     plan::routine,
     rollback::wait,
+    spread::replace,
     owned_objects::wait_for_voter_label,
     root_password::wait,
 ];

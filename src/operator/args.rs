@@ -80,10 +80,11 @@ pub(crate) struct Args {
     #[arg(long, default_value = "150")]
     pub(crate) max_idle_connections: usize,
 
-    /// Replace a member after its node has been gone for this long, such as 30m or 1h30m. Minimum 1m. 0 disables it. A node
-    /// that is only down looks the same, so set it longer than your longest repair.
-    #[arg(long, env = "ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", default_value = "0", value_parser = lost_node_time)]
-    pub(crate) replace_lost_node_after: Duration,
+    /// Replace a member after its Node has been deleted or not Ready for this long, such as 30m or 1h30m. Set it longer than your
+    /// longest repair. Minimum 1m. 0 replaces no voter. Default: 5m for a Node that is deleted with the member's volume, and never
+    /// for a Node that is only not Ready.
+    #[arg(long, env = "ETCD_OPERATOR_REPLACE_LOST_NODE_AFTER", value_parser = lost_node_time)]
+    pub(crate) replace_lost_node_after: Option<Duration>,
 
     /// DNS domain of the Kubernetes cluster, for the SANs of certificates. Default: from /etc/resolv.conf, or cluster.local.
     #[arg(long)]
@@ -199,11 +200,11 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_node_is_waited_for_unless_a_time_is_given_that_a_restart_does_not_take() {
-        let after = |args: &[&str]| parse(args).replace_lost_node_after.as_secs();
-        assert_eq!(after(&[]), 0);
-        assert_eq!(after(&["--replace-lost-node-after=30m"]), 1_800);
-        assert_eq!(after(&["--replace-lost-node-after", "2h"]), 7_200);
+    fn the_time_for_a_lost_node_is_unset_or_zero_or_longer_than_a_restart() {
+        let after = |args: &[&str]| parse(args).replace_lost_node_after.map(|after| after.as_secs());
+        assert_eq!([after(&[]), after(&["--replace-lost-node-after=0"])], [None, Some(0)]);
+        assert_eq!(after(&["--replace-lost-node-after=30m"]), Some(1_800));
+        assert_eq!(after(&["--replace-lost-node-after", "2h"]), Some(7_200));
         assert_eq!(
             (lost_node_time("90"), lost_node_time("0h")),
             (Ok(Duration::from_secs(90)), Ok(Duration::ZERO))

@@ -49,8 +49,9 @@ async fn lacking_permissions(
     // These rules serve to find operators in other namespaces, which only happens with leader election.
     let finds_others = |rule: &PolicyRule| of(rule, &["coordination.k8s.io", "authorization.k8s.io"]);
     let is_global = |rule: &PolicyRule| finds_others(rule) || of(rule, &["admissionregistration.k8s.io"]);
-    // Nodes are optional, and their watch does its own check.
-    let is_needed = |rule: &PolicyRule| rule.resources.iter().flatten().all(|resource| resource != "nodes");
+    // The watch of Nodes does its own checks.
+    let is_optional = |resource: &String| ["nodes", "persistentvolumes"].contains(&resource.as_str());
+    let is_needed = |rule: &PolicyRule| !rule.resources.iter().flatten().any(is_optional);
     let (mut everywhere, work): (Vec<_>, Vec<_>) =
         rules("ClusterRole").into_iter().filter(is_needed).partition(is_global);
     let mut scopes = Vec::new();

@@ -209,7 +209,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         creations_in_namespace: Queues::new(MAX_CREATIONS_IN_NAMESPACE, CREATION_TIMEOUT),
         rollouts: Queues::new(max_concurrent_rollouts.get(), ROLLOUT_TIMEOUT),
         rollouts_in_namespace: Queues::new(MAX_ROLLOUTS_IN_NAMESPACE, ROLLOUT_TIMEOUT),
-        lost_node_after: (!replace_lost_node_after.is_zero()).then_some(replace_lost_node_after),
+        lost_node_after: replace_lost_node_after,
         channels,
         starts: StartRateLimit::new(max_starts_per_second),
         workers: Mutex::default(),

@@ -15,7 +15,7 @@ manager:
   watchNamespaces: []
   # Grant cluster-wide RBAC permissions despite watchNamespaces, for namespaces that are created later: see docs/security.md.
   clusterWideRights: false
-  # Grant list and watch on Nodes, which spec.evacuation needs. Namespaced RBAC never includes them.
+  # Grant list and watch on Nodes, and get on PersistentVolumes: see docs/security.md. Namespaced RBAC never includes them.
   readNodes: true
   # Label selector for the EtcdClusters to reconcile, such as team=a. Default: all.
   watchSelector: ""

@@ -2,8 +2,8 @@
 //!
 //! The evidence must be unambiguous: the data is gone, belongs to another member or is unreadable, or etcd has removed the
 //! member. Problems that a user must fix (memory, images, nodes, flags) are reported and never "healed". The replacement
-//! would fail the same way, and one by one all members would be lost. That includes a lost node, unless the user has opted
-//! in ([`crate::lost_node`]).
+//! would fail the same way, and one by one all members would be lost. That includes a node that is only not Ready, unless
+//! the user has opted in ([`crate::lost_node`]).
 
 use crate::{
     disk::room,

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod canary;
+pub(crate) mod crowding;
 pub mod endpoint;
 pub mod health;
 pub mod lost;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     condition::ReasonMessage,
     etcd::quorum,
-    evidence::volume_drift::is_to_be_replaced,
+    evidence::{crowding, volume_drift::is_to_be_replaced},
     nodes::{NodeView, Successor},
     reason::Reason,
     running::STUCK,
@@ -59,7 +59,7 @@ pub(crate) fn is_due(s: &ClusterSituation, m: &MemberFacts) -> bool {
 }
 
 fn leaves(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    !m.member.stays() || is_to_be_replaced(s, m) || is_due(s, m)
+    !m.member.stays() || is_to_be_replaced(s, m) || is_due(s, m) || crowding::awaits_successor(s, m)
 }
 
 /// Where the Pod of a new member must go. None if it replaces no member that still exists.
@@ -121,7 +121,8 @@ pub(crate) fn is_evacuated(s: &ClusterSituation, m: &MemberFacts) -> bool {
     s.wanted() == Some(s.members.len()) && s.members.iter().all(works) && s.takes_writes()
 }
 
-/// The members that are to leave their nodes, or else a quorum that needlessly depends on one node or zone.
+/// The members that are to leave their nodes, or else a quorum that needlessly depends on one node or zone, and that
+/// no move of a voter will cure.
 pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
     if s.cluster.evacuate_after.is_some() && s.nodes.of_members.is_empty() && s.serving() > 0 {
         let message =
@@ -144,15 +145,36 @@ pub(crate) fn warning(s: &ClusterSituation) -> Option<ReasonMessage> {
         return Some((Reason::NodeUnschedulable, message));
     }
     let replicas = Some(s.cluster.replicas).filter(|n| [s.members.len(), s.voters().count()] == [*n; 2])?;
+    if crowding::is_curable(s) {
+        return None;
+    }
     let domains: [(&str, Domain, usize); 2] = [
         ("node", |node| Some(&node.name), s.nodes.usable_nodes),
         ("zone", |node| node.zone.as_ref(), s.nodes.usable_zones),
     ];
     domains.into_iter().filter(|(_, _, usable)| usable * spare(s) >= replicas).find_map(|(kind, domain, _)| {
         let message = format!(
-            "losing {kind} {} would cost the quorum, although there are enough other {kind}s. To move a voter away, delete the voter's EtcdMember. Its volume is deleted once its successor votes",
-            crowded(s, domain)?
+            "losing {kind} {} would cost the quorum, although there are enough other {kind}s. {}To move a voter away, delete the voter's EtcdMember. Its volume is deleted once its successor votes",
+            crowded(s, domain)?,
+            not_moved(s).unwrap_or_default()
         );
         Some((Reason::SingleFailureDomain, message))
     })
+}
+
+/// A sentence that says why no voter moves to a free node.
+fn not_moved(s: &ClusterSituation) -> Option<String> {
+    let node = s.nodes.free.first()?;
+    let tried = s.cluster.recorded.voter_move.as_deref().is_some_and(|last| last.tried.contains(node));
+    let why = match tried {
+        true => format!(
+            "The operator has tried to move one, but the scheduler did not choose node {node}. Make room there. "
+        ),
+        false if !s.cluster.is_rolling_update => "With OnDelete, the operator moves no voter. ".into(),
+        false if s.nodes.volumes.is_empty() && !s.members.iter().any(|m| m.member.memory) => {
+            "The operator moves no voter while it cannot get PersistentVolumes. Check its RBAC. ".into()
+        }
+        false => return None,
+    };
+    Some(why)
 }

@@ -13,6 +13,25 @@ pub struct NodesView {
     pub usable_nodes: usize,
     /// The zones of such nodes, counted likewise.
     pub usable_zones: usize,
+    /// The newest few of those nodes that have no member. Empty unless members share a node and the spec lets them be spread.
+    pub free: Vec<String>,
+    /// By the UID of the EtcdMember: where its volume can be mounted. Only for a member that shares a node while another is free,
+    /// or whose Node is deleted. No entry if the PersistentVolume cannot be read.
+    pub volumes: BTreeMap<Uid, Reach>,
+}
+
+/// The nodes that can mount a volume, by the node affinity of its PersistentVolume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reach {
+    /// The PersistentVolume is being read.
+    Reading,
+    /// No Node can, Ready or not.
+    Nowhere,
+    /// Some Node can.
+    Somewhere {
+        /// Like [`NodesView::free`], of the nodes that can mount the volume.
+        free: Vec<String>,
+    },
 }
 
 /// The node of a member.
@@ -26,6 +45,8 @@ pub struct NodeView {
     pub unschedulable: bool,
     /// Whether it is deleted or not Ready.
     pub down: bool,
+    /// Whether no Node has this name.
+    pub deleted: bool,
 }
 
 /// What the scheduler must know about a member that replaces others.

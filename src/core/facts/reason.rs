@@ -674,8 +674,8 @@ reasons! {
     /// Check the disk of PVC `data-<member>`. With a quorum, follow the replacement with `kubectl etcd wait <cluster>`. Without
     /// one, keep that PVC, and take the steps of [QuorumLost](restore.md#recover-a-lost-quorum).
     Warning DataDamaged,
-    /// The member's node has been gone for longer than --replace-lost-node-after. The operator replaces the member if the
-    /// others hold a quorum.
+    /// The member's Node was deleted with its volume five minutes ago, or has been gone for longer than
+    /// --replace-lost-node-after. The operator replaces the member if the others hold a quorum.
     ///
     /// If the [node is gone for good](troubleshooting.md#a-node-is-gone-for-good), run `kubectl delete node <node>` so that
     /// the Pod can be deleted.
@@ -687,7 +687,9 @@ reasons! {
     ///
     /// Allow it to list and watch them.
     Warning NodesUnknown,
-    /// Losing one node or zone would cost the quorum.
+    /// Voters share a node while another node is free, so the operator [moves one voter](maintenance.md#voters-that-share-a-node).
+    Normal VoterMoves,
+    /// Losing one node or zone would cost the quorum, and the operator cannot [move a voter](maintenance.md#voters-that-share-a-node).
     ///
     /// Make room on another node or zone, then move a voter with `kubectl etcd replace-member <member>`. It stays until its
     /// successor votes.

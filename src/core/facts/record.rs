@@ -29,6 +29,8 @@ pub struct ClusterRecord {
     pub drift: Option<Drift>,
     /// The edit of `storage` that members are replaced for. None if none is left to replace.
     pub volume_replacement: Option<VolumeReplacement>,
+    /// The attempts to move a voter off a shared node. None if there has been none since the last success.
+    pub voter_move: Option<Box<VoterMove>>,
     /// The current rollout of a TLS transition. None if all members are at the target's stages.
     pub tls_pass: Option<Pass>,
     /// The replacement of certificates that no longer work. None if they do.
@@ -217,6 +219,23 @@ impl VolumeReplacement {
     pub fn is_for(&self, blueprint: &Blueprint) -> bool {
         blueprint.size == Some(self.size) && blueprint.class == self.class
     }
+}
+
+/// The attempts to move a voter off a shared node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VoterMove {
+    /// The voter that is to move, and the Pod that it is to leave. None between attempts.
+    pub voter: Option<(MemberName, Uid)>,
+    /// The nodes that are free for this attempt.
+    pub offered: Vec<String>,
+    /// The free nodes that did not take a voter.
+    pub tried: Vec<String>,
+    /// The digest of the spec that they were tried with.
+    pub revision: String,
+    /// How many attempts have failed.
+    pub failures: u32,
+    /// The end of the backoff, in whole seconds. None before the first failure.
+    pub retry_after: Option<Time>,
 }
 
 /// One rollout of a TLS transition. On each port, every member is at the stage of `from` or at that of the target.

@@ -35,6 +35,8 @@ pub struct Unschedulable {
     pub(crate) volume_node_conflict: bool,
     /// Whether no available node can mount the volume.
     pub(crate) no_node_has_volume: bool,
+    /// Whether no Node at all can mount the volume. A Node that is not Ready would be named for its taint.
+    pub(crate) volume_has_no_node: bool,
 }
 
 impl From<&str> for Unschedulable {
@@ -54,6 +56,7 @@ impl From<&str> for Unschedulable {
             }),
             volume_node_conflict: is_only_node || has(NO_SUCH_NODE) || OUT_OF_REACH.into_iter().any(has),
             no_node_has_volume: no_node_has_volume(message),
+            volume_has_no_node: has(NO_SUCH_NODE) || every_node_lacks_volume(message),
         }
     }
 }
@@ -71,4 +74,12 @@ fn no_node_has_volume(message: &str) -> bool {
         }
     }
     out_of_reach
+}
+
+/// Whether the first cause is the volume, and counts all nodes.
+fn every_node_lacks_volume(message: &str) -> bool {
+    let counted = message.strip_prefix("0/").and_then(|rest| rest.split_once(" nodes are available: "));
+    counted.is_some_and(|(all, reasons)| {
+        OUT_OF_REACH.iter().any(|why| reasons.starts_with(&format!("{all} {why}")))
+    })
 }

@@ -60,6 +60,8 @@ pub struct MemberFacts {
     /// Since when [`crate::lost_node`] has had the evidence for a replacement, without a break. A restart of the operator resets
     /// the timer, which is the safe side.
     pub node_lost: Option<Time>,
+    /// Likewise, since when its Node has been deleted with its volume.
+    pub node_deleted: Option<Time>,
     /// The restart count at which the member last served.
     pub last_up: Option<LastUp>,
     /// From when a crash counts as a loop: it is the third in ten minutes, or the kubelet's backoff is long.
@@ -219,6 +221,8 @@ pub struct ClusterSituation {
     pub nodes: NodesView,
     /// Since when this process has seen each member's node unschedulable, by the member's UID.
     pub unschedulable_since: BTreeMap<Uid, Time>,
+    /// Since when this process has seen members share a node while another is free.
+    pub crowded_since: Option<Time>,
     /// When this process last moved the leadership for a link or a disk.
     pub leader_transferred: Option<Time>,
     /// The maintenance window. Open too while a rollout must not wait for it.
@@ -257,7 +261,7 @@ pub struct ClusterSituation {
     pub padding: u64,
     /// The message of a fault of the operator itself, while the fault lasts.
     pub fault: Option<String>,
-    /// How long a member's node may be gone before the member is replaced. None means never.
+    /// `--replace-lost-node-after`. None if it is not set, and zero means never.
     pub lost_node_after: Option<Duration>,
 }
 

@@ -54,7 +54,7 @@ pub struct ClusterMemory {
     pub(super) guard: GuardPart,
     /// Boxed, because a B-tree allocates eleven values at once.
     members: BTreeMap<Uid, Box<MemberMemory>>,
-    /// How long a node may be gone before its member is replaced. None means never.
+    /// See [`ClusterSituation::lost_node_after`].
     lost_node_after: Option<Duration>,
     timers: BTreeMap<Uid, Box<MemberTimers>>,
     pdb_awaited_since: Option<Time>,
@@ -135,6 +135,7 @@ impl ClusterMemory {
             removed: Vec::new(),
             nodes: own.nodes.clone(),
             unschedulable_since: own.unschedulable_since.clone(),
+            crowded_since: own.crowded_since,
             leader_transferred: self.leader_transferred,
             window: own.window.clone(),
             compacted: self.members.values().map(|m| m.compacted).max().unwrap_or(0),
@@ -193,6 +194,7 @@ impl ClusterMemory {
         let observations = Observations {
             own,
             node: self.supervisor.nodes.of_members.get(uid),
+            reach: self.supervisor.nodes.volumes.get(uid),
             defragmenting: self.guard.defragmenting.as_ref() == Some(uid),
             defragmented: self
                 .guard

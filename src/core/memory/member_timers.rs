@@ -6,8 +6,8 @@ use crate::{
     etcd::Probe,
     facts::crash_loop::CrashLoop,
     ids::Uid,
-    lost_node::{is_on_lost_node, is_stranded},
-    nodes::NodeView,
+    lost_node::{is_deleted_with_volume, is_on_lost_node, is_stranded},
+    nodes::{NodeView, Reach},
     observed::ObservedMember,
     situation::{LastUp, MemberFacts},
     time::Time,
@@ -23,6 +23,7 @@ pub(super) struct MemberTimers {
     stranded: Option<Time>,
     /// A timer of its own, so that time on a Ready node does not count once the watch of Nodes fails.
     node_lost: Option<Time>,
+    node_deleted: Option<Time>,
     last_up: Option<LastUp>,
     restarts: Option<u32>,
     /// When that count last rose. etcd may have crashed and come back between two probes.
@@ -40,6 +41,7 @@ pub(super) struct MemberTimers {
 pub(super) struct Observations<'a> {
     pub own: &'a MemberMemory,
     pub node: Option<&'a NodeView>,
+    pub reach: Option<&'a Reach>,
     pub defragmenting: bool,
     /// The guard's probe, if that is newer than the member's own.
     pub defragmented: Option<&'a Defragmented>,
@@ -100,6 +102,7 @@ impl MemberTimers {
             failed_pods: attempts.map(|attempts| attempts.failed_pods).unwrap_or_default(),
             stranded: None,
             node_lost: None,
+            node_deleted: None,
             last_up: self.last_up.clone(),
             crash_loop_at: self.crash_loop.as_ref().and_then(CrashLoop::at),
             no_progress_since: self.progress.as_ref().map(|(_, _, since)| *since).or(self.refused_since),
@@ -109,7 +112,10 @@ impl MemberTimers {
         self.node_lost = is_on_lost_node(&facts, observations.node).then(|| self.node_lost.unwrap_or(now));
         self.stranded =
             (is_stranded(&facts) || self.node_lost.is_some()).then(|| self.stranded.unwrap_or(now));
-        (facts.stranded, facts.node_lost) = (self.stranded, self.node_lost);
+        self.node_deleted = is_deleted_with_volume(&facts, observations.node, observations.reach)
+            .then(|| self.node_deleted.unwrap_or(now));
+        (facts.stranded, facts.node_lost, facts.node_deleted) =
+            (self.stranded, self.node_lost, self.node_deleted);
         facts
     }
 

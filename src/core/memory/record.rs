@@ -97,6 +97,7 @@ impl ClusterMemory {
         let unschedulable = nodes.of_members.iter().filter(|(_, node)| node.unschedulable);
         let since = |uid: &Uid| own.unschedulable_since.get(uid).copied().unwrap_or(now);
         own.unschedulable_since = unschedulable.map(|(uid, _)| (uid.clone(), since(uid))).collect();
+        own.crowded_since = (!nodes.free.is_empty()).then(|| own.crowded_since.unwrap_or(now));
         own.nodes = nodes;
         self.invalidate();
     }

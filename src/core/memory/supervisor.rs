@@ -35,6 +35,7 @@ pub(super) struct SupervisorPart {
     pub defrag: Option<Box<DefragView>>,
     pub nodes: NodesView,
     pub unschedulable_since: BTreeMap<Uid, Time>,
+    pub crowded_since: Option<Time>,
     pub window: MaintenanceWindow,
     /// How many batches of padding were written to etcd's log.
     pub padded: u64,

@@ -320,6 +320,7 @@ fn step(case: &StatusInput<'_>) -> String {
                 Some(Reason::RestartRequested) => "as the annotation restarted-at asks",
                 Some(Reason::Defragmenting) => "with a liveness probe that allows a long defragmentation",
                 Some(Reason::CertificatesChanged) => "with other certificates",
+                Some(Reason::VoterMoves) => "to leave a node that it shares with another voter",
                 _ => "with the changed spec",
             };
             format!("member {} is being restarted {why}", m.member.name)

@@ -17,6 +17,7 @@ use crate::{
         membership::adoption,
         recovery::{quorum_loss, restore_in_place},
         rollout::{budget, drift, rollback, upgrade, volume_expansion},
+        spread,
         target::{self, Resolution},
         tls::{client_ca_grace, mtls_removal, repair, transition},
     },
@@ -61,6 +62,7 @@ pub(super) fn record(
     record.upgrade_waits_since = upgrade::waits_since(s);
     record.auth_pending = client_service::is_pending(s);
     (record.clients, record.password_only) = (clients::record(s), clients::password_only(s));
+    record.voter_move = spread::record(s, next);
     record.tls_repair = repair::record(s);
     (record.rejected, record.client_cas) = (canary::rejected(s), client_ca_grace::record(s));
     let restored = restore_in_place::applies_spec(s, &record).then(|| target::after_restore(s));

@@ -163,9 +163,14 @@ fn data_trouble(s: &ClusterSituation, m: &MemberFacts) -> Option<ReasonMessage> 
         return Some((Reason::MemoryLost, message));
     }
     if is_lost(s, m) {
-        let message = format!(
-            "the node of member {name} has been gone for longer than --replace-lost-node-after. {next_step}"
-        );
+        let message = match m.node_deleted {
+            Some(_) => format!(
+                "the Node of member {name} is deleted, and no other node can mount its volume. {next_step}"
+            ),
+            None => format!(
+                "the node of member {name} has been gone for longer than --replace-lost-node-after. {next_step}"
+            ),
+        };
         return Some((Reason::NodeLost, message));
     }
     let exit_message = m.pod.present().and_then(|pod| pod.trouble.as_ref()).map_or("", |t| t.message());

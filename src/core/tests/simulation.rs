@@ -26,6 +26,7 @@ use sim::{
     disasters::DISASTERS,
     edits::EDITS,
     history::HISTORY,
+    nodes::NODES,
     planted,
     restores::RESTORES,
     rotations::ROTATIONS,
@@ -113,6 +114,21 @@ fn no_edit_stops_writes_and_a_spec_that_works_brings_them_back() {
 fn a_spec_that_works_arrives_however_slow_the_cloud() {
     let family = Family { first: SLOW.start, one_in: 20, enough: 500, percent_converging: 80 };
     family.passes(&hits(&[("convergence", &["the spec arrives", "all serve again"])]));
+}
+
+#[test]
+fn voters_end_on_nodes_of_their_own_and_only_a_deleted_node_costs_a_member() {
+    let family = Family { first: NODES.start, one_in: 10, enough: 500, percent_converging: 80 };
+    let expected = [
+        "a voter moves by a restart",
+        "a voter moves by a replacement",
+        "a free node has no room",
+        "a voter of a deleted Node is replaced",
+        "a Node registers again",
+        "a Node stays not Ready",
+        "one node",
+    ];
+    family.passes(&hits(&[("nodes", &expected)]));
 }
 
 #[test]

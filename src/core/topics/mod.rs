@@ -12,6 +12,7 @@ pub mod recovery;
 pub mod resources;
 pub mod rollout;
 pub mod rollout_limit;
+pub(crate) mod spread;
 pub mod target;
 pub mod tls;
 pub mod window;

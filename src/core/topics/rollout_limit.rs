@@ -46,8 +46,11 @@ pub fn rollout(s: &ClusterSituation) -> Option<Phase> {
     if s.cluster.deleting || s.members.iter().any(fails) || halt_reason(s).is_some() {
         return None;
     }
+    // A move restarts only one member.
+    let moves = s.members.iter().any(|m| due(s, m) == Some(Reason::VoterMoves));
     // A member in memory is deleted instead of restarted.
-    let has_begun = |m: &MemberFacts| s.is_restarting(m) || !m.member.stays() || due(s, m).is_none();
+    let has_begun =
+        |m: &MemberFacts| s.is_restarting(m) || !m.member.stays() || (due(s, m).is_none() && !moves);
     if s.members.iter().any(has_begun) {
         return Some(Phase::Running);
     }

@@ -1,11 +1,14 @@
-//! What waits for the maintenance window: a new version, new volumes, and each restart of a working member for a changed spec.
+//! What waits for the maintenance window: a new version, new volumes, the move of a voter, and each restart of a working member for a changed spec.
 
 use std::time::Duration;
 
 use crate::{
     condition::ReasonMessage,
     etcd::Alarm,
-    evidence::volume_drift::is_to_be_replaced,
+    evidence::{
+        crowding::{self, Way},
+        volume_drift::is_to_be_replaced,
+    },
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
     topics::{
@@ -50,10 +53,11 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<ReasonMessage> {
         MaintenanceWindow::Invalid(why) => format!("never opens ({why})"),
         _ => return None,
     };
-    let of_member = |m: &MemberFacts| match is_to_be_replaced(s, m) {
-        true => Some(format!("a new volume for {}", m.member.name)),
-        false => drift::due(s, m).map(|why| format!("a restart of {} ({why})", m.member.name)),
-    };
+    let of_member =
+        |m: &MemberFacts| match is_to_be_replaced(s, m) || crowding::due(s, m) == Some(Way::Replacement) {
+            true => Some(format!("a new volume for {}", m.member.name)),
+            false => drift::due(s, m).map(|why| format!("a restart of {} ({why})", m.member.name)),
+        };
     let version = upgrade::awaits_window(s).map(|version| format!("etcd {version}"));
     let pending: Vec<String> = version.into_iter().chain(s.staying().filter_map(of_member)).collect();
     let message = format!(

@@ -54,6 +54,7 @@ pub use watched::Watched;
 
 pub(crate) use compact::CacheEntry;
 pub(crate) use memory_limit::{ENTRY, MemoryLimit, decoded_size};
+pub(crate) use nodes::Search;
 pub(crate) use store::{Key, key_of};
 pub(crate) use watch::{WATCH_BACKOFF, is_list_refused, jittered_delay, retry_delay};
 

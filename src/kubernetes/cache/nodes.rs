@@ -4,20 +4,27 @@
 //! changes.
 
 mod matching;
+mod volumes;
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, HashMap, HashSet},
     mem,
+    sync::Arc,
     time::Duration,
 };
 
 use etcd_operator_api::{EtcdCluster, ObservedClusterSpec};
-use etcd_operator_core::{ids::Uid, nodes::NodesView};
+use etcd_operator_core::{
+    ids::Uid,
+    nodes::{NodesView, Reach},
+};
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::{core::v1::Node, rbac::v1::PolicyRule};
 use kube::{Api, Client, ResourceExt as _, runtime::watcher};
 use matching::{NodeFacts, Placement};
-use tokio::time::sleep;
+use tokio::{sync::Notify, time::sleep};
+use volumes::Volume;
 
 use super::{Stores, WATCH_BACKOFF, jittered_delay, retry_delay};
 use crate::{
@@ -31,6 +38,9 @@ const RECHECK: Duration = Duration::from_secs(600);
 /// Deleted clusters are forgotten after this many new ones.
 const SWEEP_AFTER: usize = 64;
 
+/// How many free nodes a view names. The status keeps those that did not take a voter.
+const FREE_NAMED: usize = 8;
+
 /// The number of usable nodes, by zone.
 type Usable = BTreeMap<Option<String>, usize>;
 
@@ -40,6 +50,19 @@ pub(super) struct Nodes {
     synced: bool,
     all: HashMap<String, NodeFacts>,
     clusters: HashMap<ClusterKey, Interest>,
+    /// Signals that a volume is to be read.
+    asked: Arc<Notify>,
+}
+
+/// What a cluster asks beyond the state of its members' nodes. Usually nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Search {
+    /// The members that share a node, if they are to be spread.
+    pub(crate) crowded: Vec<Uid>,
+    /// Then the nodes that are not free.
+    pub(crate) taken: Vec<String>,
+    /// The members that the scheduler cannot place, and whose last node is unknown.
+    pub(crate) unplaced: Vec<Uid>,
 }
 
 /// What one cluster has asked last.
@@ -50,6 +73,10 @@ struct Interest {
     /// Where counts stop.
     enough: usize,
     usable: Usable,
+    /// Whether it looks for a free node.
+    searches: bool,
+    /// By the name of the PersistentVolume.
+    volumes: BTreeMap<String, Volume>,
 }
 
 impl Interest {
@@ -70,7 +97,10 @@ impl Interest {
         }
         self.usable.retain(|_, count| *count > 0);
         let has_member = self.members.iter().any(|(_, node)| node == name);
+        let differs = |holds: &dyn Fn(&NodeFacts) -> bool| old.is_some_and(holds) != new.is_some_and(holds);
         before != self.counts()
+            || (self.searches && differs(&|node| self.placement.can_use(name, node)))
+            || self.volumes.values().any(|volume| differs(&|node| volume.reaches(name, node)))
             || (has_member && self.placement.view(name, old) != self.placement.view(name, new))
     }
 }
@@ -83,17 +113,68 @@ impl Nodes {
         members: Vec<(Uid, String)>,
     ) -> Option<NodesView> {
         let placement = Placement::of(target);
-        let last = self.clusters.remove(key).filter(|last| last.placement == placement);
+        let mut last = self.clusters.remove(key);
+        let volumes = last.as_mut().map(|last| mem::take(&mut last.volumes)).unwrap_or_default();
+        let last = last.filter(|last| last.placement == placement);
         let usable = last.map_or_else(|| self.count(&placement), |last| last.usable);
         let enough = usize::try_from(target.replicas).unwrap_or_default() + 1;
         let of_members = members
             .iter()
             .map(|(uid, name)| (uid.clone(), placement.view(name, self.all.get(name))))
             .collect();
-        let interest = Interest { placement, members, enough, usable };
+        let interest = Interest { placement, members, enough, usable, searches: false, volumes };
         let [usable_nodes, usable_zones] = interest.counts();
         self.clusters.insert(key.clone(), interest);
-        self.synced.then_some(NodesView { of_members, usable_nodes, usable_zones })
+        self.synced.then_some(NodesView { of_members, usable_nodes, usable_zones, ..NodesView::default() })
+    }
+
+    /// Adds the free nodes and the volumes to the cluster's last view. `volume_of` names a member's PersistentVolume.
+    fn search(
+        &mut self,
+        key: &ClusterKey,
+        view: &mut NodesView,
+        search: &Search,
+        volume_of: impl Fn(&Uid) -> Option<String>,
+    ) {
+        let Some(interest) = self.clusters.get_mut(key) else { return };
+        interest.searches = !search.crowded.is_empty();
+        let mut free = Vec::new();
+        if interest.searches {
+            free.extend(self.all.iter().filter(|(name, node)| {
+                interest.placement.can_use(name, node) && !search.taken.contains(name)
+            }));
+            // A new node is the most likely to have room.
+            free.sort_by_key(|&(name, node)| (Reverse(&node.created), name));
+        }
+        let named = |holds: &dyn Fn(&str, &NodeFacts) -> bool| {
+            free.iter()
+                .filter(|(name, node)| holds(name, node))
+                .take(FREE_NAMED)
+                .map(|&(name, _)| name.clone())
+                .collect()
+        };
+        view.free = named(&|_, _| true);
+        let deleted = view.of_members.iter().filter(|(_, node)| node.deleted).map(|(uid, _)| uid);
+        let movable = search.crowded.iter().filter(|_| !free.is_empty());
+        let known = mem::take(&mut interest.volumes);
+        for uid in deleted.chain(movable).chain(&search.unplaced) {
+            let Some(name) = volume_of(uid) else { continue };
+            let volume = known.get(&name).cloned().unwrap_or(Volume::Unread);
+            let reaches = |name: &str, node: &NodeFacts| volume.reaches(name, node);
+            let reach = match volume {
+                Volume::Unread => {
+                    self.asked.notify_one();
+                    Some(Reach::Reading)
+                }
+                Volume::Unreadable(_) => None,
+                Volume::On(_) if !self.all.iter().any(|(name, node)| reaches(name, node)) => {
+                    Some(Reach::Nowhere)
+                }
+                Volume::On(_) | Volume::OnUnknownNode => Some(Reach::Somewhere { free: named(&reaches) }),
+            };
+            view.volumes.extend(reach.map(|reach| (uid.clone(), reach)));
+            interest.volumes.insert(name, volume);
+        }
     }
 
     fn count(&self, placement: &Placement) -> Usable {
@@ -164,6 +245,8 @@ impl Stores {
         key: &ClusterKey,
         target: &ObservedClusterSpec,
         members: Vec<(Uid, String)>,
+        search: &Search,
+        volume_of: impl Fn(&Uid) -> Option<String>,
     ) -> Option<NodesView> {
         let mut nodes = lock(&self.shared.nodes);
         if nodes.clusters.len() % SWEEP_AFTER == SWEEP_AFTER - 1 && !nodes.clusters.contains_key(key) {
@@ -172,21 +255,22 @@ impl Stores {
                     .is_some_and(|head| head.uid() == key.uid.as_str())
             });
         }
-        nodes.view(key, target, members)
+        let mut view = nodes.view(key, target, members)?;
+        nodes.search(key, &mut view, search, volume_of);
+        Some(view)
     }
 
     pub(crate) fn is_tainted(&self, node: &str) -> bool {
         lock(&self.shared.nodes).all.get(node).is_some_and(|node| !node.taints.is_empty())
     }
 
-    /// Watches Nodes whenever RBAC allows it. It asks first, so that no refusal shows in metrics and audit logs.
     pub(super) async fn watch_nodes(self, client: Client) {
-        let needed = [PolicyRule {
-            api_groups: Some(vec![String::new()]),
-            resources: Some(vec!["nodes".to_owned()]),
-            verbs: vec!["list".to_owned(), "watch".to_owned()],
-            ..PolicyRule::default()
-        }];
+        futures::join!(self.watch_if_allowed(client.clone()), self.read_volumes(&client));
+    }
+
+    /// Watches Nodes whenever RBAC allows it. It asks first, so that no refusal shows in metrics and audit logs.
+    async fn watch_if_allowed(&self, client: Client) {
+        let needed = [rule("nodes", &["list", "watch"])];
         let config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(LARGEST_PAGE);
         let (mut backoff, mut logged) = (WATCH_BACKOFF, false);
         loop {
@@ -200,7 +284,7 @@ impl Stores {
                 Ok(false) => {
                     if !mem::replace(&mut logged, true) {
                         tracing::info!(
-                            "the operator may not list and watch Nodes, so it evacuates no member"
+                            "the operator may not list and watch Nodes, so it evacuates and moves no member"
                         );
                     }
                     sleep(RECHECK).await;
@@ -241,6 +325,15 @@ impl Stores {
     fn change_nodes(&self, change: impl FnOnce(&mut Nodes) -> Vec<ClusterKey>) {
         let woken = change(&mut lock(&self.shared.nodes));
         woken.iter().for_each(|key| self.notify(key));
+    }
+}
+
+fn rule(resource: &str, verbs: &[&str]) -> PolicyRule {
+    PolicyRule {
+        api_groups: Some(vec![String::new()]),
+        resources: Some(vec![resource.to_owned()]),
+        verbs: verbs.iter().map(ToString::to_string).collect(),
+        ..PolicyRule::default()
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) mod tls_status;
 pub(crate) mod upgrade;
 pub(crate) mod users;
 pub(crate) mod volume_record;
+mod voter_move;
 pub(crate) mod x509;
 
 use etcd_operator_api::{Reason, conditions, readiness::Readiness};

@@ -199,6 +199,7 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
             class: r.storage_class_name.clone(),
             smaller: r.smaller,
         }),
+        voter_move: status.voter_move.as_deref().map(crate::convert::voter_move::record),
         tls_pass: status
             .tls_pass
             .as_ref()

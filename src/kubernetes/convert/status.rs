@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use crate::{
-    convert::{diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status},
+    convert::{diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status, voter_move},
     resources::spec_diff,
 };
 
@@ -59,6 +59,7 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
         Drift::Accepted => DriftMode::Accepted,
         Drift::Rolled => DriftMode::Rolled,
     });
+    status.voter_move = report.record.voter_move.as_deref().map(voter_move::status);
     status.upgrade_waits_since = report.record.upgrade_waits_since.map(to_api);
     status.clients.clone_from(&report.record.clients);
     status.password_only_clients.clone_from(&report.record.password_only);

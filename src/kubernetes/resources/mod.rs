@@ -27,6 +27,7 @@ pub(crate) mod secret;
 pub mod service;
 mod snapshot_and_defrag;
 pub mod spec_diff;
+mod spreading;
 mod volumes;
 pub(crate) mod waiting;
 
@@ -68,6 +69,7 @@ pub(crate) use pod_defaults::{resources, security_context};
 pub use pvc::pvc;
 pub(crate) use scheduling::place_successor;
 pub use snapshot_and_defrag::{scheduled_defrag, scheduled_snapshot, upgrade_snapshot};
+pub(crate) use spreading::Spreading;
 
 /// Why an object cannot be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! The scheduling fields of a member's Pod: those of the spec, or a soft spread by default.
+//! The scheduling fields of a member's Pod: those of the spec, and a soft spread by default.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,8 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
 };
 
+use super::Spreading;
+
 /// The highest weight that Kubernetes allows.
 pub(super) const WEIGHT: i32 = 100;
 
@@ -19,9 +21,8 @@ const HARD: &str = "DoNotSchedule";
 
 /// The part of a Pod's spec that the scheduler reads.
 ///
-/// Without affinity and spreading of the user's own, members prefer nodes and zones that have no other
-/// member of the cluster. Only prefer: a hard rule would leave a member Pending on a small
-/// Kubernetes. If the spec sets either field, it is used unchanged.
+/// Unless the spec spreads the members itself, they prefer nodes and zones that have no other member of the cluster. Only prefer:
+/// a hard rule would leave a member Pending on a small Kubernetes.
 pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
     let spec = &member.spec;
     let mut pod = PodSpec {
@@ -32,8 +33,13 @@ pub(super) fn scheduling(member: &EtcdMember) -> PodSpec {
         node_selector: (!spec.node_selector.is_empty()).then(|| spec.node_selector.clone()),
         ..Default::default()
     };
-    if pod.affinity.is_none() && pod.topology_spread_constraints.is_none() {
-        pod.affinity = Some(anti_affinity(&spec.cluster_name));
+    let (metadata, constraints) = (spec.additional_metadata.as_ref(), &spec.topology_spread_constraints);
+    let spreading = Spreading::of(&spec.cluster_name, metadata, spec.affinity.as_ref(), constraints);
+    if spreading.over_nodes {
+        let preferred = &mut anti(&mut pod).preferred_during_scheduling_ignored_during_execution;
+        preferred.get_or_insert_default().push(over_nodes(&spec.cluster_name));
+    }
+    if spreading.over_zones {
         pod.topology_spread_constraints = Some(vec![over_zones(spec)]);
     }
     pod
@@ -142,16 +148,19 @@ fn siblings(cluster: &str) -> Option<LabelSelector> {
     Some(LabelSelector { match_labels, ..Default::default() })
 }
 
-pub(super) fn anti_affinity(cluster: &str) -> Affinity {
+fn over_nodes(cluster: &str) -> WeightedPodAffinityTerm {
     let term = PodAffinityTerm {
         label_selector: siblings(cluster),
         topology_key: labels::HOSTNAME.to_owned(),
         ..Default::default()
     };
-    let preferred = vec![WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term: term }];
+    WeightedPodAffinityTerm { weight: WEIGHT, pod_affinity_term: term }
+}
+
+pub(super) fn anti_affinity(cluster: &str) -> Affinity {
     Affinity {
         pod_anti_affinity: Some(PodAntiAffinity {
-            preferred_during_scheduling_ignored_during_execution: Some(preferred),
+            preferred_during_scheduling_ignored_during_execution: Some(vec![over_nodes(cluster)]),
             ..Default::default()
         }),
         ..Default::default()

@@ -77,10 +77,13 @@ rules:
   - apiGroups: [""]
     resources: [resourcequotas, limitranges]
     verbs: [list]
-  # Optional: for spec.evacuation, and to tell whether members could be spread better.
+  # Optional: for spec.evacuation, to move a voter off a shared node, and to tell that a Node was deleted with a volume.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]

@@ -17,7 +17,7 @@ automountServiceAccountToken: false
 {{- $nodes := and (ne (toString .Values.manager.readNodes) "false") (not (include "etcd-operator.namespaces" .)) }}
 {{- $everywhere := list }}
 {{- range (include "etcd-operator.plain" (list . "ClusterRole") | fromYaml).rules }}
-{{- if or $nodes (not (has "nodes" .resources)) }}
+{{- if or $nodes (not (or (has "nodes" .resources) (has "persistentvolumes" .resources))) }}
 {{- $everywhere = append $everywhere . }}
 {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-//! Members whose node is gone: reported for ever, and replaced only after the time that a person has set.
+//! Members whose node is gone: replaced if the Node is deleted with the volume, or after the time that a person has set.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use etcd_operator_core::{
     guard::GuardReport,
     lost_node::is_stranded,
     memory::ClusterMemory,
-    nodes::{NodeView, NodesView},
+    nodes::{NodeView, NodesView, Reach},
     reason::Reason,
     situation::*,
     time::Time,
@@ -57,7 +57,7 @@ fn replaced(s: &ClusterSituation) -> Option<(String, Reason)> {
 
 #[test]
 fn without_a_time_set_by_a_person_a_member_on_a_lost_node_is_told_and_never_replaced() {
-    for m in [unplaced(2, NOWHERE[0]), not_ending(2)] {
+    for m in [unplaced(2, TAINT), not_ending(2)] {
         let mut s = cluster(3, vec![voter(0), voter(1), stranded(m)]);
         s.now = Time(u64::MAX);
         assert_eq!(replaced(&s), None);
@@ -136,23 +136,135 @@ fn recorded(mut m: MemberFacts) -> MemberFacts {
     m
 }
 
-/// Whether a new operator process replaces the member, after it has seen these states of its Node, half of `AFTER` apart.
-fn is_replaced(m: &MemberFacts, states: &[Seen]) -> bool {
+/// Whether a new operator process replaces the member, after it has seen these views, `step` apart.
+fn is_replaced_after(
+    m: &MemberFacts,
+    setting: Option<Duration>,
+    views: &[NodesView],
+    step: Duration,
+) -> bool {
     let s = cluster(3, vec![voter(0), voter(1), m.clone()]);
-    let (mut memory, mut now, mut last) = (ClusterMemory::new(NOW, Some(AFTER)), NOW, None);
+    let (mut memory, mut now, mut last) = (ClusterMemory::new(NOW, setting), NOW, None);
     memory.on_guard_report(GuardReport::List(s.list.clone()));
     for m in &s.members {
         memory.member_mut(&m.member.uid).probed(m.pod.present().unwrap().uid.clone(), m.probe.clone());
     }
-    for state in states {
-        let node = state.map(|down| NodeView { name: "n".into(), zone: None, unschedulable: true, down });
-        let of_members = node.map(|node| (m.member.uid.clone(), node)).into_iter().collect();
-        memory.set_nodes(NodesView { of_members, ..NodesView::default() }, now);
+    for view in views {
+        memory.set_nodes(view.clone(), now);
         last = memory.situation(&observed(&s), now);
-        now = now + AFTER / 2;
+        now = now + step;
     }
     let s = last.unwrap();
     etcd_operator_core::lost::lost(&s, &s.members[2]) == Some(Reason::NodeLost)
+}
+
+/// The view of the third member's Node and volume.
+fn view(down: bool, deleted: bool, reach: Option<Reach>) -> NodesView {
+    let (uid, node) =
+        (voter(2).member.uid, NodeView { name: "n".into(), zone: None, unschedulable: true, down, deleted });
+    let volumes = reach.map(|reach| (uid.clone(), reach)).into_iter().collect();
+    NodesView { of_members: [(uid, node)].into(), volumes, ..NodesView::default() }
+}
+
+/// The same with `AFTER` set, for these states of its Node, half of `AFTER` apart.
+fn is_replaced(m: &MemberFacts, states: &[Seen]) -> bool {
+    let views = states.iter().map(|state| state.map(|down| view(down, false, None)).unwrap_or_default());
+    is_replaced_after(m, Some(AFTER), &views.collect::<Vec<_>>(), AFTER / 2)
+}
+
+fn deleted(reach: Option<Reach>) -> NodesView {
+    view(true, true, reach)
+}
+
+/// The same for one view that lasts for so many seconds.
+fn is_replaced_in(m: &MemberFacts, setting: Option<u64>, view: &NodesView, seconds: u64) -> bool {
+    let views = [view.clone(), view.clone()];
+    is_replaced_after(
+        &recorded(m.clone()),
+        setting.map(Duration::from_secs),
+        &views,
+        Duration::from_secs(seconds),
+    )
+}
+
+const FULL: &str = "0/2 nodes are available: 2 Insufficient cpu";
+
+#[test]
+fn a_voter_whose_node_was_deleted_with_its_volume_is_replaced_after_five_minutes() {
+    let gone = deleted(Some(Reach::Nowhere));
+    for m in [unplaced(2, NOWHERE[0]), unplaced(2, POOL), unplaced(2, FULL), not_ending(2), dead(2)] {
+        assert_eq!(
+            [299, 300].map(|seconds| is_replaced_in(&m, None, &gone, seconds)),
+            [false, true],
+            "{:?}",
+            m.pod
+        );
+    }
+    let m = MemberFacts { node_deleted: Some(Time(0)), ..unplaced(2, NOWHERE[0]) };
+    let mut s = cluster(3, vec![voter(0), voter(1), m]);
+    s.now = Time(300_000);
+    assert_eq!(replaced(&s), Some(("m2".into(), Reason::NodeLost)));
+    assert!(report(&s).degraded.message.contains("is deleted"), "{}", report(&s).degraded.message);
+    s.members[1] = dead(1);
+    assert_eq!(replaced(&s), None, "the others hold no quorum");
+}
+
+#[test]
+fn an_explicit_time_wins_over_the_five_minutes_and_zero_replaces_no_voter() {
+    let (m, gone) = (unplaced(2, NOWHERE[0]), deleted(Some(Reach::Nowhere)));
+    let cases = [(60, 60), (7_200, 7_199), (7_200, 7_200), (0, 900_000)];
+    assert_eq!(
+        cases.map(|(set, waited)| is_replaced_in(&m, Some(set), &gone, waited)),
+        [true, false, true, false]
+    );
+}
+
+#[test]
+fn by_default_a_voter_is_kept_while_its_node_exists_or_another_node_can_mount_its_volume() {
+    let elsewhere = deleted(Some(Reach::Somewhere { free: vec![] }));
+    for m in [unplaced(2, TAINT), unplaced(2, NOWHERE[0]), unplaced(2, POOL), not_ending(2)] {
+        for view in [view(true, false, None), view(false, false, None), elsewhere.clone()] {
+            assert!(!is_replaced_in(&m, None, &view, 900_000), "{view:?} {:?}", m.pod);
+        }
+    }
+    assert!(!is_replaced_in(&voter(2), None, &deleted(Some(Reach::Nowhere)), 900_000), "it still serves");
+}
+
+#[test]
+fn without_the_right_to_read_volumes_or_nodes_only_a_message_that_leaves_no_doubt_counts() {
+    let cut_short = "0/3 nodes are available: 2 node(s) didn't match PersistentVolume's node affinity";
+    for (m, without_volumes, without_nodes) in [
+        (unplaced(2, NOWHERE[0]), true, true),
+        (unplaced(2, NOWHERE[1]), true, true),
+        (unplaced(2, r#"nodeinfo not found for node name "gone""#), true, true),
+        (unplaced(2, TAINT), true, false),
+        (unplaced(2, cut_short), true, false),
+        (unplaced(2, POOL), false, false),
+        (unplaced(2, FULL), false, false),
+        (not_ending(2), false, false),
+    ] {
+        let found = [deleted(None), NodesView::default()].map(|view| is_replaced_in(&m, None, &view, 300));
+        assert_eq!(found, [without_volumes, without_nodes], "{:?}", m.pod);
+    }
+}
+
+#[test]
+fn the_five_minutes_begin_with_the_deletion_and_again_after_the_node_has_registered() {
+    let (m, gone, exists) =
+        (recorded(unplaced(2, TAINT)), deleted(Some(Reach::Nowhere)), view(true, false, None));
+    let replaced = |views: [&NodesView; 4]| {
+        is_replaced_after(&m, None, &views.map(NodesView::clone), Duration::from_secs(150))
+    };
+    assert!(!replaced([&exists, &exists, &gone, &gone]));
+    assert!(!replaced([&gone, &exists, &gone, &gone]));
+    assert!(replaced([&exists, &gone, &gone, &gone]));
+}
+
+#[test]
+fn a_parked_member_is_not_replaced_for_its_node() {
+    let mut m = dead(2);
+    m.member.dormant = true;
+    assert!(!is_replaced_in(&m, None, &deleted(Some(Reach::Nowhere)), 900_000));
 }
 
 #[test]

@@ -61,6 +61,7 @@ mod root_password;
 mod running;
 mod scale_down;
 mod self_signed;
+mod spread;
 mod status;
 mod steps;
 mod stuck;

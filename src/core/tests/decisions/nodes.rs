@@ -29,6 +29,7 @@ fn on(nodes: &str, usable: usize) -> ClusterSituation {
             zone: Some("z".into()),
             unschedulable: node.is_uppercase(),
             down: false,
+            deleted: false,
         };
         s.unschedulable_since.extend(view.unschedulable.then(|| (m.member.uid.clone(), NOW)));
         s.nodes.of_members.insert(m.member.uid.clone(), view);

@@ -663,6 +663,7 @@ fn decide_cluster(w: &mut World, seen: &ObservedCluster, s: &ClusterSituation) -
         ClusterDecision::Settled | ClusterDecision::ReadMembers => {}
         ClusterDecision::Act(action) => {
             w.check_maintenance(s, action);
+            w.check_nodes(s, action);
             w.check_rollback(s, action);
             if let ClusterAction::DeleteMember { name, why, .. } = action {
                 w.coverage.hit("cluster deletes", why.as_str());

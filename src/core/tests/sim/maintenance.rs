@@ -65,6 +65,9 @@ impl World {
     }
 
     pub(crate) fn show_maintenance(&self, memory: &mut ClusterMemory, seen: &ObservedCluster) {
+        if let Some(pool) = &self.pool {
+            return memory.set_nodes(pool.view(seen), self.now);
+        }
         // Other schedules need nodes only for the eviction before a removal.
         if self.calendar.is_none() && seen.members.iter().all(|m| m.member.stays()) {
             memory.set_nodes(NodesView::default(), self.now);
@@ -72,12 +75,15 @@ impl World {
         }
         let node = |m: &ObservedMember| {
             let (name, n) = (m.member.name.to_string(), member_of(m.member.name.as_str()).unwrap());
-            let down = self.server.pod(n).is_some_and(|pod| pod.node_lost)
-                || self.server.pvc(n).is_some_and(|pvc| pvc.node_gone);
-            (m.member.uid.clone(), NodeView { name, zone: None, unschedulable: self.is_cordoned(n), down })
+            let deleted = self.server.pvc(n).is_some_and(|pvc| pvc.node_gone);
+            let down = deleted || self.server.pod(n).is_some_and(|pod| pod.node_lost);
+            (
+                m.member.uid.clone(),
+                NodeView { name, zone: None, unschedulable: self.is_cordoned(n), down, deleted },
+            )
         };
         let of_members = seen.members.iter().map(node).collect();
-        memory.set_nodes(NodesView { of_members, usable_nodes: 9, usable_zones: 0 }, self.now);
+        memory.set_nodes(NodesView { of_members, usable_nodes: 9, ..NodesView::default() }, self.now);
         memory.set_window(match self.calendar.as_ref().is_some_and(|calendar| calendar.closed) {
             true => MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() },
             false => MaintenanceWindow::Open,

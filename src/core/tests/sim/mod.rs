@@ -4,7 +4,7 @@
 //!
 //! Reading order: [`kube`], [`calls`], [`writes`], [`etcd`] and [`raft`] (the rules of the world), [`cache`], [`actors`] and [`guard`] (when
 //! decisions are made, and on which view), [`faults`] and [`disasters`] (what goes wrong), [`certificates`] (TLS),
-//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`], [`history`] and [`edits`] (schedules
+//! [`schedule`] (one random run), [`properties`] and [`recovering`] (the invariants), [`conditions`], [`restores`], [`defrags`], [`history`], [`nodes`] and [`edits`] (schedules
 //! with invariants of their own; the last has [`load`], [`links`] and [`slow`]), [`mutants`] (planted faults), [`coverage`] (what was hit),
 //! [`story`] and [`scenarios`] (readable traces).
 //!
@@ -31,6 +31,7 @@ mod maintenance;
 mod messages;
 mod model;
 pub(crate) mod mutants;
+pub(crate) mod nodes;
 mod observer;
 mod pauses;
 pub(crate) mod planted;

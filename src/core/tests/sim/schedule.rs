@@ -11,6 +11,7 @@ use super::{
     kube::Server,
     maintenance::{Calendar, EVACUATE_AFTER},
     mutants::Mutant,
+    nodes::{NODES, Pool},
     observer::{Event, Observer, Situation},
     restores::{RESTORES, Restores},
     rotations::{ROTATIONS, Rotations},
@@ -122,6 +123,13 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         }
         w.fair = false;
     }
+    if NODES.contains(&seed) {
+        w.server = Server::new([3, 3, 3, 5, 3, 2, 4][seed as usize % 7], seed % 11 == 5);
+        (profile.calm, w.lost_node_after, w.tempts) = (true, None, None);
+        w.pool = Some(Pool::new(&mut w.chance));
+        fair(&mut w);
+        w.fair = false;
+    }
     let all: Vec<u64> = (0..profile.steps).collect();
     let mut steps = vec![];
     for n in only.unwrap_or(&all) {
@@ -137,10 +145,12 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
         w.fragment();
         w.write_history();
         w.edit();
+        w.change_nodes();
         if w.violation.is_some() {
             break;
         }
     }
+    w.rest_nodes();
     let mut converged = None;
     if w.violation.is_none() {
         w.chance = Chance::new(seed);

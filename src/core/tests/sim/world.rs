@@ -30,6 +30,7 @@ use super::{
     load::Load,
     maintenance::Calendar,
     mutants::Mutant,
+    nodes::Pool,
     observer::{Event, Observer},
     properties::Ledger,
     restores::Restores,
@@ -103,7 +104,8 @@ pub(crate) enum Fate {
 }
 
 /// What the scheduler says when no node has the volume.
-const NOWHERE: &str = "0/2 nodes are available: 2 node(s) didn't match PersistentVolume's node affinity";
+pub(crate) const NOWHERE: &str =
+    "0/2 nodes are available: 2 node(s) didn't match PersistentVolume's node affinity";
 
 /// Whose Pods the operator alone cannot reach. The API server, the kubelets and the members among themselves can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,6 +155,8 @@ pub(crate) struct World {
     pub(crate) load: Option<Load>,
     /// In those of them that have maintenance windows and evacuation.
     pub(crate) calendar: Option<Calendar>,
+    /// In schedules in which nodes come and go.
+    pub(crate) pool: Option<Pool>,
     /// Faults have stopped: every call is prompt and every store is filled at once.
     pub(crate) fair: bool,
     /// What happens, for a person, if one asked.
@@ -212,6 +216,7 @@ impl World {
             clients: None,
             load: None,
             calendar: None,
+            pool: None,
             fair: false,
             story: traced.then(Story::default),
             pods_linger: false,
@@ -488,12 +493,16 @@ impl World {
             }
             let pvc = self.server.pvc(m).filter(|v| !v.view.deleting).map(|v| v.view.uid.clone());
             let Some(mounted) = pod.memory.map(|_| pod.view.uid.clone()).or(pvc) else { return false };
+            let node = match self.place(&pod) {
+                Ok(node) => node,
+                Err(news) => return news,
+            };
             let ip = self.free_ip();
             self.log(|| format!("kubelet: Pod m{m} has a node, the address {ip} and {mounted}"));
             self.server.edit_pod(m, |p| {
                 p.mounted = Some(mounted.clone());
                 p.view.ip = Some(ip);
-                p.view.node = Some("node".into());
+                p.view.node = Some(node);
                 p.view.trouble = None;
             });
             return true;

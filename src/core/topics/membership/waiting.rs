@@ -1,4 +1,4 @@
-//! Members whose volumes, sandboxes and images are prepared while another member joins, or before a member is evacuated. An
+//! Members whose volumes, sandboxes and images are prepared while another member joins, or before a member is moved. An
 //! autoscaler adds a node only for a Pending Pod.
 //!
 //! A waiting member has no data, etcd does not list it, and no other decision sees it. It is admitted exactly when a member would
@@ -6,7 +6,7 @@
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, act, delete, unless_held},
-    evidence::{placement, volume_drift::needs_another_volume},
+    evidence::{crowding, placement, volume_drift::needs_another_volume},
     lost::lost_volume,
     reason::Reason,
     record::Recovery,
@@ -38,7 +38,7 @@ fn allowed(s: &ClusterSituation) -> usize {
 }
 
 fn evacuates(s: &ClusterSituation) -> bool {
-    s.members.iter().any(|m| placement::is_due(s, m))
+    s.members.iter().any(|m| placement::is_due(s, m) || crowding::awaits_successor(s, m))
 }
 
 /// Deletes a waiting member that is outdated or no longer wanted.

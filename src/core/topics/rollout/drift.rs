@@ -6,7 +6,10 @@
 
 use crate::{
     certificates::{MemberTls, Port, PortView},
-    evidence::volume_drift::is_to_be_replaced,
+    evidence::{
+        crowding::{self, Way},
+        volume_drift::is_to_be_replaced,
+    },
     reason::Reason,
     running::{has_outdated_pod, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
@@ -96,7 +99,8 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
-    renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked)
+    let moves = || (crowding::due(s, m) == Some(Way::Restart)).then_some(Reason::VoterMoves);
+    renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked).or_else(moves)
 }
 
 /// Whether a member is being restarted or, if its data is in memory, replaced to reach the target.
@@ -111,7 +115,15 @@ pub(crate) fn is_under_way(s: &ClusterSituation) -> bool {
 
 /// Whether a restart for this reason gives the Pod other settings.
 pub(super) fn changes_spec(reason: Reason) -> bool {
-    !matches!(reason, Reason::VolumeGrows | Reason::RestartRequested | Reason::Defragmenting)
+    !matches!(
+        reason,
+        Reason::VolumeGrows | Reason::RestartRequested | Reason::Defragmenting | Reason::VoterMoves
+    )
+}
+
+/// Whether a restart for this reason waits for the maintenance window.
+pub(super) fn needs_window(reason: Reason) -> bool {
+    changes_spec(reason) || reason == Reason::VoterMoves
 }
 
 /// Whether every member has reached the target.

@@ -43,7 +43,7 @@ pub(super) struct Update<'a> {
 impl Update<'_> {
     /// Whether the member keeps its spec, even one that differs from the target.
     pub(super) fn only_restarts(&self) -> bool {
-        matches!(self.reason, Reason::RestartRequested | Reason::Defragmenting)
+        matches!(self.reason, Reason::RestartRequested | Reason::Defragmenting | Reason::VoterMoves)
     }
 
     /// Whether the member's Pod gets other settings.
@@ -178,7 +178,7 @@ fn outside_window(s: &ClusterSituation, update: &Update<'_>) -> Option<Hold> {
         .is_some_and(|since| Some(since + deadline) <= s.cluster.recorded.progress_deadline);
     let can_wait =
         update.urgency == Routine || (m.member.permit.is_none() && (s.takes_writes() || !is_edited));
-    (s.is_outside_window() && update.changes_spec() && can_wait && !m.has_failed())
+    (s.is_outside_window() && drift::needs_window(update.reason) && can_wait && !m.has_failed())
         .then_some(Hold::OutsideWindow)
 }
 

@@ -212,7 +212,7 @@ fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     }
     // A defragmentation does not wait for the window, as a changed spec does.
     let defragments = liveness::wants_restart(s, m).then_some(Reason::Defragmenting);
-    if s.is_outside_window() && due.is_some_and(drift::changes_spec) {
+    if s.is_outside_window() && due.is_some_and(drift::needs_window) {
         defragments.or(due)
     } else {
         due.or(defragments)

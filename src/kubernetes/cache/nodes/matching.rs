@@ -4,8 +4,9 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 use etcd_operator_api::{ObservedClusterSpec, labels};
 use etcd_operator_core::nodes::NodeView;
-use k8s_openapi::api::core::v1::{
-    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration,
+use k8s_openapi::{
+    api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration},
+    apimachinery::pkg::apis::meta::v1::Time,
 };
 
 const CORDONED: &str = "node.kubernetes.io/unschedulable";
@@ -20,6 +21,7 @@ pub(super) struct NodeFacts {
     pub(super) taints: Vec<Taint>,
     ready: bool,
     deleting: bool,
+    pub(super) created: Option<Time>,
 }
 
 impl NodeFacts {
@@ -38,6 +40,7 @@ impl NodeFacts {
             taints,
             ready: conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True"),
             deleting: node.metadata.deletion_timestamp.is_some(),
+            created: node.metadata.creation_timestamp,
         }
     }
 
@@ -66,12 +69,11 @@ impl Placement {
 
     /// Whether the node could take a new member, if it has room.
     pub(super) fn can_use(&self, name: &str, node: &NodeFacts) -> bool {
-        let selects = |all: &NodeSelector| all.node_selector_terms.iter().any(|term| fits(term, name, node));
         node.ready
             && !node.deleting
             && node.taints.iter().all(|taint| self.tolerates(taint))
             && self.selector.iter().all(|(key, value)| node.label(key) == Some(value.as_str()))
-            && self.affinity.as_ref().is_none_or(selects)
+            && self.affinity.as_ref().is_none_or(|affinity| selects(affinity, name, node))
     }
 
     /// The view of a member's node. `None` is a deleted Node.
@@ -82,6 +84,7 @@ impl Placement {
             zone: node.and_then(|node| node.zone.clone()),
             unschedulable: node.is_none_or(|node| node.deleting || node.taints.iter().any(repels)),
             down: node.is_none_or(|node| !node.ready),
+            deleted: node.is_none(),
         }
     }
 
@@ -108,6 +111,10 @@ fn is_condition(key: &str) -> bool {
         Some(("node.cloudprovider.kubernetes.io", name)) => matches!(name, "shutdown" | "uninitialized"),
         _ => false,
     }
+}
+
+pub(super) fn selects(selector: &NodeSelector, name: &str, node: &NodeFacts) -> bool {
+    selector.node_selector_terms.iter().any(|term| fits(term, name, node))
 }
 
 /// As in the scheduler, an empty term selects nothing, and the only field is the name.

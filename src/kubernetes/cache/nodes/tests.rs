@@ -99,3 +99,59 @@ fn a_cluster_is_woken_only_when_its_view_changes() {
     assert!(list(&mut nodes, &["b"]));
     assert_eq!(view(&mut nodes), Some((true, 1, 1)), "a Node that a list lacks is deleted");
 }
+
+/// The view of two members on node `a`, whose volume is `pv`. The second member's Node is `last`.
+fn searched(nodes: &mut Nodes, key: &ClusterKey, last: &str) -> NodesView {
+    let members = vec![("m".into(), "a".into()), ("n".into(), last.into())];
+    let mut view = nodes.view(key, &target(json!({"replicas": 3})), members).unwrap();
+    let crowded = if last == "a" { vec!["n".into()] } else { vec![] };
+    let search = Search { crowded, taken: vec!["a".into(), "b".into()], ..Search::default() };
+    nodes.search(key, &mut view, &search, |_| Some("pv".into()));
+    view
+}
+
+fn volume(spec: Value) -> Volume {
+    Volume::of(serde_json::from_value(json!({ "spec": spec })).unwrap())
+}
+
+fn local(to: &str) -> Volume {
+    let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [to]}]});
+    volume(json!({"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}))
+}
+
+#[test]
+fn a_volume_is_read_only_if_a_node_is_free_and_tells_where_its_member_can_go() {
+    let key = ClusterKey { namespace: "ns".into(), name: "db".into(), uid: "u".into() };
+    let mut nodes = Nodes { synced: true, ..Nodes::default() };
+    for name in ["a", "b", "c"] {
+        nodes.put(name, Some(node(name, json!({"unschedulable": name == "c"}))));
+    }
+    let view = searched(&mut nodes, &key, "a");
+    assert_eq!((view.free, view.volumes.len()), (vec![], 0));
+    assert_eq!(nodes.put("c", Some(node("c", json!({})))).len(), 1);
+    let view = searched(&mut nodes, &key, "a");
+    assert_eq!((view.volumes.get(&"n".into()), view.free), (Some(&Reach::Reading), vec!["c".to_owned()]));
+    for (read, free) in [
+        (volume(json!({})), vec!["c".to_owned()]),
+        (local("a"), vec![]),
+        (volume(json!({"hostPath": {"path": "/data"}})), vec![]),
+    ] {
+        assert_eq!(nodes.put_volume(&key, "pv", read).len(), 1);
+        assert_eq!(searched(&mut nodes, &key, "a").volumes[&"n".into()], Reach::Somewhere { free });
+    }
+    nodes.put_volume(&key, "pv", Volume::Unreadable(tokio::time::Instant::now()));
+    assert!(searched(&mut nodes, &key, "a").volumes.is_empty());
+}
+
+#[test]
+fn a_volume_is_nowhere_only_while_no_node_at_all_can_mount_it() {
+    let key = ClusterKey { namespace: "ns".into(), name: "db".into(), uid: "u".into() };
+    let mut nodes = Nodes { synced: true, ..Nodes::default() };
+    nodes.put("a", Some(node("a", json!({}))));
+    assert!(searched(&mut nodes, &key, "gone").of_members[&"n".into()].deleted);
+    nodes.put_volume(&key, "pv", local("other"));
+    assert_eq!(searched(&mut nodes, &key, "gone").volumes[&"n".into()], Reach::Nowhere);
+    let not_ready = Node { status: None, ..node("other", json!({})) };
+    assert_eq!(nodes.put("other", Some(not_ready)).len(), 1);
+    assert_eq!(searched(&mut nodes, &key, "gone").volumes[&"n".into()], Reach::Somewhere { free: vec![] });
+}

@@ -36,21 +36,68 @@ fn without_a_word_of_the_user_members_prefer_nodes_and_zones_of_their_own() {
     assert_eq!(scheduled(json!({"topologySpreadConstraints": []})), wanted, "an empty list says nothing");
 }
 
+fn term(key: &str, selector: &Value) -> Value {
+    json!({"topologyKey": key, "labelSelector": selector})
+}
+
+fn moves_voters(spec: &Value) -> bool {
+    let mut all = spec.clone();
+    all["version"] = json!("3.6.16");
+    let spec: EtcdClusterSpec = serde_json::from_value(all).unwrap();
+    let metadata = spec.additional_metadata.as_ref();
+    Spreading::of("db", metadata, spec.affinity.as_ref(), &spec.topology_spread_constraints).moves_voters
+}
+
 #[test]
-fn a_users_affinity_or_spreading_replaces_both_of_ours() {
-    let hard = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
-        {"topologyKey": "rack"}]}});
-    let spread = json!([{"maxSkew": 2, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"}]);
-    for spec in [
-        json!({"affinity": hard}),
-        // The way to have none at all.
-        json!({"affinity": {}}),
-        json!({"affinity": {"nodeAffinity": {}}}),
-        json!({"topologySpreadConstraints": spread}),
-        json!({"affinity": hard, "topologySpreadConstraints": spread}),
+fn choosing_a_node_pool_or_a_place_beside_other_pods_keeps_the_spreading() {
+    let pool = json!({REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": [{"key": "pool", "operator": "Exists"}]}]}});
+    let others = json!({REQUIRED: [term(labels::HOSTNAME, &json!({"matchLabels": {"app": "kafka"}}))]});
+    let plain = scheduled(json!({}));
+    for affinity in [
+        json!({}),
+        json!({"nodeAffinity": pool}),
+        json!({"podAffinity": others}),
+        json!({"podAntiAffinity": others}),
     ] {
-        assert_eq!(scheduled(spec.clone()), spec);
+        let spec = json!({ "affinity": affinity });
+        let mut wanted = spec.clone();
+        wanted["affinity"]["podAntiAffinity"][PREFERRED] =
+            plain["affinity"]["podAntiAffinity"][PREFERRED].clone();
+        wanted["topologySpreadConstraints"] = plain["topologySpreadConstraints"].clone();
+        assert_eq!(scheduled(spec.clone()), wanted);
+        assert!(moves_voters(&spec), "{spec}");
     }
+}
+
+#[test]
+fn a_rule_about_zones_keeps_the_members_on_nodes_of_their_own() {
+    let spread = json!({"maxSkew": 1, "topologyKey": labels::ZONE, "whenUnsatisfiable": "ScheduleAnyway"});
+    let in_one_zone = json!({"podAffinity": {REQUIRED: [term(labels::ZONE, &siblings())]}});
+    for spec in [json!({ "topologySpreadConstraints": [spread] }), json!({ "affinity": in_one_zone })] {
+        let mut wanted = spec.clone();
+        wanted["affinity"]["podAntiAffinity"] = scheduled(json!({}))["affinity"]["podAntiAffinity"].clone();
+        assert_eq!(scheduled(spec.clone()), wanted);
+        assert!(moves_voters(&spec), "{spec}");
+    }
+}
+
+#[test]
+fn a_users_own_statement_about_spreading_wins() {
+    let apart = |selector: &Value| json!({"podAntiAffinity": {REQUIRED: [term("rack", selector)]}});
+    let over_nodes = |skew: i32| json!([{"maxSkew": skew, "topologyKey": labels::HOSTNAME, "whenUnsatisfiable": "DoNotSchedule"}]);
+    for (spec, moves) in [
+        (json!({"affinity": apart(&siblings())}), true),
+        (json!({"topologySpreadConstraints": over_nodes(1)}), true),
+        (json!({"topologySpreadConstraints": over_nodes(2)}), false),
+        // The way to have none at all.
+        (json!({"affinity": {"podAntiAffinity": {}}}), false),
+        (json!({"affinity": {"podAffinity": {REQUIRED: [term(labels::HOSTNAME, &siblings())]}}}), false),
+    ] {
+        assert_eq!((scheduled(spec.clone()), moves_voters(&spec)), (spec, moves));
+    }
+    let affinity = apart(&json!({"matchLabels": {"team": "a"}}));
+    let by_own_label = json!({"affinity": affinity, "additionalMetadata": {"labels": {"team": "a"}}});
+    assert_eq!(scheduled(by_own_label), json!({ "affinity": affinity }));
 }
 
 #[test]
@@ -116,7 +163,7 @@ fn a_successor_avoids_the_members_that_stay_by_every_key_of_the_spread() {
         [spread_over_racks("DoNotSchedule", &siblings()), spread_over_racks("ScheduleAnyway", &siblings())];
     for (spec, own, keys) in [
         (json!({}), 1, vec![labels::HOSTNAME, labels::ZONE]),
-        (json!({ "topologySpreadConstraints": racks }), 0, vec!["rack"]),
+        (json!({ "topologySpreadConstraints": racks }), 1, vec![labels::HOSTNAME, "rack"]),
     ] {
         let term = |key: &str| {
             let term = json!({"topologyKey": key, "labelSelector": siblings_by_name("In", "stays")});
@@ -128,13 +175,14 @@ fn a_successor_avoids_the_members_that_stay_by_every_key_of_the_spread() {
         assert_eq!(anti[PREFERRED].as_array().unwrap()[own..], wanted[..]);
         assert_eq!(anti.get(REQUIRED), None);
     }
-    let none = json!({"affinity": {}});
+    let none = json!({"affinity": {"podAntiAffinity": {}}});
     assert_eq!(placed(none.clone(), &["stays"], false), none, "no spread is wanted");
 }
 
 #[test]
 fn a_hard_spread_does_not_count_the_members_that_leave() {
-    let of = |spread: &Value| json!({ "topologySpreadConstraints": [spread] });
+    let of =
+        |spread: &Value| json!({"affinity": {"podAntiAffinity": {}}, "topologySpreadConstraints": [spread]});
     let hard = spread_over_racks("DoNotSchedule", &siblings());
     let wanted = spread_over_racks("DoNotSchedule", &siblings_by_name("NotIn", "leaves"));
     assert_eq!(placed(of(&hard), &[], false), of(&wanted));

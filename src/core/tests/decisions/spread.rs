@@ -1,0 +1,185 @@
+//! Voters that share a node while another is free.
+
+use etcd_operator_core::{
+    action::{ClusterAction, ClusterDecision, Part},
+    nodes::{NodeView, Reach},
+    reason::Reason,
+    situation::*,
+    time::Time,
+    topics::rollout_limit::{self, Phase},
+    view::*,
+    window::MaintenanceWindow,
+};
+
+use crate::{fixtures::*, steps::*};
+
+fn node(name: char) -> NodeView {
+    NodeView { name: name.into(), zone: None, unschedulable: false, down: false, deleted: false }
+}
+
+/// One letter for each member's node, and for each free node. The volumes can be mounted on `reachable`.
+fn place(s: &mut ClusterSituation, nodes: &str, free: &str, reachable: &str) {
+    let names = |all: &str| all.chars().map(String::from).collect::<Vec<_>>();
+    s.nodes.volumes.clear();
+    for (m, name) in s.members.iter_mut().zip(nodes.chars()) {
+        pod_of(m).node = Some(name.into());
+        s.nodes.of_members.insert(m.member.uid.clone(), node(name));
+        s.nodes.volumes.insert(m.member.uid.clone(), Reach::Somewhere { free: names(reachable) });
+    }
+    (s.nodes.free, s.nodes.usable_nodes) = (names(free), nodes.len());
+    s.crowded_since = (!free.is_empty()).then(|| s.crowded_since.unwrap_or(s.now));
+}
+
+/// Members with network volumes. The first one leads.
+fn on(nodes: &str, free: &str) -> ClusterSituation {
+    let mut s = healthy(nodes.len() as u64);
+    place(&mut s, nodes, free, free);
+    s
+}
+
+/// The member that is restarted to move, so many seconds later.
+fn moves(s: &mut ClusterSituation, seconds: u64) -> Option<usize> {
+    pass(s, seconds);
+    record(s);
+    match decide(s) {
+        ClusterDecision::Act(ClusterAction::UpdateMember {
+            part: Part::Restart,
+            permit: Some(permit),
+            ..
+        }) => {
+            assert_eq!((permit.reason, permit.changes_spec()), (Reason::VoterMoves, false));
+            next(s)
+        }
+        _ => None,
+    }
+}
+
+/// The member has a new Pod, and serves.
+fn comes_back(s: &mut ClusterSituation, n: usize) {
+    let pod = pod_of(&mut s.members[n]);
+    pod.uid = format!("{}+", pod.uid).into();
+    record(s);
+}
+
+fn warning(s: &ClusterSituation) -> Option<String> {
+    report(s).spec_warnings.filter(|it| it.reason == Reason::SingleFailureDomain).map(|it| it.message)
+}
+
+#[test]
+fn a_follower_leaves_a_shared_node_after_five_minutes_without_a_warning() {
+    let mut s = on("aab", "c");
+    assert_eq!((moves(&mut s, 299), warning(&s)), (None, None));
+    assert_eq!((moves(&mut s, 1), warning(&s)), (Some(1), None));
+    place(&mut s, "acb", "", "");
+    comes_back(&mut s, 1);
+    assert_eq!((moves(&mut s, 900), &s.cluster.recorded.voter_move), (None, &None));
+}
+
+#[test]
+fn the_most_crowded_node_gives_up_a_voter_first() {
+    assert_eq!(moves(&mut on("aabbb", "c"), 300).map(|n| n >= 2), Some(true));
+}
+
+#[test]
+fn a_voter_moves_only_once_the_status_names_it_and_this_process_has_waited() {
+    let mut s = on("aab", "c");
+    s.now = s.now + std::time::Duration::from_secs(900);
+    assert_eq!(decide(&s), ClusterDecision::Settled, "CRDs of an earlier release drop the record");
+    assert_eq!(moves(&mut s, 0), Some(1));
+    s.crowded_since = Some(s.now);
+    assert_eq!([moves(&mut s, 299), moves(&mut s, 1)], [None, Some(1)]);
+}
+
+#[test]
+fn a_failed_move_is_repeated_only_for_another_node_or_spec_and_ever_later() {
+    let mut s = on("aab", "c");
+    assert_eq!(moves(&mut s, 300), Some(1));
+    comes_back(&mut s, 1);
+    assert_has(&warning(&s).unwrap(), &["did not choose node c"]);
+    s.crowded_since = Some(s.now);
+    assert_eq!(moves(&mut s, 900_000), None, "nor after a restart of the operator");
+    place(&mut s, "aab", "dc", "dc");
+    assert_eq!(moves(&mut s, 0), Some(1));
+    comes_back(&mut s, 1);
+    place(&mut s, "aab", "c", "c");
+    assert_eq!(moves(&mut s, 1), None);
+    place(&mut s, "aab", "ec", "ec");
+    assert_eq!([moves(&mut s, 590), moves(&mut s, 10)], [None, Some(1)]);
+    comes_back(&mut s, 1);
+    edit(&mut s, |b| b.pod = "smaller requests".into());
+    assert_eq!(settle(&mut s), 3);
+    assert_eq!(moves(&mut s, 1_200), Some(1));
+}
+
+#[test]
+fn no_voter_moves_if_that_costs_the_quorum_or_the_user_restarts_members() {
+    let unmoved = |mut s: ClusterSituation, change: fn(&mut ClusterSituation)| {
+        change(&mut s);
+        assert_eq!((moves(&mut s, 900), &s.cluster.recorded.voter_move), (None, &None));
+        assert!(!matches!(decide(&s), ClusterDecision::Act(_)), "{:?}", decide(&s));
+        warning(&s).unwrap_or_default()
+    };
+    unmoved(on("aa", "c"), |_| ());
+    unmoved(on("aab", "c"), |s| stop(s, 2, None));
+    unmoved(on("aab", "c"), |s| s.nodes.of_members.values_mut().for_each(|node| node.unschedulable = true));
+    assert_eq!(unmoved(on("aaa", ""), |s| s.nodes.usable_nodes = 1), "", "a laptop");
+    assert_has(&unmoved(on("aab", "c"), |s| s.cluster.is_rolling_update = false), &["OnDelete"]);
+    assert_has(&unmoved(on("aab", "c"), |s| s.nodes.volumes.clear()), &["PersistentVolumes"]);
+}
+
+#[test]
+fn a_move_waits_for_the_maintenance_window_and_the_limit_on_rollouts() {
+    for reachable in ["c", ""] {
+        let mut s = healthy(3);
+        place(&mut s, "aab", "c", reachable);
+        s.window = MaintenanceWindow::Closed { opens: Time(u64::MAX), text: "later".into() };
+        assert_eq!((moves(&mut s, 900), decide(&s)), (None, ClusterDecision::Settled));
+        assert_eq!(report(&s).progressing.reason, Reason::OutsideMaintenanceWindow);
+        s.window = MaintenanceWindow::Open;
+        assert!(matches!(decide(&s), ClusterDecision::Act(_)));
+    }
+    let mut s = on("aab", "c");
+    assert_eq!((moves(&mut s, 300), rollout_limit::rollout(&s)), (Some(1), Some(Phase::Due)));
+    s.rollout_held = true;
+    assert_eq!(moves(&mut s, 0), None);
+}
+
+/// A cluster with local volumes, whose successor's Pod is on this node.
+fn with_successor(on: Option<char>) -> ClusterSituation {
+    let mut s = healthy(3);
+    place(&mut s, "aab", "c", "");
+    assert_eq!((moves(&mut s, 300), decide(&s)), (None, ClusterDecision::Act(ClusterAction::PrepareMember)));
+    let pod = PodView { node: on.map(String::from), ip: on.and(pod(9).ip), ..idle_pod(9) };
+    let mut m = MemberFacts { pod: Presence::Present(pod), pvc: Presence::Present(pvc(9)), ..newcomer(9) };
+    (m.member.waiting, m.member.created) = (true, s.now);
+    s.nodes.of_members.extend(on.map(|name| (m.member.uid.clone(), node(name))));
+    s.waiting.push(m);
+    record(&mut s);
+    s
+}
+
+fn deleted(s: &ClusterSituation) -> Option<String> {
+    let ClusterDecision::Act(ClusterAction::DeleteMember { name, .. }) = decide(s) else { return None };
+    Some(name.0)
+}
+
+#[test]
+fn a_voter_on_a_local_volume_is_never_restarted_and_leaves_once_its_successor_has_a_free_node() {
+    let mut s = with_successor(Some('c'));
+    assert_eq!(deleted(&s), Some("m1".into()));
+    stop(&mut s, 2, None);
+    assert_eq!(deleted(&s), None);
+}
+
+#[test]
+fn a_successor_without_a_free_node_is_discarded_and_no_other_follows() {
+    let mut pending = with_successor(None);
+    assert_eq!((moves(&mut pending, 599), deleted(&pending)), (None, None));
+    pass(&mut pending, 1);
+    for mut s in [with_successor(Some('b')), pending] {
+        assert_eq!(deleted(&s), Some("m9".into()));
+        s.waiting.clear();
+        assert_eq!((moves(&mut s, 900_000), decide(&s)), (None, ClusterDecision::Settled));
+        assert!(warning(&s).is_some());
+    }
+}
