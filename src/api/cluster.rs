@@ -159,8 +159,8 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthSpec>,
 
-    /// Applications that connect. Each gets a Secret `<cluster>-client-<name>` with the endpoints and its credentials. A change
-    /// restarts no member.
+    /// Applications that connect. Each gets a Secret `<cluster>-client-<name>` with the endpoints and its credentials. With
+    /// selfSigned, removing a client revokes its certificates and restarts each member once. No other change restarts a member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
@@ -182,7 +182,8 @@ pub struct EtcdClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 
-    /// Labels and annotations for every object that the operator creates for this cluster.
+    /// Labels and annotations for every object that the operator creates for this cluster. Of its Secrets, only those of
+    /// clients get the annotations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub additional_metadata: Option<AdditionalMetadata>,
 

@@ -102,6 +102,11 @@ pub struct EtcdClusterStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub password_only_clients: Vec<String>,
 
+    /// The certificates that the operator has signed for clients, until some time after they expire. This is a copy of the
+    /// record in Secret `<cluster>-server-crl`, from which the operator writes that Secret again if it is lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub client_certificates: Vec<ClientCertificateStatus>,
+
     /// The last accepted recovery from lost quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryStatus>,
@@ -357,6 +362,25 @@ pub struct ClientCaStatus {
     /// When the last known certificate from this CA expires. If the CA was removed from `ca.crt`, members are then restarted
     /// without it.
     pub until: Time,
+}
+
+/// A certificate that the operator has signed for a client.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientCertificateStatus {
+    /// Name of the client.
+    pub client: String,
+
+    /// Serial number of the certificate, in hex digits.
+    pub serial: String,
+
+    /// When the certificate expires.
+    pub until: Time,
+
+    /// When the operator found that the client was removed from the spec. The condition ClientsReady says whether a member
+    /// may still serve the client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revoked_at: Option<Time>,
 }
 
 /// A certificate that was rolled back.

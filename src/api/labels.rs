@@ -118,6 +118,10 @@ pub const CLIENT_SERVICE: &str = "etcd-operator.cozystack.io/client-service";
 pub const CA_ADDED_AT: &str = "etcd-operator.cozystack.io/ca-added-at";
 /// On a Pod: the versions of the Secrets with its certificates. A change makes the kubelet update the files at once.
 pub const CERTIFICATE_VERSIONS: &str = "etcd-operator.cozystack.io/certificate-versions";
+/// On a Pod: a hash of the CRL that it mounts. A change makes the kubelet update the file at once.
+pub const CRL_VERSION: &str = "etcd-operator.cozystack.io/crl-version";
+/// On a Pod that mounts the CRL: the last revocation when the Pod was created, in seconds since 1970, or 0.
+pub const LAST_REVOCATION: &str = "etcd-operator.cozystack.io/last-revocation";
 /// On a member's Pod: 16 bits of a hash of the JWT key that it was created with. More would let a reader guess a weak key.
 pub const JWT_KEY: &str = "etcd-operator.cozystack.io/jwt-key";
 /// On a PDB: the UID of an evicted Pod. A change makes Kubernetes update the status at once.

@@ -69,10 +69,10 @@ pub use client_service::{ClientService, ServiceType};
 pub use clients::ClientSpec;
 pub use cluster::{EtcdCluster, EtcdClusterSpec};
 pub use cluster_status::{
-    BrokenLinkStatus, CertificatesStatus, ClientCaStatus, DriftMode, EtcdClusterStatus, LastGoodStatus,
-    MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus, RefusedRecovery,
-    RejectedCertificate, RequestStatus, RetryStatus, RollbackStatus, StalePodStatus, TlsPass, TlsRepair,
-    VolumeReplacementStatus, VoterMoveStatus,
+    BrokenLinkStatus, CertificatesStatus, ClientCaStatus, ClientCertificateStatus, DriftMode,
+    EtcdClusterStatus, LastGoodStatus, MtlsRemovalStatus, ObservedClusterSpec, RecoveryPhase, RecoveryStatus,
+    RefusedRecovery, RejectedCertificate, RequestStatus, RetryStatus, RollbackStatus, StalePodStatus,
+    TlsPass, TlsRepair, VolumeReplacementStatus, VoterMoveStatus,
 };
 pub use continuous::{ContinuousBackup, ContinuousStatus, RecorderReport, RestorableWindow};
 pub use crd::{CrdError, crd_file_name, crds};
@@ -112,7 +112,7 @@ pub use snapshot_schedule::{
 pub use storage::{StorageMedium, StorageSpec, WhenDeleted};
 pub use tls::{
     AuthSpec, ClientCertManagerTls, ClientTls, EtcdClusterTls, EtcdMemberTls, IssuerReference,
-    PeerCertManagerTls, PeerStage, PeerTls, SelfSigned,
+    PeerCertManagerTls, PeerCheck, PeerStage, PeerTls, Plaintext, SelfSigned,
 };
 pub use tls_policy::{CIPHER_SUITES, TlsVersion};
 pub use update_strategy::{MaintenanceWindowSpec, SnapshotBefore, UpdateStrategy, UpdateStrategyType};

@@ -313,6 +313,12 @@ pub fn ca_secret(certificate: &str) -> String {
     format!("{certificate}-ca")
 }
 
+/// Name of the Secret with the CRL of the client port.
+#[must_use]
+pub fn crl_secret(cluster: &str) -> String {
+    format!("{}-crl", server_certificate(cluster))
+}
+
 /// Name of the Secret in which the operator keeps the password of etcd's user root.
 #[must_use]
 pub fn root_password(cluster: &str) -> String {

@@ -203,9 +203,9 @@ options! {
         "watch-progress-notify-interval" 6..=7, "experimental-watch-progress-notify-interval" 5..=6;
         "a duration; 5s for a Kubernetes API server", else "10m";
 
-        /// With tls.peer: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
+        /// With peer TLS: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
         /// Members then join without waiting for reverse DNS. Use it only with a CA that signs for this cluster's peers
-        /// alone.
+        /// alone. Absent means true if the cluster got peer TLS without tls.peer, and else false.
         verify_peers_by_name "verifyPeersByName": bool,
         "peer-skip-client-san-verification" 6..=7, "experimental-peer-skip-client-san-verification" 5..=6;
         "true also sets `--peer-cert-allowed-hostname`", else "false";

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{AuthRole, AuthUser, names};
 
-/// TLS on the client port (2379) and on the peer port (2380). A port without an entry uses plaintext.
+/// TLS on the client port (2379) and on the peer port (2380).
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 pub struct EtcdClusterTls {
-    /// TLS on the client port.
+    /// TLS on the client port. Absent means plaintext.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<ClientTls>,
 
-    /// TLS on the peer port. Always mTLS.
+    /// TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client, and else plaintext.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<PeerTls>,
 }
@@ -51,10 +51,10 @@ impl EtcdClusterTls {
         client.operator_client_secret_ref.as_ref().map(|secret| secret.name.clone()).or(issued)
     }
 
-    /// The Secret with the peer certificate. None if the peer port is plain.
+    /// The Secret with the peer certificate. None if the spec names no source for one.
     #[must_use]
     pub fn peer_secret(&self, cluster: &str) -> Option<String> {
-        let peer = self.peer.as_ref()?;
+        let peer = self.peer.as_ref().filter(|peer| peer.plaintext.is_none())?;
         let own = || issued_secret(&names::peer_certificate(cluster), peer.self_signed.as_ref());
         Some(peer.secret_ref.as_ref().map_or_else(own, |secret| secret.name.clone()))
     }
@@ -121,8 +121,8 @@ pub struct ClientCertManagerTls {
 /// TLS between members. Always mTLS.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("[has(self.secretRef), has(self.certManager), has(self.selfSigned)].filter(set, set).size() == 1")
-    .message("tls.peer needs exactly one of secretRef, certManager and selfSigned"))]
+#[x_kube(validation = Rule::new("[has(self.secretRef), has(self.certManager), has(self.selfSigned), has(self.plaintext)].filter(set, set).size() == 1")
+    .message("tls.peer needs exactly one of secretRef, certManager, selfSigned and plaintext"))]
 pub struct PeerTls {
     /// Secret with tls.crt, tls.key and ca.crt. The certificate needs both serverAuth and clientAuth.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -136,7 +136,16 @@ pub struct PeerTls {
     /// Let the operator issue the certificate from a self-signed CA for this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub self_signed: Option<SelfSigned>,
+
+    /// No TLS between members, as when a service mesh protects the port. Any Pod that reaches port 2380 can then bypass mTLS
+    /// and authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plaintext: Option<Plaintext>,
 }
+
+/// A port without TLS. This object has no fields.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
+pub struct Plaintext {}
 
 /// The peer certificate, issued by cert-manager.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, PartialEq)]
@@ -209,6 +218,19 @@ pub struct EtcdMemberTls {
     /// How peerSecretRef is used while peer TLS is turned on or off. Absent means mTLS only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_stage: Option<PeerStage>,
+
+    /// Set if the cluster got peer TLS without tls.peer in its spec. Says how the member verifies peers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_peer: Option<PeerCheck>,
+}
+
+/// How a member verifies a peer's certificate.
+#[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerCheck {
+    /// As with options.verifyPeersByName.
+    ByName,
+    /// etcd looks up the peer's address in DNS.
+    ByAddress,
 }
 
 /// Stage of the peer port in a transition to or from TLS.

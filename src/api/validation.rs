@@ -109,9 +109,7 @@ fn without_source(spec: &EtcdClusterSpec) -> Vec<(&'static str, String)> {
     let client = tls.client.as_ref().is_some_and(|client| {
         client.server_secret_ref.is_none() && client.cert_manager.is_none() && client.self_signed.is_none()
     });
-    let peer = tls.peer.as_ref().is_some_and(|peer| {
-        peer.secret_ref.is_none() && peer.cert_manager.is_none() && peer.self_signed.is_none()
-    });
+    let peer = tls.peer.as_ref().is_some_and(|peer| *peer == crate::PeerTls::default());
     let why = |port| {
         format!(
             "{port} names no certificates. The CustomResourceDefinitions may be older than the operator: install those that belong to it"

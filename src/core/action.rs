@@ -6,7 +6,7 @@ use std::{fmt, time::Duration};
 use crate::{
     backoff::BackoffKey,
     certificates::{Copy, IssuanceStep, Port},
-    clients::ClientContent,
+    clients::{ClientCertificate, ClientContent},
     etcd::Downgrade,
     guard::Change,
     ids::{MemberName, Uid},
@@ -213,6 +213,8 @@ pub enum ClusterAction {
     PutClientCertificate(String),
     /// Copy the JWT key with this ID into the Secret that members mount.
     PutJwtKey(PasswordId),
+    /// Write the record of these certificates, and a CRL with those that are revoked.
+    PutCrl(Vec<ClientCertificate>),
     /// Delete the objects of this client, which has left the spec.
     DeleteClient(String),
     /// Write the passwords that root may have to the operator's own Secret.
@@ -243,6 +245,7 @@ impl fmt::Display for BackoffKey {
             Self::StagedMember => f.write_str("the EtcdMember for the restore"),
             Self::Pod(name) => write!(f, "Pod {name}"),
             Self::JwtSecret => f.write_str("the Secret with the JWT key"),
+            Self::Crl => f.write_str("the Secret with the CRL"),
             Self::RootSecret => f.write_str("the Secret with the passwords of root"),
             Self::RootPassword => f.write_str("the password of root"),
             Self::Certificate(of) => write!(f, "the {of:?} Certificate"),
@@ -270,6 +273,7 @@ impl ClusterAction {
             ClusterAction::StageMember => BackoffKey::StagedMember,
             ClusterAction::RemoveVoterLabel { name } => BackoffKey::Pod(name.clone()),
             ClusterAction::PutJwtKey(_) => BackoffKey::JwtSecret,
+            ClusterAction::PutCrl(_) => BackoffKey::Crl,
             ClusterAction::KeepPasswords(_) => BackoffKey::RootSecret,
             ClusterAction::SetPassword(_) => BackoffKey::RootPassword,
             ClusterAction::Create(Owned::Certificate(of)) | ClusterAction::Repair(Owned::Certificate(of)) => {
@@ -306,6 +310,7 @@ impl ClusterAction {
             ClusterAction::PutClientSecret(_) => "PutClientSecret",
             ClusterAction::PutClientCertificate(_) => "PutClientCertificate",
             ClusterAction::DeleteClient(_) => "DeleteClient",
+            ClusterAction::PutCrl(_) => "PutCrl",
             ClusterAction::PutJwtKey(_) => "PutJwtKey",
             ClusterAction::KeepPasswords(_) => "KeepPasswords",
             ClusterAction::SetPassword(_) => "SetPassword",
@@ -354,6 +359,7 @@ impl ClusterAction {
             | ClusterAction::Sign(..)
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
+            | ClusterAction::PutCrl(_)
             | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService

@@ -19,7 +19,7 @@ use crate::{
         resources::{owned_objects, pdb},
         rollout::{budget, downgrade, log_padding, plan, rollback, volume_replacement},
         rollout_limit, spread,
-        tls::{cert_manager, rotation, self_signed, transition},
+        tls::{cert_manager, revocation, rotation, self_signed, transition},
     },
 };
 
@@ -33,6 +33,8 @@ const ALWAYS: &[Check] = &[
     // A halt or a recovery may last for weeks, and no certificate may expire meanwhile.
     rotation::renew,
     self_signed::decide,
+    // Before any Pod is created, so that the Pod gets the CRL.
+    revocation::decide,
     jwt_key::restore,
     stopped,
     jwt_key::replace,

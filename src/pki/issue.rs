@@ -1,10 +1,11 @@
-//! Issues self-signed CAs and leaf certificates, with ECDSA keys on P-256.
+//! Issues self-signed CAs, leaf certificates and CRLs, with ECDSA keys on P-256.
 
 use std::{fmt, time::Duration};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose as Usage, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose as Usage, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
+    date_time_ymd,
 };
 
 use crate::{
@@ -63,10 +64,7 @@ pub fn issue_ca(name: &str, valid: Validity) -> Result<Issued, String> {
 /// # Errors
 /// A message that says what is wrong with the CA. It never quotes the key.
 pub fn issue(signer: Signer<'_>, request: &Request<'_>) -> Result<Issued, String> {
-    let own = parse_ca_bundle(Some(signer.certificate))?;
-    let [own] = own.as_slice() else { return Err("the CA must be exactly one certificate".to_owned()) };
-    let signs = std::str::from_utf8(signer.key).ok().and_then(|key| KeyPair::from_pem(key).ok());
-    let signs = signs.ok_or("the CA has no usable private key")?;
+    let (issuer, _) = issuer(signer)?;
     let mut params = CertificateParams::new(request.hosts.to_vec()).map_err(issue_error)?;
     set(&mut params, request.name.to_owned(), &request.valid);
     params.use_authority_key_identifier_extension = true;
@@ -75,9 +73,47 @@ pub fn issue(signer: Signer<'_>, request: &Request<'_>) -> Result<Issued, String
     params.extended_key_usages =
         usages.into_iter().filter(|(wanted, _)| *wanted).map(|(_, usage)| usage).collect();
     let key = KeyPair::generate().map_err(issue_error)?;
-    let issuer = Issuer::new(ca_params(signer.name, &own.valid), signs);
     let certificate = params.signed_by(&key, &issuer).map_err(issue_error)?;
     Ok(Issued { certificate: encode(certificate.der()), key: key.serialize_pem() })
+}
+
+/// A CRL in DER, the only form that etcd 3.6 reads. `revoked` has serial numbers as [`crate::Leaf::serial`] spells them, each
+/// with the time of its revocation. The CRL is valid for as long as the CA.
+///
+/// # Errors
+/// See [`issue`].
+pub fn issue_crl(signer: Signer<'_>, revoked: &[(&str, u64)], now: u64) -> Result<Vec<u8>, String> {
+    let (issuer, valid) = issuer(signer)?;
+    let at = |seconds| date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
+    let entry = |(serial, revoked): &(&str, u64)| {
+        let byte = |n| u8::from_str_radix(serial.get(n..n + 2)?, 16).ok();
+        let serial: Option<Vec<u8>> = (0..serial.len()).step_by(2).map(byte).collect();
+        Some(RevokedCertParams {
+            serial_number: serial?.into(),
+            revocation_time: at(*revoked),
+            reason_code: None,
+            invalidity_date: None,
+        })
+    };
+    let params = CertificateRevocationListParams {
+        this_update: at(now),
+        next_update: at(valid.end.max(now + 1)),
+        crl_number: now.into(),
+        issuing_distribution_point: None,
+        // No certificate has a serial number that is not hex.
+        revoked_certs: revoked.iter().filter_map(entry).collect(),
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    Ok(params.signed_by(&issuer).map_err(issue_error)?.der().to_vec())
+}
+
+/// The CA as rcgen needs it, and its validity.
+fn issuer(signer: Signer<'_>) -> Result<(Issuer<'static, KeyPair>, Validity), String> {
+    let own = parse_ca_bundle(Some(signer.certificate))?;
+    let [own] = own.as_slice() else { return Err("the CA must be exactly one certificate".to_owned()) };
+    let signs = std::str::from_utf8(signer.key).ok().and_then(|key| KeyPair::from_pem(key).ok());
+    let signs = signs.ok_or("the CA has no usable private key")?;
+    Ok((Issuer::new(ca_params(signer.name, &own.valid), signs), own.valid.clone()))
 }
 
 /// Everything in a CA's certificate except the key, so that a leaf can name its issuer without parsing the CA.

@@ -28,7 +28,7 @@ mod verify;
 pub use certificate::{Purpose, Validity};
 pub use client::{Untrusted, client_config, object_store_config};
 pub use identity::{ClientCertificates, TlsFiles, choose_client};
-pub use issue::{Issued, Request, Signer, issue, issue_ca};
+pub use issue::{Issued, Request, Signer, issue, issue_ca, issue_crl};
 pub use jwt::check_jwt_key;
 pub use packed::PackedFile;
 pub use secret::{CA_CRT, TLS_CRT, TLS_KEY};

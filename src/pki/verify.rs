@@ -121,6 +121,13 @@ impl Ca {
 }
 
 impl Leaf {
+    /// The serial number, two hex digits for each byte.
+    pub fn serial(&self) -> String {
+        // Parsed again, because few certificates need it and every cluster keeps several in memory.
+        let parsed = x509_parser::parse_x509_certificate(&self.certificate.der).ok();
+        parsed.iter().flat_map(|(_, one)| one.raw_serial()).map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// Whether the extended key usages allow `clientAuth`.
     pub fn allows_client_auth(&self) -> bool {
         self.certificate.problem(Purpose { server: false, client: true }).is_none()

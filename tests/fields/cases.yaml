@@ -158,7 +158,7 @@ intended:
     page: docs/auth.md
     says: remove both lists, without `prune` | deletes nothing
   - edits: [EtcdCluster.tls*]
-    lines: ["+Secret db-*-ca *", "+Secret db-*-signed *", "+Secret db-*-tls *", "+Secret db-*-copy-a *"]
+    lines: ["+Secret db-*-ca *", "+Secret db-*-signed *", "+Secret db-*-tls *", "+Secret db-*-copy-a *", "+Secret db-server-crl *"]
     page: docs/tls.md
     says: Keep the Secrets and their copies until the last pass is over. Then you can delete them
   - edits: [EtcdCluster.tls*]
@@ -186,6 +186,7 @@ ignored:
   - "EtcdCluster * .status.dbSize*"
   - "EtcdCluster * .status.certificates.*"
   - "EtcdCluster * .status.clientCAs*"
+  - "EtcdCluster * .status.clientCertificates*"
   # What Kubernetes assigns.
   - "EtcdMember * .status.nodeName=*"
   - "Pod * .spec.nodeName=*"
@@ -207,6 +208,7 @@ ignored:
   - "*cozystack.io/initial-cluster*"
   - "*cozystack.io/*-generation=*"
   - "*cozystack.io/certificate-versions=*"
+  - "*cozystack.io/crl-version=*"
   - "*cozystack.io/records=*"
   - "Pod * .spec.initContainers[publish-ip]*"
   - "Pod * .spec.initContainers[wait-to-join]*"

@@ -21,12 +21,12 @@ use super::{
     world::World,
 };
 
-fn path(plural: &str, name: &str) -> String {
+pub(super) fn path(plural: &str, name: &str) -> String {
     let group = if plural.starts_with("etcd") { format!("apis/{API_VERSION}") } else { "api/v1".to_owned() };
     format!("/{group}/namespaces/{NAMESPACE}/{plural}/{name}")
 }
 
-fn all(api: &Api, kind: &str) -> Vec<Value> {
+pub(super) fn all(api: &Api, kind: &str) -> Vec<Value> {
     api.state()
         .objects
         .values()
@@ -35,23 +35,23 @@ fn all(api: &Api, kind: &str) -> Vec<Value> {
         .collect()
 }
 
-fn name(object: &Value) -> &str {
+pub(super) fn name(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap()
 }
 
-fn file(api: &Api, secret: &str, key: &str) -> Option<Vec<u8>> {
+pub(super) fn file(api: &Api, secret: &str, key: &str) -> Option<Vec<u8>> {
     let secret = api.state().objects.get(&path("secrets", secret)).cloned()?;
     Some(from_value::<ByteString>(secret["data"].get(key)?.clone()).unwrap().0)
 }
 
-fn tls(api: &Api, secret: &str) -> TlsFiles<'static> {
+pub(super) fn tls(api: &Api, secret: &str) -> TlsFiles<'static> {
     let [ca, certificate, key] =
         ["ca.crt", "tls.crt", "tls.key"].map(|key| file(api, secret, key).map(Into::into));
     TlsFiles { ca, certificate, key }
 }
 
 /// The Secret of this volume.
-fn mounted(pod: &Value, volume: &str) -> String {
+pub(super) fn mounted(pod: &Value, volume: &str) -> String {
     let found = pod["spec"]["volumes"].as_array().unwrap().iter().find(|one| one["name"] == volume).unwrap();
     found["secret"]["secretName"].as_str().unwrap().to_owned()
 }
@@ -91,7 +91,7 @@ async fn put(api: &Api, secret: &Value) {
     }
 }
 
-async fn edit(api: &Api, change: Value) {
+pub(super) async fn edit(api: &Api, change: Value) {
     api.write(Method::PATCH, &path("etcdclusters", "db"), &change).await.unwrap();
 }
 

@@ -30,6 +30,7 @@ pub(crate) mod fake_api;
 mod irreversible;
 mod outcome;
 mod platform;
+mod protection;
 mod remedies;
 mod world;
 
@@ -284,16 +285,16 @@ fn the_snapshot_count_falls_with_the_size_of_the_volumes() {
 }
 
 #[test]
-fn secrets_are_retained_although_their_new_annotation_is_refused() {
+fn secrets_are_retained_although_their_new_label_is_refused() {
     let (world, mut specs) = (World::new(seed()), CASES.starts["secured"].clone());
     let has_owned_secret = |outcome: Outcome| {
         outcome.lines.keys().any(|line| line.starts_with("Secret ") && line.contains("ownerReferences"))
     };
     specs["EtcdCluster"]["storage"] = json!({"whenDeleted": "Delete"});
     assert!(has_owned_secret(world.apply(&specs).unwrap()));
-    let entries = BTreeSet::from(["Secret .metadata.annotations.a=a".to_owned()]);
+    let entries = BTreeSet::from(["Secret .metadata.labels.a=a".to_owned()]);
     world.api.state().bad = Some(Bad { failure: Failure::Refused, entries, has_struck: false });
-    specs["EtcdCluster"]["additionalMetadata"] = json!({"annotations": {"a": "a"}});
+    specs["EtcdCluster"]["additionalMetadata"] = json!({"labels": {"a": "a"}});
     specs["EtcdCluster"]["storage"] = json!({"whenDeleted": "Retain"});
     assert!(!has_owned_secret(world.apply(&specs).unwrap()));
     assert!(world.api.state().bad.as_ref().unwrap().has_struck);

@@ -306,6 +306,7 @@ impl KubeWrites for FakeApi {
             | ClusterAction::Sign(..)
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
+            | ClusterAction::PutCrl(_)
             | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService
@@ -729,6 +730,7 @@ fn create_pod(
         gated: false,
         awaits_injected: None,
         jwt_key: None,
+        last_revocation: None,
         data_dir: Some(".".to_owned()),
         restarts: 0,
         is_recovery: false,

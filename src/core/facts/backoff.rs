@@ -86,6 +86,8 @@ pub enum BackoffKey {
     Pod(MemberName),
     /// The Secret with the JWT key.
     JwtSecret,
+    /// The Secret with the CRL.
+    Crl,
     /// The operator's Secret with the passwords of root.
     RootSecret,
     /// The password of root in etcd.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use crate::{
+    clients::CrlView,
     ids::{MemberName, Uid},
     stage::Stage,
     time::Time,
@@ -303,11 +304,17 @@ pub struct TlsView {
     pub operator: Option<(String, Source)>,
     /// The peer port. None if it is plain, or if members make their own certificates.
     pub peer: Option<PortView>,
+    /// Whether `peer` stands in for an absent `tls.peer`.
+    pub peer_is_default: bool,
+    /// Whether the spec has `verifyPeersByName: false`.
+    pub peers_by_address: bool,
+    /// The CRL of the client port. None if the operator signs no certificates there, and knows of none that it has signed.
+    pub crl: Option<Box<CrlView>>,
     /// Whether members make their own certificates for the peer port, as in some clusters of earlier operators.
     pub peer_auto: bool,
     /// The annotation `clients-use`: whether all clients use plaintext or TLS, according to the user.
     pub clients_use: Option<Stage>,
-    /// The ports that may lose TLS (annotation `turn-off-tls`).
+    /// The ports that may lose TLS, by the annotation `turn-off-tls` or by `tls.peer.plaintext`.
     pub may_turn_off: Vec<Port>,
     /// Fingerprints of the peer certificates with a SAN that may resolve to members, if `--cluster-domain` or the operator's
     /// resolv.conf is right.
@@ -343,6 +350,18 @@ pub struct MemberTls {
     pub also_plain: bool,
     /// The stage of the peer port, if it has a Secret and is not at [`Stage::Tls`].
     pub peer_stage: Option<Stage>,
+    /// How the member verifies peers, if the cluster got peer TLS by default. Members and their volumes record this, so it
+    /// outlasts the status and the EtcdCluster.
+    pub default_peer: Option<PeerCheck>,
+}
+
+/// How a member verifies a peer's certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum PeerCheck {
+    /// The certificate needs the members' DNS name.
+    ByName,
+    /// DNS must connect the certificate with the peer's address.
+    ByAddress,
 }
 
 impl MemberTls {
@@ -373,6 +392,7 @@ impl MemberTls {
         match port {
             Port::Client => (self.client, self.also_plain) = (secret, stage == Stage::Both),
             Port::Peer => {
+                self.default_peer = self.default_peer.filter(|_| secret.is_some());
                 self.peer_stage = (secret.is_some() && stage != Stage::Tls).then_some(stage);
                 (self.peer, self.peer_auto) = (secret, stage == Stage::Auto);
             }

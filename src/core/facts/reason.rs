@@ -139,6 +139,9 @@ reasons! {
     Normal ClientSecretsWritten,
     /// The Secret of a client waits for the cluster's certificates, or for cert-manager. The message says which.
     Normal ClientSecretPending,
+    /// A client was [removed from spec.clients](connect.md#removing-a-client), and a member may still serve it. The operator
+    /// revokes its certificates, and restarts each member once to close its connections.
+    Normal ClientRemoved,
     /// The operator cannot give a client [all that it needs](connect.md#if-a-secret-is-incomplete).
     ///
     /// Take the step that the message names.
@@ -239,7 +242,7 @@ reasons! {
     ///
     /// Issue the certificate again with [the SAN](tls.md#your-own-secrets) that the message names. No member restarts.
     Warning CertificateLacksName,
-    /// Members accept any peer, although clients are checked, or they run with --peer-auto-tls.
+    /// The peer port has no TLS although clients are checked, or members run with --peer-auto-tls. They accept any peer.
     ///
     /// Set tls.peer to [give them certificates](tls.md#turning-tls-on-and-off).
     Warning PeersUnverified,

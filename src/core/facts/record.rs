@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use crate::{
     certificates::{ClientCa, MemberTls, Rejection, Repair},
+    clients::ClientCertificate,
     ids::{ClusterId, MemberId, MemberName, Uid},
     spec::{Blueprint, Drift, Target},
     time::Time,
@@ -47,6 +48,8 @@ pub struct ClusterRecord {
     pub clients: Vec<String>,
     /// The clients whose certificate has no CN by default, because they have had a password from the start.
     pub password_only: Vec<String>,
+    /// A copy of the record in the CRL's Secret.
+    pub client_certificates: Vec<ClientCertificate>,
     /// The last accepted recovery.
     pub recovery: Option<Recovery>,
     /// See [`Self::last_recovered`]. It outlasts `recovery`, and is adopted with the volumes.

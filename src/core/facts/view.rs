@@ -363,6 +363,8 @@ pub struct PodView {
     pub awaits_injected: Option<(String, Time)>,
     /// [`crate::jwt::JwtKey::tag`] of the key that it was created with. None if it records none.
     pub jwt_key: Option<String>,
+    /// The last revocation in the CRL when the Pod was created. None if its etcd reads no CRL.
+    pub last_revocation: Option<Time>,
     /// Whether it carries the label `role=voter`.
     pub voter_label: bool,
     /// Whether all other labels that Services, watches and the PDB select by are correct.

@@ -19,7 +19,7 @@ use crate::{
         rollout::{budget, drift, rollback, upgrade, volume_expansion},
         spread,
         target::{self, Resolution},
-        tls::{client_ca_grace, mtls_removal, repair, transition},
+        tls::{client_ca_grace, mtls_removal, repair, revocation, transition},
     },
 };
 
@@ -63,6 +63,7 @@ pub(super) fn record(
     record.auth_pending = client_service::is_pending(s);
     (record.clients, record.password_only) = (clients::record(s), clients::password_only(s));
     record.voter_move = spread::record(s, next);
+    record.client_certificates = revocation::record(s);
     record.tls_repair = repair::record(s);
     (record.rejected, record.client_cas) = (canary::rejected(s), client_ca_grace::record(s));
     let restored = restore_in_place::applies_spec(s, &record).then(|| target::after_restore(s));

@@ -6,7 +6,7 @@ use crate::{
     evidence::volume_drift::is_to_be_replaced,
     running::{has_outdated_pod, has_settings},
     situation::{ClusterSituation, MemberFacts},
-    topics::rollout::drift::is_restart_requested,
+    topics::{rollout::drift::is_restart_requested, tls::revocation},
     version::EtcdVersion,
 };
 
@@ -34,5 +34,6 @@ pub(super) fn is_updated(s: &ClusterSituation, m: &MemberFacts) -> bool {
             && (&has.pod, has.version) == (&spec.pod, spec.version)
             && !has_outdated_pod(m)
     });
-    has_spec && !is_restart_requested(s, m) && !s.is_restarting(m) && !is_to_be_replaced(s, m)
+    let is_due = is_restart_requested(s, m) || revocation::wants_restart(s, m);
+    has_spec && !is_due && !s.is_restarting(m) && !is_to_be_replaced(s, m)
 }

@@ -14,7 +14,7 @@ use crate::{
     reason::Reason,
     running::is_up_to_date,
     situation::{ClusterSituation, MemberFacts},
-    topics::tls::self_signed,
+    topics::tls::{revocation, self_signed},
 };
 
 /// The next write. While reconciliation is paused, Secrets are only kept up to date.
@@ -75,7 +75,9 @@ fn usable(source: &Source) -> Option<&Certificates> {
 fn action(s: &ClusterSituation, client: &ClientView) -> Option<ClusterAction> {
     let name = client.name.clone();
     match &client.secret {
-        Signed::Present(_) if !client.is_listed => Some(ClusterAction::DeleteClient(name)),
+        Signed::Present(_) if !client.is_listed => {
+            revocation::is_recorded(s, &name).then_some(ClusterAction::DeleteClient(name))
+        }
         Signed::Present(_) | Signed::Absent if client.is_listed => {
             let requests =
                 client.issuance == Some(Issuance::Due) && client.written().is_some() && may_issue(s, client);
@@ -131,6 +133,7 @@ fn bundle(s: &ClusterSituation, port: &PortView) -> BTreeSet<Ca> {
 
 fn next_certificate(s: &ClusterSituation, port: &PortView, client: &ClientView) -> Option<NewCertificate> {
     let has = client.written().and_then(|has| has.certificate.as_ref());
+    let has = has.filter(|_| !revocation::has_revoked_certificate(s, &client.name));
     let (next, cas) = match (&port.issuer, &client.issuance) {
         (Issuer::Operator(signing), _) => {
             let Signed::Present(signer) = &signing.ca else { return None };
@@ -189,10 +192,13 @@ fn refusal(s: &ClusterSituation, client: &ClientView) -> Option<&'static str> {
     is_peer.then_some("its issuer has the CA of the peers, so members would accept the client as a peer. Give tls.peer an issuer with a CA of its own")
 }
 
-/// The condition ClientsReady. None if the spec has no clients.
+/// The condition ClientsReady. None if the spec has no clients, and no removed client has access.
 pub(crate) fn condition(s: &ClusterSituation) -> Option<Condition> {
     let listed = || s.cluster.clients.iter().filter(|client| client.is_listed);
-    listed().next()?;
+    let removed = revocation::pending(s).map(|message| (Reason::ClientRemoved, message));
+    if listed().next().is_none() && removed.is_none() {
+        return None;
+    }
     let other_names = listed().filter(|client| !client.secret_name.ends_with(&format!("-{}", client.name)));
     let other_names =
         other_names.map(|client| format!(". That of {} is {}", client.name, client.secret_name));
@@ -201,6 +207,7 @@ pub(crate) fn condition(s: &ClusterSituation) -> Option<Condition> {
     };
     Some(
         match first(Reason::ClientSecretIncomplete, obstacle)
+            .or(removed)
             .or_else(|| first(Reason::ClientSecretPending, pending))
         {
             Some((reason, message)) => Condition { status: ConditionStatus::False, reason, message },
@@ -219,7 +226,8 @@ pub(crate) fn condition(s: &ClusterSituation) -> Option<Condition> {
 
 fn lacks_certificate(s: &ClusterSituation, client: &ClientView) -> bool {
     let works = |has: &Certificates| s.now < has.until && !has.signed_by.is_empty();
-    s.cluster.tls.mutual && client.written().is_some_and(|has| !has.certificate.as_ref().is_some_and(works))
+    let lacks = client.written().is_some_and(|has| !has.certificate.as_ref().is_some_and(works));
+    s.cluster.tls.mutual && (lacks || revocation::has_revoked_certificate(s, &client.name))
 }
 
 /// What a user must correct.

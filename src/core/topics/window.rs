@@ -14,7 +14,7 @@ use crate::{
     topics::{
         maintenance::nospace,
         rollout::{drift, upgrade},
-        tls::rotation,
+        tls::{revocation, rotation},
     },
     window::MaintenanceWindow,
 };
@@ -32,6 +32,7 @@ pub fn is_lifted(s: &ClusterSituation) -> bool {
             // Clients may have moved to a new CA already.
             || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
             || drift::is_restart_requested(s, m)
+            || revocation::wants_restart(s, m)
     };
     !s.cluster.is_rolling_update
         || s.staying().any(cannot_wait)

@@ -15,12 +15,14 @@ use crate::{
     resources::{
         additional_metadata,
         owners::{NOT_PRUNED, is_of_cluster},
-        secret::{ENDPOINTS, NEXT_CA, NEXT_PASSWORD, PASSWORD, USERNAME},
+        secret::{CRL, CRL_RECORD, ENDPOINTS, NEXT_CA, NEXT_PASSWORD, PASSWORD, USERNAME},
     },
 };
 
 /// The keys whose values are used.
-const USED_KEYS: [&str; 10] = [
+const USED_KEYS: [&str; 12] = [
+    CRL,
+    CRL_RECORD,
     ENDPOINTS,
     USERNAME,
     CA_CRT,

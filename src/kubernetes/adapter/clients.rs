@@ -1,23 +1,30 @@
-//! Writes and deletes the Secrets of `spec.clients`.
+//! Writes and deletes the Secrets of `spec.clients`, and writes the CRL.
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
-use etcd_operator_api::{labels, names};
+use etcd_operator_api::{EtcdCluster, labels, names};
 use etcd_operator_core::{
     api::{ActionResult, Outcome},
-    clients::{ClientContent, NewCertificate},
+    clients::{ClientCertificate, ClientContent, NewCertificate},
 };
 use etcd_operator_failpoints::Failpoint;
+use etcd_operator_pki::{Purpose, TLS_CRT, TLS_KEY, parse_leaf};
 use k8s_openapi::ByteString;
 use serde_json::json;
 
 use super::{Kubernetes, build_failure};
 use crate::{
     access::writer::Target,
-    convert::{clients, self_signed::BACKDATED, x509},
+    client::error::ApiFailure,
+    convert::{clients, crl, self_signed::BACKDATED, x509},
     ports::ClusterKey,
     resources::{certificate::Certificate, owners, secret},
 };
+
+/// Whether a write has certainly not happened, and will be refused again.
+fn is_refusal(result: &ActionResult) -> bool {
+    matches!(result, Err(ApiFailure::Invalid(_) | ApiFailure::Forbidden(_)))
+}
 
 impl Kubernetes {
     pub(super) async fn put_client_secret(&self, key: &ClusterKey, content: &ClientContent) -> ActionResult {
@@ -32,11 +39,49 @@ impl Kubernetes {
         let Some(data) = clients::data(&cluster, content, valid, get).map_err(build_failure)? else {
             return Ok(Outcome::Outdated);
         };
+        let is_signed = matches!(content.certificate, Some(NewCertificate::SignedBy(_)));
+        let file = |key| data.get(key).and_then(Option::as_ref).map(String::as_bytes).filter(|_| is_signed);
+        let leaf = parse_leaf(file(TLS_CRT), file(TLS_KEY), Purpose::default(), &[]).ok();
+        // A certificate is recorded before it is handed out. But a renewal must not depend on the CRL's Secret: if the API
+        // server refuses that, the next reconcile finds the certificate in the client's Secret.
+        let mut before = None;
+        if let Some((leaf, had)) = leaf.zip(crl::recorded(&cluster, get)) {
+            let with_it = [had.as_slice(), &[crl::certificate(&content.name, &leaf)]].concat();
+            match self.put_crl(key, &with_it).await {
+                Ok(Outcome::Done) => before = Some(had),
+                result if is_refusal(&result) => {}
+                result => return result,
+            }
+        }
+        let result = self.write_client_secret(key, &cluster, content, data, now).await;
+        // Otherwise each retry would add a certificate that no client has.
+        if let Some(before) = before.filter(|_| is_refusal(&result)) {
+            self.put_crl(key, &before).await?;
+        }
+        result
+    }
+
+    /// Writes the record of the clients' certificates, and the CRL. etcd reads no time in it, so any clock will do.
+    pub(super) async fn put_crl(&self, key: &ClusterKey, all: &[ClientCertificate]) -> ActionResult {
+        let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let secret = crl::secret(&cluster, all, now, |name: &str| self.0.secrets.get(&key.namespace, name));
+        self.put_secret(key, Some(secret.map_err(build_failure)?)).await
+    }
+
+    async fn write_client_secret(
+        &self,
+        key: &ClusterKey,
+        cluster: &EtcdCluster,
+        content: &ClientContent,
+        data: clients::Data,
+        now: u64,
+    ) -> ActionResult {
         let name = names::client_secret(&key.name, &content.name);
-        let Some(live) = get(&name).owned_by(&cluster) else {
+        let Some(live) = self.0.secrets.get(&key.namespace, &name).owned_by(cluster) else {
             let data = data.into_iter().filter_map(|(key, value)| Some((key, value?.into_bytes()))).collect();
             return self
-                .put_secret(key, Some(secret::opaque(&cluster, name, data).map_err(build_failure)?))
+                .put_secret(key, Some(secret::opaque(cluster, name, data).map_err(build_failure)?))
                 .await;
         };
         let data = BTreeMap::from_iter(

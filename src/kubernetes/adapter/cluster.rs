@@ -90,6 +90,7 @@ impl KubeWrites for Kubernetes {
                 ClusterAction::PutClientCertificate(client) => {
                     this.put_client_certificate(&key, &client).await
                 }
+                ClusterAction::PutCrl(all) => this.put_crl(&key, &all).await,
                 ClusterAction::PutJwtKey(id) => this.put_jwt_key(&key, id).await,
                 ClusterAction::DeleteClient(client) => this.delete_client(&key, &client).await,
                 // These need the etcd session, so the supervisor carries them out itself.
@@ -234,7 +235,11 @@ impl Kubernetes {
         // CRDs that are older than this operator prune the TLS fields. A member must never start without its certificates.
         let others = self.0.stores.members_of(&key.namespace, &key.uid);
         // If there are members, go by them: the spec is ahead of them while TLS is turned on or off.
-        let asked = cluster.spec.tls.as_ref().is_some_and(|tls| tls.client.is_some() || tls.peer.is_some());
+        let asked = cluster
+            .spec
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.client.is_some() || tls.peer_secret(&key.name).is_some());
         let mut given = others.iter().filter_map(|member| member.spec.tls.as_ref());
         let has_tls = (asked && others.is_empty()) || given.any(|tls| !mounts(Some(tls)).is_transitioning());
         if has_tls && target.tls.is_none() {

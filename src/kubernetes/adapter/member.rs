@@ -26,7 +26,9 @@ use crate::{
     access::writer::{Created, Deleted, Target},
     cache::Stored,
     client::{error::ApiFailure, owner_refs},
-    convert::{adoption, helper_pod::last_termination, jwt, observed, tls::with_versions, volume_record},
+    convert::{
+        adoption, crl, helper_pod::last_termination, jwt, observed, tls::with_versions, volume_record,
+    },
     ports::{KubeWrites as _, MemberKey},
     resources::{self, metadata::changed, owners, pre_stop},
 };
@@ -128,7 +130,7 @@ impl Kubernetes {
                 };
                 let pod = resources::recovery_pod(&member, &self.0.settings, &instruction, raise)
                     .map_err(build_failure)?;
-                self.create_pod(key, &self.with_jwt_key(key, pod)).await
+                self.create_pod(key, &self.with_own_secrets(key, &member, pod)).await
             }
             MemberAction::PatchPod { pod_uid, instruction, voter_label } => {
                 let Some(pod) = self.pod(key, &pod_uid) else { return Ok(Outcome::Outdated) };
@@ -211,12 +213,15 @@ impl Kubernetes {
         let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
         pod.metadata = with_versions(pod.metadata, member, get);
         pod.annotations_mut().insert(labels::MEMBER_SPEC.to_owned(), adoption::member_spec(member));
-        Ok(self.with_jwt_key(key, pod))
+        Ok(self.with_own_secrets(key, member, pod))
     }
 
-    fn with_jwt_key(&self, key: &MemberKey, mut pod: Pod) -> Pod {
+    /// Mounts the JWT key and the CRL, as far as they are usable now.
+    fn with_own_secrets(&self, key: &MemberKey, member: &EtcdMember, mut pod: Pod) -> Pod {
         if let Some(cluster) = self.stored_cluster(&key.cluster) {
-            jwt::mount_copy(&mut pod, &cluster, |secret| self.0.secrets.get(&key.cluster.namespace, secret));
+            let get = |secret: &str| self.0.secrets.get(&key.cluster.namespace, secret);
+            jwt::mount_copy(&mut pod, &cluster, get);
+            crl::mount(&mut pod, member, &cluster, get);
         }
         pod
     }

@@ -21,7 +21,7 @@ use crate::{
     access::secret_state::{GetSecret, SecretData},
     cache::Stored,
     client::{error::ApiFailure, patch},
-    convert::{secret_names, tls::with_versions, volume_record},
+    convert::{crl, secret_names, tls::with_versions, volume_record},
     ports::{ClusterKey, MemberKey},
     resources::{
         self, metadata,
@@ -77,6 +77,7 @@ impl Repair {
         let live = &pod.metadata;
         let wanted = resources::pod_metadata_of(member, pod).filter(|_| owners::is_of_member(live, member));
         let Some(wanted) = wanted else { return Self::default() };
+        let wanted = crl::with_version(wanted, pod, cluster, &get);
         Self::new(
             live,
             Some(&with_versions(wanted, member, get)),

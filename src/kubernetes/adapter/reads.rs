@@ -38,8 +38,8 @@ use crate::{
     cache::{CacheEntry, Stored},
     client::error::ApiFailure,
     convert::{
-        adoption, clients, diagnosis, helper_pod, jwt, observed, restore_in_place, root_password,
-        secret_names, self_signed, tls, upgrade, users,
+        adoption, clients, crl, default_peer, diagnosis, helper_pod, jwt, observed, restore_in_place,
+        root_password, secret_names, self_signed, tls, upgrade, users,
     },
     ports::{ClusterKey, KubeReads, MemberKey},
     resources::{
@@ -272,13 +272,17 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
         (pdb, pdb_refuses, entries) = owned::pdb_state(cached.own.get(&Owned::Pdb), cluster);
         metadata_drift.extend(entries);
     }
+    let former: Vec<_> = cached.former.iter().filter_map(|left| adoption::view(left, cluster?)).collect();
     ObservedCluster {
         cluster: present(cluster.map(|cluster| {
             let members: Vec<_> = cached.members.iter().map(|member| member.object.clone()).collect();
             let is_withheld = withholds_password(cluster, &members);
             let root = root_password::view(cluster, get).map(|root| RootView { is_withheld, ..root });
             let users = users::view(cluster, get);
-            let mut tls = tls::view_of(cluster, &parts.tls);
+            let is_default =
+                default_peer::applies(cluster, members.iter().map(Arc::as_ref), !former.is_empty());
+            let mut tls = tls::view_of(cluster, &parts.tls, is_default);
+            tls.crl = crl::view(cluster, get).map(Box::new);
             tls::in_domain(&mut tls, cluster, settings);
             for (port, view) in [(Port::Client, &mut tls.client), (Port::Peer, &mut tls.peer)] {
                 if let Some(view) = view {
@@ -329,7 +333,7 @@ fn view_of(cached: &CachedObjects, parts: &Parts, settings: &PodSettings) -> Obs
         pdb_refuses,
         metadata_drift,
         members: parts.members(),
-        former: cached.former.iter().filter_map(|left| adoption::view(left, cluster?)).collect(),
+        former,
     }
 }
 

@@ -30,9 +30,11 @@ use crate::{
 pub(crate) type Data = BTreeMap<&'static str, Option<String>>;
 
 /// The clients of the spec, and those that the status still records.
-fn all(cluster: &EtcdCluster) -> BTreeSet<&String> {
+pub(super) fn all(cluster: &EtcdCluster) -> BTreeSet<&String> {
     let recorded = cluster.status.iter().flat_map(|status| &status.clients);
-    cluster.spec.clients.iter().map(|client| &client.name).chain(recorded).collect()
+    // A retained Secret may be of a client that a later EtcdCluster has never listed.
+    let signed = cluster.status.iter().flat_map(|status| &status.client_certificates).map(|one| &one.client);
+    cluster.spec.clients.iter().map(|client| &client.name).chain(recorded).chain(signed).collect()
 }
 
 /// The Secrets that clients mount.

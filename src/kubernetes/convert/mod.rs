@@ -4,6 +4,8 @@ pub(crate) mod adoption;
 pub(crate) mod client_certificate;
 pub(crate) mod clients;
 pub(crate) mod continuous;
+pub(crate) mod crl;
+pub(crate) mod default_peer;
 pub(crate) mod defrag;
 pub mod diagnosis;
 pub(crate) mod helper_pod;

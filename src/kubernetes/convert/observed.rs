@@ -26,7 +26,7 @@ use kube::ResourceExt;
 use crate::{
     client::decode::{LARGEST_SPEC, weight},
     convert::{
-        adoption, generation, helper_pod,
+        adoption, crl, generation, helper_pod,
         pod_status::{
             injected_trouble, is_ready, is_running, own, termination_message, trouble, unready_injected,
         },
@@ -217,6 +217,7 @@ pub(crate) fn cluster_record(object: &EtcdCluster) -> ClusterRecord {
         upgrade_waits_since: status.upgrade_waits_since.as_ref().map(from_api),
         clients: status.clients.clone(),
         password_only: status.password_only_clients.clone(),
+        client_certificates: crl::from_status(&status.client_certificates),
         recovery: status.recovery.as_ref().map(recovery::recorded),
         recovered: status.recovered_at.as_ref().map(from_api),
         refused_recovery: status.refused_recovery.as_ref().map(recovery::refused),
@@ -339,6 +340,7 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
             .find(|c| is_running(c) || injected.is_some())
             .map(|c| (c.name.clone(), unready_since)),
         jwt_key: object.annotations().get(labels::JWT_KEY).cloned(),
+        last_revocation: crl::last_revocation_of(object),
         voter_label: object.labels().get(labels::ROLE).is_some_and(|role| role == labels::ROLE_VOTER),
         labels_correct: is_selected(&object.metadata, owner),
         instruction,

@@ -6,7 +6,7 @@ use etcd_operator_api::{EtcdCluster, EtcdMember, names};
 use kube::ResourceExt as _;
 
 use crate::{
-    convert::{clients, jwt, root_password, self_signed, tls, users},
+    convert::{clients, crl, jwt, root_password, self_signed, tls, users},
     resources::secret::root_secret_name,
 };
 
@@ -17,6 +17,7 @@ pub(crate) fn referenced(cluster: &EtcdCluster) -> BTreeSet<String> {
     let of_clients = clients::secret_names(cluster).chain(issued);
     tls::secret_names(cluster)
         .chain(self_signed::secret_names(cluster))
+        .chain(crl::secret_name(cluster))
         .chain(passwords)
         .chain(jwt::secret_names(cluster))
         .chain(of_clients)
@@ -36,6 +37,7 @@ pub(crate) fn written(cluster: &EtcdCluster) -> impl Iterator<Item = String> {
     tls::copy_names(cluster)
         .into_iter()
         .chain(self_signed::secret_names(cluster))
+        .chain(crl::secret_name(cluster))
         .chain(root)
         .chain(jwt::copy_name(cluster))
         .chain(clients::secret_names(cluster))

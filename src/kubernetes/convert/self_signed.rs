@@ -17,7 +17,10 @@ use kube::ResourceExt as _;
 
 use crate::{
     access::secret_state::{GetSecret, SecretData, SecretState},
-    convert::x509::{self, fingerprints, seconds},
+    convert::{
+        default_peer,
+        x509::{self, fingerprints, seconds},
+    },
     resources::{
         self, BuildError, Owner, PodSettings,
         certificate::{self, hosts},
@@ -28,15 +31,17 @@ use crate::{
 
 /// The certificates of a port that the operator signs. None if it signs none there.
 pub(crate) fn signed(cluster: &EtcdCluster, port: Port) -> Option<&'static [CertificateKind]> {
-    let tls = cluster.spec.tls.as_ref()?;
+    let tls = cluster.spec.tls.as_ref();
     match port {
-        Port::Client => tls.client.as_ref()?.self_signed.as_ref()?,
-        Port::Peer => tls.peer.as_ref()?.self_signed.as_ref()?,
-    };
-    Some(match port {
-        Port::Client => &[CertificateKind::Server, CertificateKind::OperatorClient],
-        Port::Peer => &[CertificateKind::Peer],
-    })
+        Port::Client => {
+            tls?.client.as_ref()?.self_signed.as_ref()?;
+            Some(&[CertificateKind::Server, CertificateKind::OperatorClient])
+        }
+        Port::Peer => {
+            let is_asked = tls.and_then(|tls| tls.peer.as_ref()?.self_signed.as_ref()).is_some();
+            (is_asked || default_peer::may_apply(cluster)).then_some(&[CertificateKind::Peer])
+        }
+    }
 }
 
 fn ca_secret_name(cluster: &str, port: Port) -> String {
@@ -260,6 +265,32 @@ pub(crate) fn sign_client(
         pki::issue(pki::Signer { name: &name, certificate: &certificate, key: &key }, &request)
             .map_err(BuildError::Certificate),
     )
+}
+
+/// A CRL from the CA of the client port. etcd does not check its signature, so a new CA stands in if that CA is gone.
+pub(crate) fn sign_crl(
+    cluster: &EtcdCluster,
+    revoked: &[(&str, u64)],
+    now: u64,
+    get: impl GetSecret,
+) -> Result<Vec<u8>, BuildError> {
+    let name = ca_name(&cluster.name_any(), Port::Client);
+    let sign = |certificate: &[u8], key: &[u8]| {
+        pki::issue_crl(pki::Signer { name: &name, certificate, key }, revoked, now)
+    };
+    let ca = get(&ca_secret_name(&cluster.name_any(), Port::Client)).owned_by(cluster);
+    if let Some(crl) = ca.and_then(|ca| sign(&ca.get(TLS_CRT)?, &ca.get(TLS_KEY)?).ok()) {
+        return Ok(crl);
+    }
+    let crl =
+        pki::issue_ca(&name, now..now + 1).and_then(|ca| sign(ca.certificate.as_bytes(), ca.key.as_bytes()));
+    crl.map_err(BuildError::Certificate)
+}
+
+/// The CAs that the operator has created for the client port, as far as they are still trusted.
+pub(crate) fn client_cas(cluster: &EtcdCluster, get: impl GetSecret) -> Vec<pki::Ca> {
+    let ca = get(&ca_secret_name(&cluster.name_any(), Port::Client)).owned_by(cluster);
+    ca.and_then(|ca| x509::trusted(&ca).ok()).unwrap_or_default()
 }
 
 /// A common name has 64 characters at most, and pki adds a time.

@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use crate::{
-    convert::{diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status, voter_move},
+    convert::{crl, diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status, voter_move},
     resources::spec_diff,
 };
 
@@ -109,6 +109,10 @@ pub fn cluster(object: &EtcdCluster, report: &Report, now: Time) -> EtcdClusterS
             && compared.is_none_or(|users| users.observed_generation != generation);
     let accepted = report.accepted && !users_unknown;
     readiness::of_cluster(&mut status, accepted, generation, &to_api(now));
+    // An older CRD prunes this copy, so its absence alone causes no write. Each removal of a client changes a condition.
+    if !status.client_certificates.is_empty() || object.status.as_ref() != Some(&status) {
+        status.client_certificates = crl::to_status(&report.record.client_certificates);
+    }
     // An older CRD prunes these, so their absence alone causes no write.
     if status.running_version.is_some() || object.status.as_ref() != Some(&status) {
         let versions: Vec<String> = report.versions.iter().map(ToString::to_string).collect();

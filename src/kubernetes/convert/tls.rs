@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, EtcdOptions, labels, names};
+use etcd_operator_api::{EtcdCluster, EtcdClusterTls, EtcdMember, labels, names};
 use etcd_operator_core::{
     certificates::{CertificateKind, Certificates, Copy, Port, PortView, Source, TlsView},
     stage::Stage,
@@ -18,6 +18,7 @@ use crate::{
     access::secret_state::{GetSecret, SecretData, SecretState},
     client::owner_refs::controller_uid,
     convert::{
+        default_peer::{self, by_name},
         peer_sans::{self, SanMatch},
         self_signed,
         x509::{self, Packed, fingerprints},
@@ -42,14 +43,17 @@ struct Sources {
 
 fn sources(cluster: &EtcdCluster) -> Vec<Sources> {
     let name = cluster.name_any();
-    let Some(tls) = &cluster.spec.tls else { return Vec::new() };
+    let none = EtcdClusterTls::default();
+    let tls = cluster.spec.tls.as_ref().unwrap_or(&none);
     let of = |port, secret: Option<String>, certificate: String| {
         let clients = tls.issuer(CertificateKind::OperatorClient).filter(|_| port == Port::Client);
         let clients = clients.and_then(|_| tls.operator_secret(&name));
         Some(Sources { port, secret: secret?, clients, copies: names::certificate_copies(&certificate) })
     };
     let client = of(Port::Client, tls.server_secret(&name), names::server_certificate(&name));
-    let peer = of(Port::Peer, tls.peer_secret(&name), names::peer_certificate(&name));
+    let certificate = names::peer_certificate(&name);
+    let default = || default_peer::may_apply(cluster).then(|| names::signed_secret(&certificate));
+    let peer = of(Port::Peer, tls.peer_secret(&name).or_else(default), certificate);
     client.into_iter().chain(peer).collect()
 }
 
@@ -147,11 +151,12 @@ pub(crate) fn check(cluster: &EtcdCluster, get: impl GetSecret) -> Checked {
 #[cfg(test)]
 pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> TlsView {
     let metadata = ObjectMeta { labels: None, annotations: None, ..cluster.metadata.clone() };
-    view_of(cluster, &check(&EtcdCluster { metadata, ..cluster.clone() }, get))
+    view_of(cluster, &check(&EtcdCluster { metadata, ..cluster.clone() }, get), false)
 }
 
-/// The TLS state that the spec asks for, with the certificates in its Secrets.
-pub(crate) fn view_of(cluster: &EtcdCluster, checked: &Checked) -> TlsView {
+/// The TLS state that the spec asks for, with the certificates in its Secrets. `peer_is_default` is what
+/// [`default_peer::applies`] says.
+pub(crate) fn view_of(cluster: &EtcdCluster, checked: &Checked, peer_is_default: bool) -> TlsView {
     let port = |port: &CheckedPort| PortView {
         secret: port.secret.clone(),
         source: source(&port.source),
@@ -165,15 +170,23 @@ pub(crate) fn view_of(cluster: &EtcdCluster, checked: &Checked) -> TlsView {
     let mut view = TlsView {
         mutual: operator_secret(cluster).is_some(),
         client: checked.client.as_ref().map(port),
-        peer: checked.peer.as_ref().map(port),
+        peer: checked
+            .peer
+            .as_ref()
+            .filter(|_| peer_is_default || !default_peer::may_apply(cluster))
+            .map(port),
+        peer_is_default,
+        peers_by_address: cluster
+            .spec
+            .options
+            .as_ref()
+            .is_some_and(|it| it.verify_peers_by_name == Some(false)),
+        may_turn_off: default_peer::turned_off(cluster),
         operator: checked.operator.as_ref().map(|(secret, checked)| (secret.clone(), source(checked))),
         ..TlsView::default()
     };
     let auto = cluster.annotations().get(labels::PEER_AUTO_TLS).is_some_and(|value| value == "true");
     view.peer_auto = auto && view.peer.is_none();
-    let off = cluster.annotations().get(labels::TURN_OFF_TLS).map_or("", String::as_str);
-    view.may_turn_off =
-        Port::ALL.into_iter().filter(|port| off.split(',').any(|name| name.trim() == port.name())).collect();
     view.distrusted = fingerprints(cluster, labels::DISTRUST_CA);
     view.forced = fingerprints(cluster, labels::FORCE_CERTIFICATE);
     view.clients_use = match cluster.annotations().get(labels::CLIENTS_USE).map(String::as_str) {
@@ -202,14 +215,9 @@ pub(crate) fn in_domain(view: &mut TlsView, cluster: &EtcdCluster, settings: &Po
         // A SAN that matches only if any domain counts is for another cluster domain.
         domains.iter().any(|domain| found(Some(*domain)) == SanMatch::Yes) || found(None) == SanMatch::Maybe
     };
-    let is_found =
-        |one: &&Certificates| by_name(cluster.spec.options.as_ref()) || one.names.iter().any(may_work);
+    let is_found = |one: &&Certificates| by_name(cluster) || one.names.iter().any(may_work);
     view.peer_in_dns =
         peer.copies.values().flatten().chain(source).filter(is_found).map(|one| one.id.clone()).collect();
-}
-
-fn by_name(options: Option<&EtcdOptions>) -> bool {
-    options.is_some_and(|options| options.verify_peers_by_name == Some(true))
 }
 
 /// Whether the cluster has one member, so that no peer connects to it.
@@ -328,7 +336,7 @@ fn wanted(
             read(&content, purpose, &sans)
         })
         .map_err(|problems| format!("Secret {secret}: {}", problems.join("; ")))?;
-    let checked = sources.port == Port::Peer && !by_name(cluster.spec.options.as_ref()) && !is_alone(cluster);
+    let checked = sources.port == Port::Peer && !by_name(cluster) && !is_alone(cluster);
     if checked && check_peer_sans(cluster, &found, None) == SanMatch::No {
         return Err(format!(
             "Secret {secret}: {TLS_CRT} needs the SAN {service} or the lower-case SAN *.{service}.<cluster domain>, because etcd looks up the address of each calling peer in DNS"

@@ -3,7 +3,7 @@
 //! etcd exits on a flag that it does not know. Every flag is therefore checked against [`KNOWN`] for the version of *that
 //! member*, which differs from the cluster's during an upgrade.
 
-use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, labels, names};
+use etcd_operator_api::{EtcdMember, EtcdOptions, Flag, PeerCheck, labels, names};
 use etcd_operator_core::{
     certificates::Port,
     disk::{DEFAULT_QUOTA, PodBudget},
@@ -21,6 +21,10 @@ pub const DATA_DIR: &str = "/var/lib/etcd";
 pub const CLIENT_TLS_DIR: &str = "/etc/etcd/tls/client";
 /// Where the Secret of the peer port's certificate is mounted.
 pub const PEER_TLS_DIR: &str = "/etc/etcd/tls/peer";
+/// Where the Secret with the CRL is mounted.
+pub(super) const CRL_DIR: &str = "/etc/etcd/tls/crl";
+/// The flag with the CRL of the client port. All of [`MINORS`] have it.
+pub(super) const CRL_FLAG: &str = "client-crl-file";
 /// The variable that carries `--initial-cluster`. No `ETCD_` prefix: etcd reads those as flags.
 pub const JOIN_CLUSTER: &str = "JOIN_CLUSTER";
 /// The variable that carries `--initial-cluster-state`.
@@ -239,13 +243,22 @@ fn features(line: &mut CommandLine<'_>) -> Result<(), FlagError> {
 }
 
 fn options(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagError> {
-    let Some(options) = &member.spec.options else { return Ok(()) };
+    let mut options = member.spec.options.clone().unwrap_or_default();
+    if verifies_by_name(member) {
+        options.verify_peers_by_name = Some(true);
+    }
     for (option, value) in options.set() {
         // Under the name that this version knows.
         let flag = option.flags.iter().find(|flag| fits(flag, line.version)).or(option.flags.first());
         line.push(flag.map_or(option.field, |flag| flag.name), value)?;
     }
     Ok(())
+}
+
+/// Whether the member verifies peers by name, and asks DNS nothing about their addresses.
+pub(super) fn verifies_by_name(member: &EtcdMember) -> bool {
+    member.spec.options.as_ref().is_some_and(|options| options.verify_peers_by_name == Some(true))
+        || member.spec.tls.as_ref().is_some_and(|tls| tls.default_peer == Some(PeerCheck::ByName))
 }
 
 fn tls(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagError> {
@@ -266,7 +279,7 @@ fn tls(line: &mut CommandLine<'_>, member: &EtcdMember) -> Result<(), FlagError>
         line.push("peer-trusted-ca-file", format!("{PEER_TLS_DIR}/ca.crt"))?;
         line.push("peer-client-cert-auth", "true")?;
         // The option's own flag only turns off the check of the peer's IP.
-        if member.spec.options.as_ref().is_some_and(|options| options.verify_peers_by_name == Some(true)) {
+        if verifies_by_name(member) {
             line.push("peer-cert-allowed-hostname", address::dns_name(member))?;
         }
     }

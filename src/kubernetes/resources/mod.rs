@@ -62,7 +62,7 @@ pub(crate) use agent::{
 pub(crate) use digest::digest;
 pub(crate) use member::named_member;
 pub use member::{NewMember, member, with_part};
-pub(crate) use pod::{JWT_VOLUME, safe_to_evict};
+pub(crate) use pod::{JWT_VOLUME, mount_crl, safe_to_evict};
 pub use pod::{instruction_annotations, pod, read_instruction, recovery_pod};
 pub use pod_defaults::PodSettings;
 pub(crate) use pod_defaults::{resources, security_context};

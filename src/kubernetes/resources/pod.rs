@@ -17,11 +17,12 @@ use k8s_openapi::{
 
 use super::{
     BuildError, Owner, RaiseRevision, address, agent,
-    flags::{self, CLIENT_TLS_DIR, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
+    flags::{self, CLIENT_TLS_DIR, CRL_DIR, CRL_FLAG, DATA_DIR, JOIN_CLUSTER, JOIN_STATE, PEER_TLS_DIR},
     pod_defaults::{PodSettings, resources},
     pre_stop,
     publish_ip::publish_ip_first,
     scheduling::{scheduling, some},
+    secret::CRL,
     security_context, volumes, waiting,
 };
 
@@ -31,6 +32,7 @@ const PEER_TLS_VOLUME: &str = "tls-peer";
 const AUTO_TLS_VOLUME: &str = "auto-tls";
 
 pub(crate) const JWT_VOLUME: &str = "jwt";
+const CRL_VOLUME: &str = "crl";
 
 /// The member's Pod, which starts etcd as `instruction` says, or first fills its volume with a snapshot.
 ///
@@ -77,6 +79,18 @@ pub fn recovery_pod(
         }
     }
     Ok(evictable(pod, member))
+}
+
+/// Makes etcd read the CRL in this Secret. Returns whether the Pod runs etcd.
+pub(crate) fn mount_crl(pod: &mut Pod, secret: String) -> bool {
+    let Some(spec) = &mut pod.spec else { return false };
+    let Some(etcd) = spec.containers.iter_mut().find(|c| c.name == names::CONTAINER) else { return false };
+    etcd.args.get_or_insert_default().push(format!("--{CRL_FLAG}={CRL_DIR}/{CRL}"));
+    etcd.volume_mounts.get_or_insert_default().push(volumes::mount(CRL_VOLUME, CRL_DIR, true));
+    // The volume is not optional and names its key. So the kubelet keeps the last file if the Secret or the key is deleted.
+    let key = KeyToPath { key: CRL.to_owned(), path: CRL.to_owned(), mode: None };
+    spec.volumes.get_or_insert_default().push(volumes::secret(CRL_VOLUME, secret, Some(vec![key])));
+    true
 }
 
 fn evictable(mut pod: Pod, member: &EtcdMember) -> Pod {

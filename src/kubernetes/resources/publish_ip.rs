@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 pub(super) fn publish_ip_first(mut pod: Pod, member: &EtcdMember, instruction: &JoinInstruction) -> Pod {
     let is_seed = matches!(instruction, JoinInstruction::New { .. });
     let peer_tls = member.spec.tls.as_ref().is_some_and(|tls| tls.peer_secret_ref.is_some());
-    let by_name = member.spec.options.as_ref().and_then(|options| options.verify_peers_by_name) == Some(true);
+    let by_name = super::flags::verifies_by_name(member);
     if let Some(spec) = pod.spec.as_mut().filter(|_| !is_seed && peer_tls && !by_name) {
         spec.init_containers = spec.containers.first().map(|etcd| vec![print_version(etcd)]);
     }

@@ -26,13 +26,23 @@ pub(crate) fn root_secret_name(cluster: &EtcdCluster) -> Option<&str> {
 /// The keys of the next CA in a CA's Secret, during a CA rotation.
 pub(crate) const NEXT_CA: [&str; 2] = ["next.crt", "next.key"];
 
+/// The key of the CRL that members read.
+pub(crate) const CRL: &str = "crl.der";
+
+/// The key of the record of clients' certificates, beside the CRL.
+pub(crate) const CRL_RECORD: &str = "certificates.json";
+
 type Entry = (&'static str, Vec<u8>);
 
-/// The metadata of a Secret that the operator writes for `cluster`.
+/// The metadata of a Secret that the operator writes for `cluster`. Only the Secret of a client gets the user's annotations:
+/// that of a replicator would export the cluster's own keys.
 pub(crate) fn metadata(cluster: &EtcdCluster, name: String) -> Result<ObjectMeta, BuildError> {
     let (owner, mut extra) = (Owner::of(cluster)?, cluster.spec.additional_metadata.clone());
-    let mut clients = cluster.spec.clients.iter().filter(|client| client.additional_metadata.is_some());
-    let client = clients.find(|client| names::client_secret(owner.name, &client.name) == name);
+    let client =
+        cluster.spec.clients.iter().find(|client| names::client_secret(owner.name, &client.name) == name);
+    if let Some(extra) = extra.as_mut().filter(|_| client.is_none()) {
+        extra.annotations.clear();
+    }
     if let Some(own) = client.and_then(|client| client.additional_metadata.clone()) {
         let all = extra.get_or_insert_default();
         all.labels.extend(own.labels);

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use etcd_operator_api::{
-    EtcdMemberTls, EtcdOptions, ObservedClusterSpec, PeerStage, bytes, canonical, labels,
+    EtcdMemberTls, EtcdOptions, ObservedClusterSpec, PeerCheck, PeerStage, bytes, canonical, labels,
 };
 use etcd_operator_core::{
-    certificates::MemberTls,
+    certificates::{self, MemberTls},
     spec::{Blueprint, Target},
     stage::Stage,
 };
@@ -98,6 +98,10 @@ pub(crate) fn mounts(tls: Option<&EtcdMemberTls>) -> MemberTls {
             PeerStage::ListensTls => Stage::ListensTls,
             PeerStage::Unverified => Stage::Unverified,
         }),
+        default_peer: tls.default_peer.map(|check| match check {
+            PeerCheck::ByName => certificates::PeerCheck::ByName,
+            PeerCheck::ByAddress => certificates::PeerCheck::ByAddress,
+        }),
     }
 }
 
@@ -115,6 +119,10 @@ pub(crate) fn member_tls(mounts: &MemberTls) -> Option<EtcdMemberTls> {
             Stage::ListensTls => Some(PeerStage::ListensTls),
             Stage::Unverified => Some(PeerStage::Unverified),
             Stage::Plain | Stage::Both | Stage::Tls | Stage::Auto => None,
+        }),
+        default_peer: mounts.default_peer.map(|check| match check {
+            certificates::PeerCheck::ByName => PeerCheck::ByName,
+            certificates::PeerCheck::ByAddress => PeerCheck::ByAddress,
         }),
     })
 }

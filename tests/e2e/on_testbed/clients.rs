@@ -20,7 +20,11 @@ async fn put(scene: &Scene, address: &str, key: &str) -> Result<(), String> {
 }
 
 async fn put_with(scene: &Scene, address: &str, words: &[&str]) -> Result<(), String> {
-    let data = scene.api::<Secret>().get(SECRET).await.unwrap().data.unwrap();
+    etcdctl(scene, &scene.api::<Secret>().get(SECRET).await.unwrap(), address, words).await
+}
+
+async fn etcdctl(scene: &Scene, secret: &Secret, address: &str, words: &[&str]) -> Result<(), String> {
+    let data = secret.data.as_ref().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let flags = [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")].map(|(flag, file)| {
         std::fs::write(folder.path().join(file), &data[file].0).unwrap();
@@ -75,6 +79,7 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
     put(&scene, &address, "/orders/2").await.unwrap();
     assert!(put(&scene, &address, "/other").await.unwrap_err().contains("permission denied"));
 
+    assert_eq!(pods.objects(), 1, "no member has restarted");
     scene.edit("db", json!({"spec": {"clients": [{"name": "stranger"}], "clientService": null}})).await;
     wait_condition_within(
         &scene,
@@ -85,8 +90,64 @@ async fn a_client_writes_with_its_secret_under_an_added_address_while_authentica
     .await;
     scene.wait_gone::<Secret>(SECRET).await;
     scene.wait("db-client", "the end of the NodePort", has_type("ClusterIP")).await;
-    assert_eq!(pods.objects(), 1, "no member has restarted");
     auth::nowhere_to_be_read(&scene, &["r00t-passw0rd"]).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
+async fn peers_have_tls_unasked_and_a_removed_client_is_refused_before_any_member_restarts() {
+    let scene = Scene::new("clients-removed").await;
+    let cluster = spec::cluster_with("db", 3, |spec| {
+        (spec.tls, spec.auth) = (from_value(json!({"client": {"selfSigned": {}}})).unwrap(), None);
+        spec.clients = from_value(json!([{"name": "orders"}, {"name": "other"}])).unwrap();
+        spec.update_strategy = from_value(json!({"type": "OnDelete"})).unwrap();
+    });
+    scene.create(&cluster).await;
+    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    let pods = History::<Pod>::start(scene.api()).await;
+    for pod in scene.pods().await {
+        let args = json!(pod)["spec"]["containers"][0]["args"].to_string();
+        assert!(
+            args.contains("--listen-peer-urls=https:") && args.contains("--peer-client-cert-auth=true"),
+            "{args}"
+        );
+    }
+    let secrets = scene.api::<Secret>();
+    let (removed, other) =
+        (secrets.get(SECRET).await.unwrap(), secrets.get("db-client-other").await.unwrap());
+    // The server's certificate lacks the Pods' IPs. The other client shows that a refusal is for the certificate alone.
+    let served_by = async |secret: &Secret| {
+        let mut members = 0;
+        for pod in scene.pods().await {
+            let (address, words) = (
+                pod.status.unwrap().pod_ip.unwrap(),
+                "put k v --insecure-skip-tls-verify --command-timeout=3s",
+            );
+            members += usize::from(
+                etcdctl(&scene, secret, &address, &Vec::from_iter(words.split(' '))).await.is_ok(),
+            );
+        }
+        members
+    };
+    let expect = async |secret: &Secret, wanted: usize| {
+        let check = async || match served_by(secret).await {
+            members if members == wanted => Ok(()),
+            members => Err(format!("{members} members serve the client")),
+        };
+        eventually("the client's access", LIMIT, check).await.unwrap();
+    };
+    expect(&removed, 3).await;
+
+    scene.edit("db", json!({"spec": {"clients": [{"name": "other"}]}})).await;
+    wait_condition_within(&scene, "db", [READY, "False", "ClientRemoved", "open connections"], LIMIT).await;
+    expect(&removed, 0).await;
+    expect(&other, 3).await;
+    assert_eq!(pods.objects(), 3, "no member has restarted");
+
+    scene.edit("db", json!({"spec": {"updateStrategy": null}})).await;
+    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+    expect(&other, 3).await;
+    assert_eq!((served_by(&removed).await, pods.objects()), (0, 6), "each member has restarted once");
     scene.finish().await;
 }
 

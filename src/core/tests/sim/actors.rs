@@ -397,6 +397,7 @@ impl Operator {
             | ClusterAction::Sign(..)
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
+            | ClusterAction::PutCrl(_)
             | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService

@@ -134,6 +134,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
         ClusterAction::ConfigureService => "configures the client Service".into(),
         ClusterAction::PutClientSecret(_)
         | ClusterAction::PutClientCertificate(_)
+        | ClusterAction::PutCrl(_)
         | ClusterAction::PutJwtKey(_)
         | ClusterAction::DeleteClient(_) => "changes an object of a client".into(),
         ClusterAction::Sign(..) => "signs a certificate".into(),

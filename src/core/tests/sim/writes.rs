@@ -267,6 +267,7 @@ impl Server {
                     gated: false,
                     awaits_injected: None,
                     jwt_key: None,
+                    last_revocation: None,
                     data_dir: Some(".".to_owned()),
                     quota: Some(blueprint.quota),
                     restarts: 0,

@@ -11,7 +11,7 @@ pub(crate) fn all(s: &ClusterSituation) -> impl Iterator<Item = ReasonMessage> {
     });
     let checks_clients = s.cluster.root.is_some() || tls.mutual || access.mutual;
     let peers = (checks_clients && access.plain_peers).then(|| {
-        let remedy = if tls.peer.is_some() { "That ends when all members have tls.peer" } else { "Set tls.peer" };
+        let remedy = if tls.peer.is_some() { "That ends when all members have tls.peer" } else { "Set tls.peer to {selfSigned: {}}" };
         let message = format!(
             "the peer port has no TLS, so any Pod that reaches port 2380 can bypass mTLS and authentication. {remedy}"
         );

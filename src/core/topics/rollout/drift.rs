@@ -14,7 +14,10 @@ use crate::{
     running::{has_outdated_pod, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
-    topics::rollout::{metadata, volume_expansion::is_smaller},
+    topics::{
+        rollout::{metadata, volume_expansion::is_smaller},
+        tls::revocation,
+    },
 };
 
 /// Whether a member that mounts `has` must be restarted to mount `wants`. Members of an earlier operator mount the spec's
@@ -27,7 +30,7 @@ pub(crate) fn certificates_differ(s: &ClusterSituation, has: &MemberTls, wants: 
         let first = |view: &PortView| has == Some(&view.secret) && wants == view.copies.keys().next();
         has == wants || s.cluster.tls.port(*port).is_some_and(first)
     };
-    let speaks = |tls: &MemberTls| (tls.mutual, tls.also_plain, tls.peer_stage);
+    let speaks = |tls: &MemberTls| (tls.mutual, tls.also_plain, tls.peer_stage, tls.default_peer);
     let follows = *wants != MemberTls::default() || has.is_transitioning();
     follows && !(Port::ALL.iter().all(same) && speaks(has) == speaks(wants))
 }
@@ -99,8 +102,9 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
+    let removed = || revocation::wants_restart(s, m).then_some(Reason::ClientRemoved);
     let moves = || (crowding::due(s, m) == Some(Way::Restart)).then_some(Reason::VoterMoves);
-    renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked).or_else(moves)
+    renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked).or_else(removed).or_else(moves)
 }
 
 /// Whether a member is being restarted or, if its data is in memory, replaced to reach the target.
@@ -117,7 +121,7 @@ pub(crate) fn is_under_way(s: &ClusterSituation) -> bool {
 pub(super) fn changes_spec(reason: Reason) -> bool {
     !matches!(
         reason,
-        Reason::VolumeGrows | Reason::RestartRequested | Reason::Defragmenting | Reason::VoterMoves
+        Reason::VolumeGrows | Reason::RestartRequested | Reason::ClientRemoved | Reason::Defragmenting | Reason::VoterMoves
     )
 }
 

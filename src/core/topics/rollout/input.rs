@@ -205,7 +205,8 @@ fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let grows = may_renew && (volume_expansion::wants_restart(s, m) || pod_budget::wants_restart(s, m));
     let for_metadata = may_renew && metadata::may_hold_up(s, m);
     let due = drift::due(s, m).or(grows.then_some(Reason::VolumeGrows));
-    let due = due.filter(|why| *why != Reason::RestartRequested || can_restart(m) || !is_down(s, m));
+    let only_restarts = |why: &Reason| matches!(why, Reason::RestartRequested | Reason::ClientRemoved);
+    let due = due.filter(|why| !only_restarts(why) || can_restart(m) || !is_down(s, m));
     let due = due.or(for_metadata.then_some(Reason::SpecChanged));
     if is_down(s, m) {
         return due.or_else(|| has_outgrown_tmpfs(s, m));

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     action::{ClusterAction, ClusterDecision, Wait, unless_held},
-    certificates::{Ca, Certificates, Copy, Issuer, MemberTls, Port, PortView, Rejection, Source},
+    certificates::{Ca, Certificates, Copy, Issuer, MemberTls, PeerCheck, Port, PortView, Rejection, Source},
     condition::ReasonMessage,
     evidence::{
         canary::lost_host,
@@ -75,6 +75,11 @@ pub(crate) fn mounts(s: &ClusterSituation) -> Option<MemberTls> {
         }
         mounts.set(port, stage, secret);
     }
+    // The check by name stays if the user sets tls.peer later: the cluster's DNS may never have passed etcd's own check.
+    let is_default =
+        s.cluster.tls.peer_is_default || before(s, Port::Peer).is_some_and(|had| had.default_peer.is_some());
+    let check = if s.cluster.tls.peers_by_address { PeerCheck::ByAddress } else { PeerCheck::ByName };
+    mounts.default_peer = (is_default && mounts.peer.is_some()).then_some(check);
     Some(mounts)
 }
 
