@@ -175,8 +175,12 @@ const EVERYWHERE: Rights = &[
     (
         "authorization.k8s.io",
         "subjectaccessreviews",
-        &[("create", "only what has an operator's rights is taken for another operator")],
+        &[(
+            "create",
+            "only what has an operator's rights is taken for another operator, and who may read the metrics",
+        )],
     ),
+    ("authentication.k8s.io", "tokenreviews", &[("create", "which account asks for the metrics")]),
 ];
 
 /// In the operator's own namespace.

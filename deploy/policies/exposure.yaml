@@ -1,4 +1,5 @@
-# Refuses a NodePort or a LoadBalancer for a cluster that lets every client in. This policy needs no customization.
+# Refuses a NodePort or a LoadBalancer for a cluster that lets every client in, also with allowUnauthenticated.
+# This policy needs no customization.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

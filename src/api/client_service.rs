@@ -9,9 +9,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientService {
-    /// Type of the Service. NodePort and LoadBalancer expose the cluster outside Kubernetes.
+    /// Type of the Service. NodePort and LoadBalancer expose the cluster outside Kubernetes. They take effect only with mTLS,
+    /// auth or allowUnauthenticated.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ServiceType>,
+
+    /// Allows exposing a cluster that has neither mTLS nor auth. Any client that reaches the Service can then read and write all
+    /// keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_unauthenticated: bool,
 
     /// Annotations of the Service, such as those of a cloud's load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -101,8 +101,6 @@ use crate::{
         .message("auth.users and auth.roles need auth.enabled. Set it to false to give clients their passwords first"),
     validation = Rule::new("!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || (has(self.tls) && has(self.tls.client)) || (has(self.auth.allowPlaintext) && self.auth.allowPlaintext)")
         .message("auth.enabled needs tls.client, or auth.allowPlaintext to send passwords unencrypted"),
-    validation = Rule::new("!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || has(self.auth.rootCredentialsSecretRef)")
-        .message("auth.enabled needs auth.rootCredentialsSecretRef: the Secret with the password of root"),
     validation = Rule::new("!has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || (has(self.tls) && has(self.tls.client) && !has(self.tls.client.serverSecretRef))")
         .message("clientService.dnsNames and ipAddresses need selfSigned or certManager in tls.client. With your own Secret, put the names into its certificate"),
     validation = Rule::new("!has(self.clientService) || (has(self.clientService.type) && self.clientService.type == 'LoadBalancer') || !(has(self.clientService.loadBalancerClass) || (has(self.clientService.loadBalancerSourceRanges) && size(self.clientService.loadBalancerSourceRanges) > 0))")

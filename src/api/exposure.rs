@@ -1,4 +1,4 @@
-//! What `spec.clientService` adds to the server's certificate, and whether it exposes an open cluster.
+//! What `spec.clientService` adds to the server's certificate, and whether it may expose the cluster.
 
 use std::net::IpAddr;
 
@@ -30,7 +30,9 @@ impl EtcdCluster {
         ))
     }
 
-    fn outside_type(&self) -> Option<ServiceType> {
+    /// `clientService.type`, if it leads outside Kubernetes.
+    #[must_use]
+    pub fn outside_type(&self) -> Option<ServiceType> {
         self.spec.client_service.as_ref()?.kind.filter(|kind| *kind != ServiceType::ClusterIp)
     }
 
@@ -55,62 +57,23 @@ impl EtcdCluster {
         (auth || mtls) && !is_checked
     }
 
-    /// Whether the Service keeps its type until the members have those checks.
+    /// `clientService.allowUnauthenticated`.
+    #[must_use]
+    pub fn allows_unauthenticated(&self) -> bool {
+        self.spec.client_service.as_ref().is_some_and(|service| service.allow_unauthenticated)
+    }
+
+    /// Whether the Service must stay inside Kubernetes, because the spec lets every client in. `was_open` says that the Service was
+    /// exposed by `allowUnauthenticated`. Otherwise a status without the spec's checks proves nothing: it may have been lost.
+    #[must_use]
+    pub fn must_stay_inside(&self, was_open: bool) -> bool {
+        !self.allows_unauthenticated()
+            && (self.client_checks() == (false, false) || (was_open && self.checks_lag()))
+    }
+
+    /// Whether the Service keeps its type until the members have the checks that the spec asks for.
     #[must_use]
     pub fn exposure_waits(&self) -> bool {
-        self.outside_type().is_some() && self.checks_lag()
-    }
-
-    /// A warning if the members let every client in, and the Service has this type although the spec does not ask for it.
-    #[must_use]
-    pub fn exposed_as(&self, kind: &str) -> Option<String> {
-        let is_open = self.client_checks() == (false, false) || self.checks_lag();
-        (is_open && matches!(kind, "NodePort" | "LoadBalancer") && self.outside_type().is_none()).then(|| {
-            format!("the client Service is a {kind}, and etcd asks for neither a certificate nor a password. Any client that reaches the Service can read and write all keys. Turn on mTLS or auth, or make the Service a ClusterIP")
-        })
-    }
-
-    /// A warning if the Service is to lead outside Kubernetes, and the members let every client in.
-    #[must_use]
-    pub fn exposed(&self) -> Option<String> {
-        let kind = self.outside_type()?;
-        if self.exposure_waits() {
-            return Some(format!(
-                "clientService.type is {kind:?}, and etcd still lets every client in. The Service keeps its present type until the members have mTLS or authentication"
-            ));
-        }
-        (self.client_checks() == (false, false)).then(|| {
-            format!("clientService.type is {kind:?}, and etcd asks for neither a certificate nor a password. Any client that reaches the Service can read and write all keys. Turn on mTLS or auth, or remove the type")
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, from_value, json};
-
-    use super::*;
-
-    #[test]
-    fn an_exposed_cluster_gets_a_warning_until_its_members_check_clients() {
-        let is_warned = |kind: &str, mut spec: Value, status: Value| {
-            (spec["version"], spec["clientService"]) = (json!("3.6.16"), json!({"type": kind}));
-            let mut cluster = EtcdCluster::new("db", from_value(spec).unwrap());
-            cluster.status = from_value(status).unwrap();
-            cluster.exposed().is_some()
-        };
-        let server_only = json!({"tls": {"client": {"serverSecretRef": {"name": "s"}}}});
-        assert!(
-            is_warned("NodePort", json!({}), Value::Null)
-                && is_warned("LoadBalancer", server_only, Value::Null)
-        );
-        assert!(!is_warned("ClusterIP", json!({}), Value::Null));
-        for checks in [json!({"tls": {"client": {"selfSigned": {}}}}), json!({"auth": {"enabled": true}})] {
-            assert!(!is_warned("NodePort", checks.clone(), Value::Null));
-            assert!(
-                is_warned("NodePort", checks, json!({"clusterID": "1"})),
-                "the members do not have it yet"
-            );
-        }
+        self.outside_type().is_some() && !self.allows_unauthenticated() && self.checks_lag()
     }
 }

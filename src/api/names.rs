@@ -319,6 +319,13 @@ pub fn crl_secret(cluster: &str) -> String {
     format!("{}-crl", server_certificate(cluster))
 }
 
+/// Name of the Secret with the keys `username` and `password` that the operator generates if `auth` names no Secret for root.
+/// A restore gives root that password, so a restored cluster needs no Secret of the cluster that was backed up.
+#[must_use]
+pub fn generated_root_password(cluster: &str) -> String {
+    format!("{cluster}-root-password")
+}
+
 /// Name of the Secret in which the operator keeps the password of etcd's user root.
 #[must_use]
 pub fn root_password(cluster: &str) -> String {

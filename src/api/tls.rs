@@ -249,7 +249,7 @@ pub enum PeerStage {
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthSpec {
-    /// Turns authentication on. Needs rootCredentialsSecretRef, and tls.client or allowPlaintext.
+    /// Turns authentication on. Needs tls.client or allowPlaintext.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enabled: bool,
 
@@ -257,8 +257,9 @@ pub struct AuthSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_plaintext: bool,
 
-    /// Secret of type kubernetes.io/basic-auth. Its key `password` becomes the password of etcd's root user. The name can be
-    /// changed only while the operator cannot use the Secret.
+    /// Secret of type kubernetes.io/basic-auth. Its key `password` becomes the password of etcd's root user. Absent means
+    /// that the operator generates the Secret `<cluster>-root-password`. One name can be replaced by another only while the
+    /// operator cannot use the Secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::local_object_reference")]
     pub root_credentials_secret_ref: Option<LocalObjectReference>,
@@ -279,4 +280,14 @@ pub struct AuthSpec {
     /// Also deletes users and roles that were added by hand, except root.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub prune: bool,
+}
+
+impl AuthSpec {
+    /// The Secret with root's password in the cluster of this name: the one that the spec names, or the generated one. None if
+    /// authentication is off.
+    #[must_use]
+    pub fn root_secret(&self, cluster: &str) -> Option<String> {
+        let named = self.root_credentials_secret_ref.as_ref().map(|secret| secret.name.clone());
+        self.enabled.then(|| named.unwrap_or_else(|| crate::names::generated_root_password(cluster)))
+    }
 }

@@ -126,8 +126,9 @@ fn without_source(spec: &EtcdClusterSpec) -> Vec<(&'static str, String)> {
 fn bad_auth(spec: &EtcdClusterSpec) -> Option<String> {
     let auth = spec.auth.as_ref().filter(|auth| auth.enabled)?;
     let tls = spec.tls.as_ref().is_some_and(|tls| tls.client.is_some());
-    (!(tls || auth.allow_plaintext) || auth.root_credentials_secret_ref.is_none())
-        .then(|| "auth.enabled needs tls.client and auth.rootCredentialsSecretRef. Set both".to_owned())
+    (!(tls || auth.allow_plaintext)).then(|| {
+        "auth.enabled needs tls.client, or auth.allowPlaintext to send passwords unencrypted".to_owned()
+    })
 }
 
 /// etcd reads a whole number first, and else a duration, in either mode.
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_needs_tls_and_a_secret_also_where_an_older_crd_did_not_say_so() {
+    fn a_password_needs_tls_also_where_an_older_crd_did_not_say_so() {
         let mut s = spec();
         s.auth = Some(AuthSpec::default());
         assert_eq!(s.invalid(), [], "it is off");
@@ -196,7 +197,7 @@ mod tests {
         s.tls = Some(EtcdClusterTls { client: Some(client), ..EtcdClusterTls::default() });
         assert_eq!(s.invalid(), []);
         s.auth = Some(AuthSpec { enabled: true, ..Default::default() });
-        assert_eq!(s.invalid().len(), 1);
+        assert_eq!(s.invalid(), [], "the operator generates the password");
     }
 
     #[test]

@@ -1,9 +1,6 @@
 //! The dry run of a restore in place: etcd runs on a copy of the restored data while the old cluster still serves.
 
-use std::{
-    net::{Ipv4Addr, TcpListener},
-    path::Path,
-};
+use std::path::Path;
 
 use etcd_operator_core::etcd::{Alarm, EtcdFailure};
 use etcd_operator_etcd::Access;
@@ -16,9 +13,7 @@ const PASSWORDS: [&str; 3] = ["ETCD_PASSWORD", "ETCD_NEXT_PASSWORD", "ETCD_SPEC_
 /// Fails unless etcd becomes ready on `data`, accepts the operator's login, and has room for writes. `data` is unusable
 /// afterwards.
 pub(crate) async fn dry_run(data: &Path, uri: &str, has_auth: bool) -> Result<(), Failure> {
-    let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
-    let port =
-        free.map_err(|error| Failure::Transient(format!("cannot listen on loopback: {error}")))?.port();
+    let port = local_etcd::free_port()?;
     local_etcd::start_and_check(data, port, uri, check(format!("http://127.0.0.1:{port}"), uri, has_auth))
         .await
 }

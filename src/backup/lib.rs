@@ -24,12 +24,16 @@ mod location;
 mod pack;
 mod prefix;
 #[cfg(target_os = "linux")]
+mod raft_index;
+#[cfg(target_os = "linux")]
 mod raise_revision;
 mod rebuild;
 mod recorder;
 #[cfg(target_os = "linux")]
 mod restore;
 mod revision;
+#[cfg(target_os = "linux")]
+mod root_password;
 mod save;
 mod segment;
 mod settings;

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::Ipv4Addr,
+    net::{Ipv4Addr, TcpListener},
     path::Path,
     process::{Output, Stdio},
     time::Duration,
@@ -22,6 +22,12 @@ use crate::{
 };
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A port for [`start_and_check`].
+pub(crate) fn free_port() -> Result<u16, Failure> {
+    let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
+    Ok(free.map_err(|error| Failure::Transient(format!("cannot listen on loopback: {error}")))?.port())
+}
 
 /// Starts etcd on the restored `data` of the snapshot `uri`, and runs `check` once etcd is ready. This modifies the data.
 ///
@@ -92,8 +98,18 @@ async fn serves(port: u16, uri: &str) -> Result<(), Failure> {
 
 /// etcd's whole answer, with its status line.
 pub(crate) async fn get(port: u16, path: &str) -> io::Result<String> {
+    send(port, &format!("GET {path} HTTP/1.0\r\n\r\n")).await
+}
+
+/// The same for a call of etcd's HTTP gateway.
+pub(crate) async fn post(port: u16, path: &str, body: &Value) -> io::Result<String> {
+    let body = body.to_string();
+    send(port, &format!("POST {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len())).await
+}
+
+async fn send(port: u16, request: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+    stream.write_all(request.as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     Ok(answer)

@@ -1,4 +1,4 @@
-//! Raises the revision of a recovery's survivor before it serves again. Runs etcd twice.
+//! Raises the revision and the raft index of a recovery's survivor before it serves again. Runs etcd twice.
 //!
 //! Clients may have seen revisions that the survivor never got, and etcd would reuse those numbers for other writes. No API
 //! call raises the revision, so it is written into the database. That is safe only after two steps:
@@ -31,7 +31,7 @@ use tokio::{
 use crate::{
     failure::Failure,
     local_etcd::{POLL_INTERVAL, get, is_ok},
-    revision,
+    raft_index, revision,
 };
 
 /// How long an etcd that is ready may take for its snapshot, and to shut down. It needs milliseconds for each.
@@ -46,8 +46,10 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
             "etcd's command lacks --data-dir or --listen-metrics-urls".to_owned(),
         ));
     };
-    let snapshots = PathBuf::from(data).join("member/snap");
+    let member = PathBuf::from(data).join("member");
+    let (snapshots, database) = (member.join("snap"), member.join("snap/db"));
     let raised = async {
+        raft_index::finish(&member)?;
         let (applied, version) = run(command, port, applied_index_and_version(port), |_| {}).await?;
         // A start adds two entries, so the snapshot comes right after the replay. One in the middle of a replay can record
         // the wrong voters.
@@ -63,7 +65,9 @@ pub(crate) async fn raise(command: &[String]) -> Result<u64, Failure> {
             }
         };
         run(&[command, &flags[..]].concat(), port, saved.notified().map(Ok), listen).await?;
-        revision::raise(&snapshots.join("db"), version)
+        let revision = revision::raise(&database, version)?;
+        raft_index::raise(&member, applied, raft_index::next(raft_index::applied(&database)?, revision))?;
+        Ok(revision)
     };
     raised.await.map_err(|error: io::Error| Failure::Transient(error.to_string()))
 }

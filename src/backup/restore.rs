@@ -19,14 +19,18 @@ use crate::{
     export::{self, parse_target},
     failure::{Failure, failure},
     fetch::{Fetched, link_or_fetch},
-    location,
+    location, raft_index,
     revision::{self, Revisions},
+    root_password,
     settings::{env, optional, program, required},
     time,
 };
 
 /// The variable with the minimum revision of the restored data. Only a restore in place sets it.
 const REVISION: &str = "RESTORE_REVISION";
+
+/// The variable with the password that root gets in the restored data. It is set only if the operator generates the password.
+const ROOT_PASSWORD: &str = "RESTORE_ROOT_PASSWORD";
 
 /// Copies this program to the shared volume, where the container with etcd's image runs it.
 pub(crate) fn install() -> Result<String, Failure> {
@@ -111,9 +115,16 @@ pub(crate) async fn restore_from(
             fetched.check().await?;
             etcdutl.check(&file, &source).await?;
         }
+        let rebuild = async |has_auth: bool| {
+            etcdutl.rebuild(&file, &stage, has_hash).await?;
+            match optional(ROOT_PASSWORD).filter(|_| has_auth) {
+                Some(password) => root_password::set(&stage, &source, &password).await,
+                None => Ok(()),
+            }
+        };
         let staged = async {
             let has_auth = etcdutl.accepts(&file, &source)?;
-            etcdutl.rebuild(&file, &stage, has_hash).await.map(|()| has_auth)
+            rebuild(has_auth).await.map(|()| has_auth)
         };
         // Damage is the cause of any other failure.
         let staged = staged.await;
@@ -121,7 +132,7 @@ pub(crate) async fn restore_from(
         if optional(REVISION).is_some() {
             dry_run(&stage, &source, has_auth).await?;
             remove(&stage)?;
-            etcdutl.rebuild(&file, &stage, has_hash).await?;
+            rebuild(has_auth).await?;
             fetched.check().await?;
         }
         // Otherwise it would be written to disk too.
@@ -209,7 +220,7 @@ impl Etcdutl {
         if has_auth && optional("ETCD_USERNAME").is_none() {
             return Err(Failure::Transient(format!(
                 "{uri} is from an etcd with authentication, so the operator could not log in to the new cluster. \
-                 Create a cluster with spec.auth and the password that root had, or restore another snapshot"
+                 Create a cluster with auth.enabled, or restore another snapshot"
             )));
         }
         // The two differ for a moment in an upgrade or a downgrade.
@@ -242,26 +253,30 @@ impl Etcdutl {
         arguments.extend((!has_hash).then(|| "--skip-hash-check".to_owned()));
         // Clients that saw later revisions must notice that the data has changed. Early releases of 3.5 lack these flags.
         let help = run(&self.path, &["snapshot", "restore", "--help"]).await?;
+        let (bump, index) = bump_and_index(file)?;
         let bumps = help.contains("--mark-compacted") || optional(REVISION).is_some();
         if bumps {
-            arguments.extend([format!("--bump-revision={}", bump(file)?), "--mark-compacted".to_owned()]);
+            arguments.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
         }
         run(&self.path, &arguments).await?;
         if !bumps {
             let database = stage.join("member/snap/db");
             revision::raise(&database, self.version).map_err(|error| failure("write", &database, &error))?;
         }
-        Ok(())
+        let member = stage.join("member");
+        // etcdutl writes a log of one entry, which adds the member.
+        raft_index::raise(&member, 1, index)
+            .map_err(|error| failure("raise the raft index in", &member, &error))
     }
 }
 
-/// What etcdutl must add to the revision of the snapshot's last write.
-fn bump(file: &Path) -> Result<u64, Failure> {
+/// What etcdutl must add to the revision of the snapshot's last write, and the raft index to start at.
+fn bump_and_index(file: &Path) -> Result<(u64, u64), Failure> {
     let least = optional(REVISION).map_or(Ok(0), |least| least.parse::<u64>());
     let least = least.map_err(|_| Failure::Permanent(format!("{REVISION} is not a revision")))?;
     let bump = Revisions::read(file).and_then(|has| {
         let next = if has.current < least { least } else { has.next()? };
-        Ok(next - has.written)
+        Ok((next - has.written, raft_index::next(raft_index::applied(file)?, next)))
     });
     bump.map_err(|error| failure("read", file, &error))
 }

@@ -217,6 +217,8 @@ pub enum ClusterAction {
     PutCrl(Vec<ClientCertificate>),
     /// Delete the objects of this client, which has left the spec.
     DeleteClient(String),
+    /// Create root's Secret, which the spec does not name, with this stored password or else a new one.
+    GenerateRootSecret(Option<PasswordId>),
     /// Write the passwords that root may have to the operator's own Secret.
     KeepPasswords(StoredPasswords),
     /// Give etcd's user root this password, and turn authentication on if it is off.
@@ -246,6 +248,7 @@ impl fmt::Display for BackoffKey {
             Self::Pod(name) => write!(f, "Pod {name}"),
             Self::JwtSecret => f.write_str("the Secret with the JWT key"),
             Self::Crl => f.write_str("the Secret with the CRL"),
+            Self::GeneratedRootSecret => f.write_str("the generated Secret of root"),
             Self::RootSecret => f.write_str("the Secret with the passwords of root"),
             Self::RootPassword => f.write_str("the password of root"),
             Self::Certificate(of) => write!(f, "the {of:?} Certificate"),
@@ -274,6 +277,7 @@ impl ClusterAction {
             ClusterAction::RemoveVoterLabel { name } => BackoffKey::Pod(name.clone()),
             ClusterAction::PutJwtKey(_) => BackoffKey::JwtSecret,
             ClusterAction::PutCrl(_) => BackoffKey::Crl,
+            ClusterAction::GenerateRootSecret(_) => BackoffKey::GeneratedRootSecret,
             ClusterAction::KeepPasswords(_) => BackoffKey::RootSecret,
             ClusterAction::SetPassword(_) => BackoffKey::RootPassword,
             ClusterAction::Create(Owned::Certificate(of)) | ClusterAction::Repair(Owned::Certificate(of)) => {
@@ -312,6 +316,7 @@ impl ClusterAction {
             ClusterAction::DeleteClient(_) => "DeleteClient",
             ClusterAction::PutCrl(_) => "PutCrl",
             ClusterAction::PutJwtKey(_) => "PutJwtKey",
+            ClusterAction::GenerateRootSecret(_) => "GenerateRootSecret",
             ClusterAction::KeepPasswords(_) => "KeepPasswords",
             ClusterAction::SetPassword(_) => "SetPassword",
             ClusterAction::PadLog { .. } => "PadLog",
@@ -363,6 +368,7 @@ impl ClusterAction {
             | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService
+            | ClusterAction::GenerateRootSecret(_)
             | ClusterAction::KeepPasswords(_)
             | ClusterAction::SetPassword(_)
             | ClusterAction::PadLog { .. }

@@ -157,10 +157,10 @@ impl Observed {
         self.service(&names::headless_service(self.name())).filter(|service| !is_headless(service))
     }
 
-    /// The Secret with root's password. Once the new EtcdCluster exists, the Secret that its spec names.
+    /// The Secret with root's password. Once the new EtcdCluster exists, the Secret of its spec.
     pub(crate) fn root_secret(&self, overrides: &Overrides) -> String {
         let auth = self.successor().and_then(|cluster| cluster.spec.auth.as_ref());
-        let in_spec = auth.and_then(|auth| Some(auth.root_credentials_secret_ref.as_ref()?.name.clone()));
+        let in_spec = auth.and_then(|auth| auth.root_secret(self.name()));
         let named = in_spec.or_else(|| overrides.auth_secret.clone());
         named.unwrap_or_else(|| format!("{}-root-credentials", self.name()))
     }

@@ -21,6 +21,11 @@ pub(crate) struct Args {
     #[arg(long, default_value = ":8080")]
     pub(crate) metrics_bind_address: String,
 
+    /// Serve /metrics over HTTPS, and only to accounts that RBAC allows to get /metrics. The chart and the manifests set it.
+    #[arg(long, default_value = "false", default_missing_value = "true", num_args = 0..=1, require_equals = true,
+          action = ArgAction::Set, value_parser = BoolishValueParser::new())]
+    pub(crate) metrics_secure: bool,
+
     /// Serve per-cluster metrics, about 15 series for each cluster. With false, only fleet-wide sums are served.
     #[arg(long, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true,
           action = ArgAction::Set, value_parser = BoolishValueParser::new())]

@@ -8,8 +8,7 @@ use super::args::Args;
 
 /// Flags of the Go operator that have no effect here, and whether each is a boolean. They are accepted, like every `zap-`
 /// flag, so that the arguments of the Go operator's chart start this binary.
-const IGNORED_GO_FLAGS: [(&str, bool); 9] = [
-    ("metrics-secure", true),
+const IGNORED_GO_FLAGS: [(&str, bool); 8] = [
     ("metrics-cert-path", false),
     ("metrics-cert-name", false),
     ("metrics-cert-key", false),

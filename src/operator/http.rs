@@ -10,12 +10,17 @@ use axum::{
     Router,
     body::Body,
     extract::State,
-    http::StatusCode,
+    http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
     routing::get,
 };
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use tokio::net::TcpListener;
+
+use super::{
+    metrics_readers::{MetricsReaders, Refusal},
+    tls_listener::TlsListener,
+};
 
 /// The state behind /readyz. It starts as ready, because a standby replica is ready too.
 #[derive(Clone)]
@@ -58,13 +63,28 @@ pub(crate) async fn serve_health(listener: TcpListener, ready: Ready) -> std::io
     axum::serve(listener, app).await
 }
 
-/// Serves /metrics until the process exits.
+/// Serves /metrics until the process exits. With `readers`, only to them and over TLS.
 ///
 /// # Errors
 /// The server has failed.
-pub(crate) async fn serve_metrics(listener: TcpListener, registry: Arc<Registry>) -> std::io::Result<()> {
-    let app = Router::new().route("/metrics", get(metrics)).with_state(registry);
-    axum::serve(listener, app).await
+pub(crate) async fn serve_metrics(
+    listener: TcpListener,
+    registry: Arc<Registry>,
+    readers: Option<MetricsReaders>,
+) -> std::io::Result<()> {
+    let Some(readers) = readers.map(Arc::new) else {
+        return axum::serve(listener, Router::new().route("/metrics", get(metrics)).with_state(registry))
+            .await;
+    };
+    let guarded = move |registry: State<Arc<Registry>>, headers: HeaderMap| async move {
+        readers.admit(&headers).await?;
+        Ok::<_, Refusal>(metrics(registry).await)
+    };
+    axum::serve(
+        TlsListener::new(listener)?,
+        Router::new().route("/metrics", get(guarded)).with_state(registry),
+    )
+    .await
 }
 
 async fn metrics(State(registry): State<Arc<Registry>>) -> Response {

@@ -8,6 +8,8 @@ pub(crate) mod http;
 pub(crate) mod listen;
 pub(crate) mod manager;
 pub(crate) mod memory_limit;
+pub(crate) mod metrics_readers;
 pub(crate) mod rbac;
 pub(crate) mod run;
 pub(crate) mod telemetry;
+pub(crate) mod tls_listener;

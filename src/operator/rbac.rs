@@ -23,9 +23,14 @@ fn rules(kind: &str) -> Vec<PolicyRule> {
 }
 
 /// Logs the missing permissions. `namespaces` are the watched namespaces; empty means all. `lease` is the namespace of the
-/// Lease, if there is one.
-pub(super) async fn check(client: Client, namespaces: Vec<String>, lease: Option<String>) {
-    match lacking_permissions(&client, &namespaces, lease.as_deref()).await {
+/// Lease, if there is one. `reviews_tokens` is `--metrics-secure`.
+pub(super) async fn check(
+    client: Client,
+    namespaces: Vec<String>,
+    lease: Option<String>,
+    reviews_tokens: bool,
+) {
+    match lacking_permissions(&client, &namespaces, lease.as_deref(), reviews_tokens).await {
         Ok(permissions) if permissions.is_empty() => {}
         Ok(permissions) => tracing::warn!(
             target: LOG_TARGET,
@@ -42,23 +47,26 @@ async fn lacking_permissions(
     client: &Client,
     namespaces: &[String],
     lease: Option<&str>,
+    reviews_tokens: bool,
 ) -> Result<BTreeSet<String>, ApiFailure> {
     let of = |rule: &PolicyRule, groups: &[&str]| {
         rule.api_groups.iter().flatten().any(|group| groups.contains(&group.as_str()))
     };
-    // These rules serve to find operators in other namespaces, which only happens with leader election.
-    let finds_others = |rule: &PolicyRule| of(rule, &["coordination.k8s.io", "authorization.k8s.io"]);
-    let is_global = |rule: &PolicyRule| finds_others(rule) || of(rule, &["admissionregistration.k8s.io"]);
+    // Operators in other namespaces are looked for only with leader election.
+    let global = [
+        ("coordination.k8s.io", lease.is_some()),
+        ("authorization.k8s.io", lease.is_some() || reviews_tokens),
+        ("authentication.k8s.io", reviews_tokens),
+        ("admissionregistration.k8s.io", true),
+    ];
+    let is_global = |rule: &PolicyRule| of(rule, &global.map(|(group, _)| group));
     // The watch of Nodes does its own checks.
     let is_optional = |resource: &String| ["nodes", "persistentvolumes"].contains(&resource.as_str());
     let is_needed = |rule: &PolicyRule| !rule.resources.iter().flatten().any(is_optional);
     let (mut everywhere, work): (Vec<_>, Vec<_>) =
         rules("ClusterRole").into_iter().filter(is_needed).partition(is_global);
-    let mut scopes = Vec::new();
-    match lease {
-        Some(namespace) => scopes.push((Some(namespace), rules("Role"))),
-        None => everywhere.retain(|rule| !finds_others(rule)),
-    }
+    everywhere.retain(|rule| global.iter().any(|(group, is_used)| *is_used && of(rule, &[group])));
+    let mut scopes = Vec::from_iter(lease.map(|namespace| (Some(namespace), rules("Role"))));
     scopes.extend(namespaces.iter().map(|namespace| (Some(namespace.as_str()), work.clone())));
     if namespaces.is_empty() {
         everywhere.extend(work);

@@ -42,6 +42,7 @@ use super::{
     http::{self, Ready},
     listen::listen,
     manager::{Manager, ManagerError},
+    metrics_readers::MetricsReaders,
 };
 
 /// Why the operator exits.
@@ -83,6 +84,7 @@ pub(crate) enum RunError {
 pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     let Args {
         metrics_bind_address,
+        metrics_secure,
         metrics_per_cluster,
         metrics_deprecated,
         health_probe_bind_address,
@@ -127,7 +129,8 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     // A standby replica is ready. It may wait for the Lease indefinitely, and a rollout removes the old Pod only when the
     // new Pod is ready.
     let ready = Ready::default();
-    let mut servers = serve(&health_probe_bind_address, &metrics_bind_address, &ready, registry)?;
+    let readers = metrics_secure.then(|| MetricsReaders::new(api.clone()));
+    let mut servers = serve(&health_probe_bind_address, &metrics_bind_address, &ready, registry, readers)?;
     let (cluster_domain, resolver_domain) = domains(cluster_domain);
     let shutdown = shutdown_signal().map_err(RunError::Signal)?.shared();
 
@@ -145,7 +148,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         shards: shards.clone(),
     });
     let lease_namespace = settings.as_ref().map(|settings| settings.namespace.clone());
-    tokio::spawn(super::rbac::check(api.clone(), namespaces.clone(), lease_namespace));
+    tokio::spawn(super::rbac::check(api.clone(), namespaces.clone(), lease_namespace, metrics_secure));
     let report = {
         let (events, metrics) = (events.clone(), metrics.clone());
         move |others: &OtherOperators| report_other_operators(others, &metrics, &events)
@@ -309,12 +312,18 @@ async fn release_lease(lease: Option<LeaseLoop>) -> Exit {
 
 type Servers = JoinSet<Result<(), RunError>>;
 
-fn serve(health: &str, metrics: &str, ready: &Ready, registry: Registry) -> Result<Servers, RunError> {
+fn serve(
+    health: &str,
+    metrics: &str,
+    ready: &Ready,
+    registry: Registry,
+    readers: Option<MetricsReaders>,
+) -> Result<Servers, RunError> {
     let mut servers = JoinSet::new();
     let ready = ready.clone();
     spawn(&mut servers, "health-probe-bind-address", health, |listener| http::serve_health(listener, ready))?;
     spawn(&mut servers, "metrics-bind-address", metrics, |listener| {
-        http::serve_metrics(listener, Arc::new(registry))
+        http::serve_metrics(listener, Arc::new(registry), readers)
     })?;
     Ok(servers)
 }

@@ -59,7 +59,7 @@ values:
   IssuerRef.kind: &issuers [Issuer, ClusterIssuer]
   .issuerRef.kind: *issuers
   .ipFamilies[]: [IPv4]
-  .clientService: [{type: LoadBalancer}]
+  .clientService: [{type: LoadBalancer, allowUnauthenticated: true}]
   .loadBalancerClass: [a]
   .loadBalancerSourceRanges[]: [192.0.2.0/24, 10.0.0.0/8]
   .ipAddresses[]: [192.0.2.1, "2001:db8::1"]

@@ -275,9 +275,10 @@ fn a_quota_below_the_data_is_raised() {
 }
 
 #[test]
-fn an_open_cluster_loses_its_service_type() {
-    let kind = |kind: Value| json!({"clientService": {"type": kind}});
-    follow_edit(Reason::ClusterExposed, json!({}), kind(json!("NodePort")), kind(Value::Null));
+fn an_open_cluster_allows_its_service_type() {
+    let (kind, allow) = (json!({"type": "NodePort"}), json!({"allowUnauthenticated": true}));
+    let of = |settings: Value| json!({"clientService": settings});
+    follow_edit(Reason::ClientServiceFieldIgnored, json!({}), of(kind), of(allow));
 }
 
 #[test]

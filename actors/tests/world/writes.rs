@@ -307,6 +307,7 @@ impl KubeWrites for FakeApi {
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
             | ClusterAction::PutCrl(_)
+            | ClusterAction::GenerateRootSecret(_)
             | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService

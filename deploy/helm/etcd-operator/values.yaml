@@ -69,10 +69,11 @@ metricsService:
   # Default: 8080, or 8443 with the proxy.
   port: null
 
-# A kube-rbac-proxy sidecar, which authenticates and authorizes requests for the metrics.
+# What authenticates and authorizes requests for the metrics.
 kubeRbacProxy:
-  # Default: false, but true in a release that was upgraded from the Go operator's chart with its proxy.
-  # Argo CD and helm template cannot see the previous release: set it yourself there.
+  # true: a kube-rbac-proxy sidecar. false: nothing, so every Pod can read the metrics over plain HTTP.
+  # Default: the operator itself, but the sidecar in a release that was upgraded from the Go operator's chart with its proxy.
+  # Argo CD and helm template cannot see the previous release: set true there to keep the sidecar and its port.
   enabled: null
   image:
     repository: ghcr.io/kube-rbac-proxy/kube-rbac-proxy

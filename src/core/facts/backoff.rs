@@ -88,6 +88,8 @@ pub enum BackoffKey {
     JwtSecret,
     /// The Secret with the CRL.
     Crl,
+    /// Root's Secret, if the spec names none.
+    GeneratedRootSecret,
     /// The operator's Secret with the passwords of root.
     RootSecret,
     /// The password of root in etcd.

@@ -42,11 +42,25 @@ pub struct StoredPasswords {
     pub next: Option<PasswordId>,
 }
 
+/// Where the Secret with root's password comes from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum RootSource {
+    /// The spec names it.
+    #[default]
+    Named,
+    /// The spec names none, so the operator generates one.
+    Generated,
+    /// The same, and the Secret does not exist.
+    Missing,
+}
+
 /// The passwords of root, for a cluster whose spec turns authentication on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RootView {
-    /// Name of the Secret that the spec names.
+    /// Name of the Secret that the spec names, or of the generated one.
     pub secret: String,
+    /// Which of the two it is.
+    pub source: RootSource,
     /// The password in that Secret.
     pub wanted: SpecPassword,
     /// The passwords in the operator's own Secret.

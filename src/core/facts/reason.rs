@@ -322,13 +322,13 @@ reasons! {
     ///
     /// Before that, restart the clients that read `ca.crt` only at start.
     Warning ServerCAChanges,
-    /// The client Service is a NodePort or a LoadBalancer, and etcd lets every client in.
+    /// The client Service asks for an internal load balancer, which on EKS may be public.
     ///
-    /// Turn on mTLS or authentication, or remove clientService.type.
+    /// Delete the Service. The operator creates a private one, with another address.
     Warning ClusterExposed,
     /// A field of clientService has no effect.
     ///
-    /// Correct or remove the field that the message names, with `kubectl edit etcdcluster <cluster>`.
+    /// Change the field that the message names, with `kubectl edit etcdcluster <cluster>`.
     Warning ClientServiceFieldIgnored,
     /// deletionProtection is set, but the API server does not enforce it, or the operator cannot check that.
     ///

@@ -53,8 +53,11 @@ fn secret(flags: &GlobalFlags, cluster: Option<&EtcdCluster>, namespace: &str) -
         let (namespace, name) = given.split_once('/').unwrap_or((namespace, given));
         return Some((namespace.to_owned(), name.to_owned()));
     }
-    let auth = cluster?.spec.auth.as_ref().filter(|auth| auth.enabled)?;
-    Some((cluster?.namespace().unwrap_or_default(), auth.root_credentials_secret_ref.as_ref()?.name.clone()))
+    let cluster = cluster?;
+    Some((
+        cluster.namespace().unwrap_or_default(),
+        cluster.spec.auth.as_ref()?.root_secret(&cluster.name_any())?,
+    ))
 }
 
 /// A user and their auth token. Logs in only after etcd has refused a request: a login needs a quorum, and the plugin is
@@ -149,6 +152,8 @@ mod tests {
         let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "root"}});
         cluster.spec.auth = serde_json::from_value(auth).unwrap();
         assert_eq!(found(&GlobalFlags::default(), &cluster).as_deref(), Some("demo/root"));
+        cluster.spec.auth = serde_json::from_value(json!({"enabled": true})).unwrap();
+        assert_eq!(found(&GlobalFlags::default(), &cluster).as_deref(), Some("demo/db-root-password"));
     }
 
     #[test]

@@ -92,6 +92,7 @@ impl KubeWrites for Kubernetes {
                 }
                 ClusterAction::PutCrl(all) => this.put_crl(&key, &all).await,
                 ClusterAction::PutJwtKey(id) => this.put_jwt_key(&key, id).await,
+                ClusterAction::GenerateRootSecret(kept) => this.generate_root_secret(&key, kept).await,
                 ClusterAction::DeleteClient(client) => this.delete_client(&key, &client).await,
                 // These need the etcd session, so the supervisor carries them out itself.
                 ClusterAction::KeepPasswords(_)

@@ -63,6 +63,16 @@ impl Kubernetes {
         self.put_secret(key, jwt::secret(&cluster, id, get).map_err(build_failure)?).await
     }
 
+    pub(super) async fn generate_root_secret(
+        &self,
+        key: &ClusterKey,
+        kept: Option<PasswordId>,
+    ) -> ActionResult {
+        let Some(cluster) = self.stored_cluster(key) else { return Ok(Outcome::Outdated) };
+        let get = |name: &str| self.0.secrets.get(&key.namespace, name);
+        self.put_secret(key, root_password::generated(&cluster, kept, get).map_err(build_failure)?).await
+    }
+
     /// Writes the passwords of root to the operator's own Secret.
     pub(super) async fn put_passwords(
         &self,

@@ -95,7 +95,9 @@ impl<K: Stored> Watch<K> {
                     }
                     let missing = unknown_kind.then(missing_crd::<K>).flatten();
                     let text = missing.unwrap_or_else(|| error.to_string());
-                    let is_new = self.shared.set_error(self.number, Some(text.clone()));
+                    // Every Pod can read /readyz, so only the log names the namespace.
+                    let shown = text.split(" in the namespace ").next().map(str::to_owned);
+                    let is_new = self.shared.set_error(self.number, shown);
                     if is_new && unknown_kind && !K::OWN {
                         tracing::info!(target: LOG_TARGET, kind = ?K::KIND, "the API server does not serve this optional kind");
                     } else if is_new {

@@ -131,7 +131,6 @@ fn minor(text: &str) -> Option<EtcdVersion> {
 
 fn warnings(object: &EtcdCluster) -> Vec<SpecWarning> {
     let found = [
-        (Reason::ClusterExposed, object.exposed()),
         (Reason::PasswordsUnencrypted, object.spec.passwords_unencrypted()),
         (Reason::VersionHasKnownBug, object.spec.version_has_known_bug()),
         (Reason::QuantityImplausible, object.implausible_quantity()),

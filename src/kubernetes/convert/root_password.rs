@@ -1,4 +1,4 @@
-//! Converts the Secrets with the password of etcd's root user into core's values, and builds the operator's own Secret.
+//! Converts the Secrets with the password of etcd's root user into core's values, and builds the operator's own Secrets.
 
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -6,30 +6,43 @@ use std::{
 };
 
 use etcd_operator_api::{EtcdCluster, conditions, names};
-use etcd_operator_core::login::{Password, PasswordId, RootView, SpecPassword, StoredPasswords};
+use etcd_operator_core::login::{Password, PasswordId, RootSource, RootView, SpecPassword, StoredPasswords};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
+use rand::distr::{Alphanumeric, SampleString as _};
 
 use crate::{
     access::secret_state::{GetSecret, SecretData, SecretState},
     resources::{
         BuildError,
-        secret::{self, NEXT_PASSWORD, PASSWORD, USERNAME, root_secret_name},
+        secret::{self, NEXT_PASSWORD, PASSWORD, USERNAME, generated_root_secret, root_secret_name},
     },
 };
 
 /// The longest password that etcd takes, in bytes.
 const MAX_PASSWORD_BYTES: usize = 72;
 
+/// 190 bits. Letters and digits need no quoting in a shell or a URL.
+const GENERATED_LENGTH: usize = 32;
+
 /// The Secrets that may have passwords of root.
 pub(crate) fn secret_names(cluster: &EtcdCluster) -> impl Iterator<Item = String> {
-    let wanted = root_secret_name(cluster).map(str::to_owned);
-    wanted.into_iter().flat_map(|wanted| [wanted, names::root_password(&cluster.name_any())])
+    root_secret_name(cluster)
+        .into_iter()
+        .flat_map(|wanted| [wanted, names::root_password(&cluster.name_any())])
 }
 
 /// The operator's own Secret. None if a foreign Secret has its name.
 fn own(cluster: &EtcdCluster, get: impl GetSecret) -> Option<Arc<SecretData>> {
     get(&names::root_password(&cluster.name_any())).owned_by(cluster)
+}
+
+/// Whether this Secret has the name of the generated one, and is not the cluster's. Admission policies judge only the Secrets
+/// that a spec names, so no other is read.
+fn is_foreign(cluster: &EtcdCluster, secret: &SecretState) -> bool {
+    generated_root_secret(cluster).is_some()
+        && matches!(secret, SecretState::Present(_))
+        && secret.clone().owned_by(cluster).is_none()
 }
 
 pub(super) fn id_of(secret: &[u8]) -> PasswordId {
@@ -53,12 +66,21 @@ pub(crate) fn usable(secret: &str, content: &SecretData) -> Result<Password, Str
     }
 }
 
-/// The desired and the stored passwords of root. None if the spec names no Secret for root.
+/// The desired and the stored passwords of root. None if authentication is off.
 pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<RootView> {
-    let secret = root_secret_name(cluster)?.to_owned();
+    let secret = root_secret_name(cluster)?;
     let unread = matches!(get(&names::root_password(&cluster.name_any())), SecretState::Unknown);
-    let wanted = match get(&secret) {
+    let state = get(&secret);
+    let source = match generated_root_secret(cluster) {
+        None => RootSource::Named,
+        Some(_) if matches!(state, SecretState::Absent) && !unread => RootSource::Missing,
+        Some(_) => RootSource::Generated,
+    };
+    let wanted = match &state {
         _ if unread => SpecPassword::Unknown,
+        _ if is_foreign(cluster, &state) => {
+            SpecPassword::Unusable(format!("Secret {secret} does not belong to this cluster"))
+        }
         SecretState::Unknown => SpecPassword::Unknown,
         SecretState::Absent => SpecPassword::Unusable(format!("Secret {secret} does not exist")),
         SecretState::Refused(_) if secret.is_empty() => {
@@ -68,7 +90,7 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<RootVie
         SecretState::Refused(why) => {
             SpecPassword::Unusable(format!("Secret {secret:.253} cannot be read: {why}"))
         }
-        SecretState::Present(content) => usable(&secret, &content)
+        SecretState::Present(content) => usable(&secret, content)
             .map_or_else(SpecPassword::Unusable, |password| SpecPassword::Usable(password.id)),
     };
     let own = own(cluster, get);
@@ -82,7 +104,7 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<RootVie
     let users_ready = users.is_some_and(|users| {
         users.status == "True" && users.observed_generation == cluster.metadata.generation
     });
-    Some(RootView { secret, wanted, kept, is_withheld: false, was_enabled, users_ready })
+    Some(RootView { secret, source, wanted, kept, is_withheld: false, was_enabled, users_ready })
 }
 
 /// The passwords that root may have, most likely first. None until all Secrets are read.
@@ -91,7 +113,8 @@ pub(crate) fn passwords(cluster: &EtcdCluster, get: impl GetSecret) -> Option<Ve
     if secret_names(cluster).any(|name| matches!(get(&name), SecretState::Unknown)) {
         return None;
     }
-    let wanted = get(secret).present().and_then(|content| password(&content, PASSWORD));
+    let wanted = Some(get(&secret)).filter(|state| !is_foreign(cluster, state));
+    let wanted = wanted.and_then(SecretState::present).and_then(|content| password(&content, PASSWORD));
     let own = own(cluster, get);
     let kept = [PASSWORD, NEXT_PASSWORD].map(|key| own.as_ref().and_then(|own| password(own, key)));
     let mut all: Vec<Password> = Vec::new();
@@ -120,6 +143,23 @@ pub(crate) fn secret(
     let data = [(USERNAME, "root".to_owned()), (PASSWORD, password), (NEXT_PASSWORD, next)];
     let name = names::root_password(&cluster.name_any());
     secret::opaque(cluster, name, data.map(|(key, text)| (key, text.into_bytes())).into()).map(Some)
+}
+
+/// The generated Secret, with the stored password `kept` or else a new one. None unless the Secret is missing.
+pub(crate) fn generated(
+    cluster: &EtcdCluster,
+    kept: Option<PasswordId>,
+    get: impl GetSecret,
+) -> Result<Option<Secret>, BuildError> {
+    let name = generated_root_secret(cluster).filter(|name| matches!(get(name), SecretState::Absent));
+    let password = match kept {
+        Some(id) => passwords(cluster, get).into_iter().flatten().find(|it| it.id == id).map(|it| it.text),
+        None => Some(Alphanumeric.sample_string(&mut rand::rng(), GENERATED_LENGTH)),
+    };
+    let (Some(name), Some(password)) = (name, password) else { return Ok(None) };
+    let secret =
+        secret::opaque(cluster, name, vec![(USERNAME, b"root".into()), (PASSWORD, password.into())])?;
+    Ok(Some(Secret { type_: Some("kubernetes.io/basic-auth".to_owned()), ..secret }))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 
 use crate::{
     convert::{clients, crl, jwt, root_password, self_signed, tls, users},
-    resources::secret::root_secret_name,
+    resources::secret::{generated_root_secret, root_secret_name},
 };
 
 /// Every Secret that the operator reads for this cluster.
@@ -39,6 +39,7 @@ pub(crate) fn written(cluster: &EtcdCluster) -> impl Iterator<Item = String> {
         .chain(self_signed::secret_names(cluster))
         .chain(crl::secret_name(cluster))
         .chain(root)
+        .chain(generated_root_secret(cluster))
         .chain(jwt::copy_name(cluster))
         .chain(clients::secret_names(cluster))
 }

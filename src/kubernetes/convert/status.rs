@@ -14,7 +14,9 @@ use kube::ResourceExt;
 use serde_json::Value;
 
 use crate::{
-    convert::{crl, diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status, voter_move},
+    convert::{
+        crl, diagnosis, recovery, request, restore_in_place, target, time::to_api, tls_status, voter_move,
+    },
     resources::spec_diff,
 };
 

@@ -341,11 +341,14 @@ pub(crate) fn is_restore(pod: &Pod) -> bool {
 pub(crate) fn with_helper_settings(pod: Pod, cluster: Option<&EtcdCluster>) -> Pod {
     let Some(cluster) = cluster.filter(|_| is_restore(&pod)) else { return pod };
     let mut inputs = ContainerInputs::default();
-    // Without a quorum, the operator cannot update its own copy of the password.
-    if let Some(secret) =
+    if secret::generated_root_secret(cluster).is_some() {
+        let own = names::root_password(&cluster.name_any());
+        inputs.secret("RESTORE_ROOT_PASSWORD", &own, secret::PASSWORD, true);
+    } else if let Some(secret) =
         secret::root_secret_name(cluster).filter(|_| cluster.spec.restore_in_place.is_some())
     {
-        inputs.secret("ETCD_SPEC_PASSWORD", secret, secret::PASSWORD, true);
+        // Without a quorum, the operator cannot update its own copy of the password.
+        inputs.secret("ETCD_SPEC_PASSWORD", &secret, secret::PASSWORD, true);
     }
     let in_place = cluster.status.as_ref().and_then(|status| status.restore_in_place.as_ref());
     if let Some(restore) = in_place.filter(|restore| restore.member == pod.name_any()) {

@@ -2,7 +2,7 @@
 //!
 //! A Service is created with all settings, and changed in one patch, so a load balancer never exists without the annotation that
 //! keeps it private. The Service records them, so that a setting which leaves the spec is removed, and one that a user made by
-//! hand stays.
+//! hand stays. The exception is an edit that exposes a cluster which lets every client in.
 
 use etcd_operator_api::{EtcdCluster, labels};
 use etcd_operator_core::{reason::Reason, spec::SpecWarning};
@@ -34,10 +34,24 @@ fn is_load_balancer(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
 }
 
+/// Whether clients outside Kubernetes may reach the Service.
+fn is_exposed(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| {
+        matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"))
+            || spec.external_ips.as_ref().is_some_and(|all| !all.is_empty())
+    })
+}
+
 #[derive(Serialize, Deserialize, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
 struct Applied {
     spec: Map<String, Value>,
     annotations: Map<String, Value>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    allow_unauthenticated: bool,
+    /// Whether the operator has undone an edit that exposed the Service. The spec has no trace of that edit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    edit_undone: bool,
 }
 
 impl Applied {
@@ -51,6 +65,8 @@ impl Applied {
                 .filter_map(|field| Some(((*field).to_owned(), all.get(field)?.clone())))
                 .collect(),
             annotations: own.map(|(key, value)| (key.clone(), json!(value))).collect(),
+            allow_unauthenticated: settings.allow_unauthenticated,
+            edit_undone: false,
         }
     }
 
@@ -75,13 +91,20 @@ impl Applied {
 /// The merge patch that gives the Service its settings. None if it has them, or is not the cluster's.
 pub(crate) fn patch(live: &Service, cluster: &EtcdCluster) -> Option<Value> {
     let (had, mut wanted) = (Applied::recorded(live), Applied::wanted(cluster));
-    if cluster.exposure_waits() {
+    let stays_inside = cluster.must_stay_inside(had.allow_unauthenticated);
+    let goes_back = stays_inside && is_exposed(live);
+    if stays_inside {
+        let was_set = had.spec.contains_key("type") || had.allow_unauthenticated;
+        wanted.edit_undone =
+            !wanted.spec.contains_key("type") && (had.edit_undone || (goes_back && !was_set));
+        wanted.spec.retain(|field, kind| field != "type" || kind == "ClusterIP");
+    } else if cluster.exposure_waits() {
         wanted.spec.remove("type");
         wanted.spec.extend(had.spec.get("type").map(|kept| ("type".to_owned(), kept.clone())));
     }
     let is_balanced = match wanted.spec.get("type") {
         Some(kind) => kind == "LoadBalancer",
-        None => !had.spec.contains_key("type") && is_load_balancer(live),
+        None => !goes_back && !had.spec.contains_key("type") && is_load_balancer(live),
     };
     wanted.annotations.retain(|key, _| is_balanced || key != SOURCE_RANGES);
     wanted.spec.retain(|field, _| is_balanced || ![CLASS, RANGES].contains(&field.as_str()));
@@ -92,7 +115,8 @@ pub(crate) fn patch(live: &Service, cluster: &EtcdCluster) -> Option<Value> {
     }
     // Not recorded, because no later patch may change it.
     let class = wanted.spec.remove(CLASS).filter(|_| !is_load_balancer(live));
-    if (had == wanted && wanted.is_in(live)) || !owners::is_of_cluster(&live.metadata, cluster) {
+    if (had == wanted && wanted.is_in(live) && !goes_back) || !owners::is_of_cluster(&live.metadata, cluster)
+    {
         return None;
     }
     let record = (wanted != Applied::default()).then(|| json!(wanted).to_string());
@@ -104,6 +128,9 @@ pub(crate) fn patch(live: &Service, cluster: &EtcdCluster) -> Option<Value> {
     annotations.insert(labels::CLIENT_SERVICE.to_owned(), json!(record));
     for (field, default) in [("type", "ClusterIP"), ("ipFamilyPolicy", "SingleStack")] {
         spec.entry(field).and_modify(|value| *value = json!(value.as_str().unwrap_or(default)));
+    }
+    if goes_back {
+        spec.extend([("type".to_owned(), json!("ClusterIP")), ("externalIPs".to_owned(), Value::Null)]);
     }
     spec.extend(class.map(|class| (CLASS.to_owned(), class)));
     if !is_balanced {
@@ -131,6 +158,24 @@ pub(crate) fn configured(new: &Service, cluster: &EtcdCluster) -> Option<Service
     serde_json::from_value(all).ok()
 }
 
+/// Why the Service does not lead outside Kubernetes, although its spec or a user's edit has asked for that.
+fn held_back(live: &Service, cluster: &EtcdCluster) -> Option<String> {
+    let allow = "set clientService.allowUnauthenticated: true, and any client that reaches the Service can read and write all keys";
+    let Some(kind) = cluster.outside_type() else {
+        return (Applied::recorded(live).edit_undone && cluster.must_stay_inside(false)).then(|| {
+            format!("the client Service was exposed outside Kubernetes, and etcd asks for neither a certificate nor a password. The operator has made it a ClusterIP. To keep that, set clientService.type: ClusterIP. To expose it again, set that type, and turn on mTLS or auth. Or {allow}")
+        });
+    };
+    if cluster.must_stay_inside(false) {
+        return Some(format!(
+            "clientService.type is {kind:?}, and etcd asks for neither a certificate nor a password. The operator keeps the Service inside Kubernetes. Turn on mTLS or auth. Or {allow}"
+        ));
+    }
+    cluster.exposure_waits().then(|| {
+        format!("clientService.type is {kind:?}, and etcd still lets every client in. That type takes effect once the members have mTLS or authentication. Or {allow}")
+    })
+}
+
 /// What the Service exposes, and the settings that it has not taken.
 pub(crate) fn warnings(live: &Service, cluster: &EtcdCluster) -> Vec<SpecWarning> {
     let (Some(spec), annotations) = (&live.spec, live.annotations()) else { return Vec::new() };
@@ -151,7 +196,7 @@ pub(crate) fn warnings(live: &Service, cluster: &EtcdCluster) -> Vec<SpecWarning
         && Applied::recorded(live).spec.contains_key(TRAFFIC_DISTRIBUTION);
     let dropped = "the client Service has not kept clientService.trafficDistribution, which needs Kubernetes 1.31. Remove the field. To try again, add it again";
     let all = [
-        (Reason::ClusterExposed, spec.type_.as_deref().and_then(|kind| cluster.exposed_as(kind))),
+        (Reason::ClientServiceFieldIgnored, held_back(live, cluster)),
         (Reason::ClusterExposed, may_be_public.then(|| public.to_owned())),
         (Reason::ClientServiceFieldIgnored, has_other_class.then(|| other_class.to_owned())),
         (Reason::ClientServiceFieldIgnored, is_dropped.then(|| dropped.to_owned())),
@@ -166,11 +211,14 @@ mod tests {
     use super::*;
     use crate::resources::service::client_service;
 
+    /// A cluster with mTLS.
     fn cluster(settings: &Value) -> EtcdCluster {
-        let mut cluster = EtcdCluster::new(
-            "db",
-            from_value(json!({"version": "3.6.16", "clientService": settings})).unwrap(),
-        );
+        with_tls(&json!({"client": {"selfSigned": {}}}), settings)
+    }
+
+    fn with_tls(tls: &Value, settings: &Value) -> EtcdCluster {
+        let spec = json!({"version": "3.6.16", "tls": tls, "clientService": settings});
+        let mut cluster = EtcdCluster::new("db", from_value(spec).unwrap());
         (cluster.metadata.uid, cluster.metadata.namespace) = (Some("uid".into()), Some("ns".into()));
         cluster
     }
@@ -252,16 +300,57 @@ mod tests {
         }
     }
 
+    /// The Service after the operator's patch, and the warning about it.
+    fn settled(live: &Service, cluster: &EtcdCluster) -> (Service, Option<String>) {
+        let live = patch(live, cluster).map_or(live.clone(), |change| merged(live, &change));
+        assert_eq!(patch(&live, cluster), None, "one patch does it");
+        let warning = warnings(&live, cluster).pop().map(|warning| warning.message);
+        (live, warning)
+    }
+
     #[test]
-    fn an_open_cluster_that_was_exposed_by_hand_is_reported() {
-        let mut cluster = cluster(&Value::Null);
-        let live = merged(&client_service(&cluster, None).unwrap(), &json!({"spec": {"type": "NodePort"}}));
-        assert_eq!(warnings(&live, &cluster)[0].reason, Reason::ClusterExposed);
-        cluster.spec.auth = from_value(json!({"enabled": true})).unwrap();
-        for is_on in [false, true] {
-            cluster.status = from_value(json!({"clusterID": "1", "authEnabled": is_on})).unwrap();
-            assert_eq!(warnings(&live, &cluster).is_empty(), is_on);
+    fn an_open_cluster_is_exposed_only_while_its_spec_allows_that_in_words() {
+        let server_only = json!({"client": {"serverSecretRef": {"name": "s"}}});
+        let balancer = json!({"type": "LoadBalancer", CLASS: "a", RANGES: ["10.0.0.0/8"]});
+        for tls in [Value::Null, server_only, json!({"peer": {"selfSigned": {}}})] {
+            for mut settings in [json!({"type": "NodePort"}), balancer.clone()] {
+                let (open, earlier) = (with_tls(&tls, &settings), created(&cluster(&settings)));
+                settings["allowUnauthenticated"] = json!(true);
+                let allowed = with_tls(&tls, &settings);
+                for live in [client_service(&open, None).unwrap(), earlier, created(&allowed)] {
+                    let (inside, warning) = settled(&live, &open);
+                    assert_eq!(json!(inside.spec), json!(client_service(&open, None).unwrap().spec));
+                    assert!(warning.unwrap().contains("clientService.allowUnauthenticated"));
+                    for live in [live, inside] {
+                        let (outside, warning) = settled(&live, &allowed);
+                        assert_eq!((&json!(outside.spec)["type"], warning), (&settings["type"], None));
+                    }
+                }
+            }
         }
+    }
+
+    #[test]
+    fn an_open_cluster_that_was_exposed_by_hand_goes_back_and_says_so_until_its_spec_decides() {
+        let open = |settings: Value| with_tls(&Value::Null, &settings);
+        for edit in [json!({"type": "LoadBalancer"}), json!({"externalIPs": ["192.0.2.1"]})] {
+            let live = merged(&client_service(&open(Value::Null), None).unwrap(), &json!({"spec": edit}));
+            let (inside, warning) = settled(&live, &open(Value::Null));
+            assert!(!is_exposed(&inside) && warning.unwrap().contains("clientService.allowUnauthenticated"));
+            assert_eq!(settled(&inside, &open(json!({"type": "ClusterIP"}))).1, None);
+            let (kept, warning) = settled(&live, &open(json!({"allowUnauthenticated": true})));
+            assert_eq!((kept.spec, warning), (live.spec, None));
+        }
+    }
+
+    #[test]
+    fn a_lost_status_takes_no_address_away_and_protection_that_is_only_asked_for_replaces_no_permission() {
+        let mut protected = cluster(&json!({"type": "NodePort"}));
+        let open = with_tls(&Value::Null, &json!({"type": "NodePort", "allowUnauthenticated": true}));
+        let (was_protected, was_open) = (created(&protected), created(&open));
+        protected.status = from_value(json!({"clusterID": "1"})).unwrap();
+        assert!(is_exposed(&settled(&was_protected, &protected).0));
+        assert!(!is_exposed(&settled(&was_open, &protected).0));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The keys of the operator's Secrets, and the Secret that the spec names for root.
+//! The keys of the operator's Secrets, and the Secret with root's password.
 
 use etcd_operator_api::{EtcdCluster, labels, names};
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
@@ -17,10 +17,15 @@ pub(crate) const USERNAME: &str = "username";
 /// The new password during a password change.
 pub(crate) const NEXT_PASSWORD: &str = "next-password";
 
-/// The spec's Secret with root's password. `None` if authentication is off.
-pub(crate) fn root_secret_name(cluster: &EtcdCluster) -> Option<&str> {
-    let auth = cluster.spec.auth.as_ref().filter(|auth| auth.enabled)?;
-    Some(auth.root_credentials_secret_ref.as_ref()?.name.as_str())
+/// The Secret with the password that root is to have. `None` if authentication is off.
+pub(crate) fn root_secret_name(cluster: &EtcdCluster) -> Option<String> {
+    cluster.spec.auth.as_ref()?.root_secret(cluster.metadata.name.as_deref().unwrap_or_default())
+}
+
+/// That Secret, if the operator generates it.
+pub(crate) fn generated_root_secret(cluster: &EtcdCluster) -> Option<String> {
+    let is_named = cluster.spec.auth.as_ref()?.root_credentials_secret_ref.is_some();
+    root_secret_name(cluster).filter(|_| !is_named)
 }
 
 /// The keys of the next CA in a CA's Secret, during a CA rotation.

@@ -66,6 +66,33 @@ pub(crate) async fn nowhere_to_be_read(scene: &Scene, passwords: &[&str]) {
 }
 
 #[tokio::test]
+async fn a_generated_password_outlives_its_secret_and_gives_way_to_a_named_one() {
+    tls::on();
+    let scene = Scene::new("auth-generated").await;
+    let auth = AuthSpec { enabled: true, ..AuthSpec::default() };
+    scene.create(&spec::cluster_with("db", 1, |spec| spec.auth = Some(auth))).await;
+    wait_status(&scene, "db", "authentication is on", LIMIT, |status| status.auth_enabled).await;
+    let generated = async || {
+        let secret = scene.wait::<Secret>("db-root-password", "root's Secret", |_| true).await;
+        String::from_utf8(secret.data.unwrap()["password"].0.clone()).unwrap()
+    };
+    let delete = async || scene.api::<Secret>().delete("db-root-password", &DeleteParams::default()).await;
+    let password = generated().await;
+    takes(&scene, &password, FIRST).await;
+    delete().await.unwrap();
+    assert_eq!(generated().await, password);
+
+    wish(&scene, FIRST).await;
+    scene.edit("db", json!({"spec": {"auth": with_root()}})).await;
+    takes(&scene, FIRST, &password).await;
+    delete().await.unwrap();
+    scene.edit("db", json!({"spec": {"auth": {"rootCredentialsSecretRef": null}}})).await;
+    assert_eq!(generated().await, FIRST);
+    nowhere_to_be_read(&scene, &[&password, FIRST]).await;
+    scene.finish().await;
+}
+
+#[tokio::test]
 async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_behind_it() {
     tls::on();
     let mut scene = Scene::without_operator("auth").await;

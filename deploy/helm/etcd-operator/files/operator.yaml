@@ -106,6 +106,10 @@ rules:
   - apiGroups: [authorization.k8s.io]
     resources: [subjectaccessreviews]
     verbs: [create]
+  # With --metrics-secure: which account asks for /metrics. The rule above then tells whether that account may.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -192,8 +196,9 @@ spec:
         - name: etcd-operator
           image: etcd-operator:dev
           imagePullPolicy: IfNotPresent
-          # The default. The flag shows operators in other namespaces that this one uses leader election.
-          args: [--leader-elect=true]
+          # Leader election is the default. The flag shows it to operators in other namespaces.
+          # The metrics name every cluster and its namespace, so they need a token.
+          args: [--leader-elect=true, --metrics-secure=true]
           env:
             # The identity of the Lease holder, and the Lease's namespace.
             - name: POD_NAME

@@ -69,6 +69,20 @@ value, the Deployment that is there decides: the Go chart's with a proxy, or our
 {{- end }}
 
 {{- /*
+Not empty if the operator itself asks for a token at /metrics. A flag in extraArgs decides, and else kubeRbacProxy.enabled:
+false means no protection, as in the Go operator's chart.
+*/ -}}
+{{- define "etcd-operator.metricsSecure" -}}
+{{- $secure := not (or (kindIs "bool" .Values.kubeRbacProxy.enabled) (include "etcd-operator.proxy" .)) }}
+{{- range .Values.manager.extraArgs }}
+{{- if regexMatch "^--?metrics-secure(=|$)" . }}
+{{- $secure = not (regexMatch "(?i)=(0|f|false|n|no|off)?$" .) }}
+{{- end }}
+{{- end }}
+{{- if $secure }}true{{ end }}
+{{- end }}
+
+{{- /*
 The namespaces that the operator's RBAC permissions are limited to, separated by commas. Empty if they are cluster-wide.
 A flag in extraArgs overrides watchNamespaces, so the list is not known then.
 */ -}}

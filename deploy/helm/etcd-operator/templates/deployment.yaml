@@ -4,6 +4,9 @@
 {{- $operator := first $pod.containers }}
 {{- $proxy := include "etcd-operator.proxy" . }}
 {{- $args := .Values.manager.extraArgs | default list }}
+{{- if include "etcd-operator.metricsSecure" . }}
+{{- $args = prepend $args "--metrics-secure=true" }}
+{{- end }}
 {{- /* The flag shows other operators that this one uses leader election. */}}
 {{- if not (regexMatch "(^| )--?leader-elect(=| |$)" (join " " $args)) }}
 {{- $args = prepend $args "--leader-elect=true" }}

@@ -38,7 +38,7 @@ spec:
     - port: {{ $port }}
       # The label namespace is that of the etcd cluster, not of the operator.
       honorLabels: true
-      {{- if $proxy }}
+      {{- if or $proxy (include "etcd-operator.metricsSecure" .) }}
       scheme: https
       bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
       tlsConfig:

@@ -15,9 +15,10 @@ automountServiceAccountToken: false
 {{- end }}
 {{- /* After helm upgrade --reuse-values the value is absent, which means true. */}}
 {{- $nodes := and (ne (toString .Values.manager.readNodes) "false") (not (include "etcd-operator.namespaces" .)) }}
+{{- $secure := include "etcd-operator.metricsSecure" . }}
 {{- $everywhere := list }}
 {{- range (include "etcd-operator.plain" (list . "ClusterRole") | fromYaml).rules }}
-{{- if or $nodes (not (or (has "nodes" .resources) (has "persistentvolumes" .resources))) }}
+{{- if and (or $nodes (not (or (has "nodes" .resources) (has "persistentvolumes" .resources)))) (or $secure (not (has "tokenreviews" .resources))) }}
 {{- $everywhere = append $everywhere . }}
 {{- end }}
 {{- end }}
@@ -28,7 +29,7 @@ automountServiceAccountToken: false
 {{- $global := list }}
 {{- $work := list }}
 {{- range $everywhere }}
-{{- if has (first .apiGroups) (list "admissionregistration.k8s.io" "authorization.k8s.io" "coordination.k8s.io") }}
+{{- if has (first .apiGroups) (list "admissionregistration.k8s.io" "authentication.k8s.io" "authorization.k8s.io" "coordination.k8s.io") }}
 {{- $global = append $global . }}
 {{- else }}
 {{- $work = append $work . }}
@@ -89,9 +90,9 @@ subjects:
     name: {{ include "etcd-operator.serviceAccountName" $ }}
     namespace: {{ $.Release.Namespace }}
 {{- end }}
-{{- if include "etcd-operator.proxy" . }}
+{{- if or $secure (include "etcd-operator.proxy" .) }}
 ---
-# The chart does not bind this role. Bind it to the ServiceAccount of your Prometheus.
+# The chart does not bind this role. Bind it to the ServiceAccount of your Prometheus, unless that may get /metrics already.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -257,7 +257,12 @@
   refused: auth.enabled needs tls.client
 - case: auth without a password
   spec: {version: 3.6.16, tls: {client: {serverSecretRef: {name: a}}}, auth: {enabled: true}}
-  refused: auth.enabled needs auth.rootCredentialsSecretRef
+- case: auth, a Secret for root is named later
+  was: {version: 3.6.16, auth: {enabled: true, allowPlaintext: true}}
+  spec: {version: 3.6.16, auth: {enabled: true, allowPlaintext: true, rootCredentialsSecretRef: {name: b}}}
+- case: auth, the Secret for root is no longer named
+  was: {version: 3.6.16, auth: {enabled: true, allowPlaintext: true, rootCredentialsSecretRef: {name: b}}}
+  spec: {version: 3.6.16, auth: {enabled: true, allowPlaintext: true}}
 - case: auth, absent to set
   was: {version: 3.6.16}
   spec: {version: 3.6.16, auth: {}}

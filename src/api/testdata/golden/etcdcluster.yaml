@@ -27,6 +27,7 @@ spec:
   clients: [{name: app, httpGateway: true, commonName: false, additionalMetadata: {labels: {team: a}, annotations: {example.com/copy-to: shop}}}]
   clientService:
     type: LoadBalancer
+    allowUnauthenticated: true
     annotations: {example.com/internal: "true"}
     loadBalancerClass: example.com/lb
     loadBalancerSourceRanges: [10.0.0.0/8]

@@ -10,7 +10,7 @@ use etcd_operator_core::{
     view::*,
 };
 
-use crate::fixtures::*;
+use crate::{adoption::volume, fixtures::*};
 
 const A: PasswordId = PasswordId(1);
 const B: PasswordId = PasswordId(2);
@@ -342,4 +342,57 @@ fn unencrypted_logins_are_reported_until_no_member_takes_them() {
         let is_warned = report(&s).spec_warnings.is_some_and(|w| w.message.contains("unencrypted"));
         assert_eq!(is_warned, also_plain);
     }
+}
+
+/// The same cluster if its spec names no Secret, and the generated one does not exist.
+fn unnamed(mut s: ClusterSituation) -> ClusterSituation {
+    let wanted = SpecPassword::Unusable("Secret db-root-password does not exist".into());
+    let secret = "db-root-password".into();
+    s.cluster.root = Some(RootView { secret, source: RootSource::Missing, wanted, ..RootView::default() });
+    s
+}
+
+fn generates(s: &ClusterSituation) -> Option<Option<PasswordId>> {
+    match decide(s) {
+        ClusterDecision::Act(ClusterAction::GenerateRootSecret(kept)) => Some(kept),
+        _ => None,
+    }
+}
+
+#[test]
+fn a_password_is_generated_for_a_new_cluster_and_for_one_that_serves_without_a_login() {
+    let mut new = unnamed(unformed(vec![]));
+    new.objects.insert(Owned::Service(ServiceKind::Client), ObjectState::Closed);
+    for s in [new, unnamed(with(SpecPassword::Unknown))] {
+        assert_eq!(generates(&s), Some(None));
+        assert_ne!(report(&s).degraded.reason, Reason::AuthCredentialsUnusable);
+    }
+}
+
+#[test]
+fn no_password_is_generated_for_data_that_may_have_one() {
+    let mut retained = unnamed(unformed(vec![]));
+    retained.former = vec![volume(0)];
+    let mut unprobed = unnamed(locked_out(None, 3));
+    unprobed.login = Login::Unknown;
+    let mut restarted = unnamed(with(SpecPassword::Unknown));
+    root(&mut restarted).was_enabled = true;
+    let refused = unnamed(locked_out(None, 3));
+    for s in [&retained, &unprobed, &restarted, &refused] {
+        assert_eq!(generates(s), None);
+    }
+    let degraded = report(&refused).degraded;
+    assert_eq!(degraded.reason, Reason::AuthCredentialsUnusable);
+    assert!(degraded.message.contains("name it in auth.rootCredentialsSecretRef"), "{}", degraded.message);
+}
+
+#[test]
+fn a_secret_that_is_lost_or_no_longer_named_gets_the_password_that_root_has() {
+    let mut s = unnamed(with(SpecPassword::Unknown));
+    s.login = Login::Accepted(A);
+    let kept = StoredPasswords { password: Some(A), next: None };
+    assert_eq!(decide(&s), ClusterDecision::Act(ClusterAction::KeepPasswords(kept)));
+    root(&mut s).kept = kept;
+    assert_eq!(generates(&s), Some(Some(A)));
+    assert_ne!(report(&s).degraded.status, ConditionStatus::True);
 }

@@ -398,6 +398,7 @@ impl Operator {
             | ClusterAction::PutClientSecret(_)
             | ClusterAction::PutClientCertificate(_)
             | ClusterAction::PutCrl(_)
+            | ClusterAction::GenerateRootSecret(_)
             | ClusterAction::PutJwtKey(_)
             | ClusterAction::DeleteClient(_)
             | ClusterAction::ConfigureService

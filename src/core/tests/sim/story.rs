@@ -138,6 +138,7 @@ pub(crate) fn cluster(decision: &ClusterDecision) -> String {
         | ClusterAction::PutJwtKey(_)
         | ClusterAction::DeleteClient(_) => "changes an object of a client".into(),
         ClusterAction::Sign(..) => "signs a certificate".into(),
+        ClusterAction::GenerateRootSecret(_) => "generates the Secret of root".into(),
         ClusterAction::KeepPasswords(_) => "keeps the password of root".into(),
         ClusterAction::SetPassword(_) => "gives etcd the password of root".into(),
         ClusterAction::RepairMetadata(object) => format!("puts labels right on {}", object.of("db")),

@@ -2,6 +2,8 @@
 //!
 //! A password is written to the operator's own Secret before it is sent to etcd. So root's current password survives any
 //! crash of the operator, and any change to the Secret that the spec names.
+//!
+//! If the spec names no Secret, the operator generates one. It invents a password only for an etcd that is known to have none.
 
 use std::time::Duration;
 
@@ -9,10 +11,10 @@ use crate::{
     action::{ClusterAction, ClusterDecision, Wait, unless_held},
     condition::ReasonMessage,
     etcd::{Probe, quorum},
-    login::{Login, PasswordId, SpecPassword, StoredPasswords},
+    login::{Login, PasswordId, RootSource, SpecPassword, StoredPasswords},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    topics::auth::enabling,
+    topics::auth::{client_service, enabling},
 };
 
 /// How long a login may take before that is reported. A hundred times what a login needs on one core.
@@ -40,7 +42,18 @@ pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {
     if keep != root.kept {
         return unless_held(s, ClusterAction::KeepPasswords(keep));
     }
-    unless_held(s, ClusterAction::SetPassword(due(s)?))
+    let set = due(s).and_then(|password| unless_held(s, ClusterAction::SetPassword(password)));
+    set.or_else(|| unless_held(s, generate(s)?))
+}
+
+/// Creates the generated Secret if it is missing. A stored password goes back into it, so root's clients notice nothing.
+fn generate(s: &ClusterSituation) -> Option<ClusterAction> {
+    let root = s.cluster.root.as_ref().filter(|root| root.source == RootSource::Missing)?;
+    let kept = root.kept.next.or(root.kept.password);
+    // Adopted volumes may have a password. A member that serves without a login shows that they have none. A restore gives root
+    // the generated password.
+    let has_none = client_service::is_pending(s) || (enabling::is_off(s) && s.serving() > 0);
+    (kept.is_some() || has_none).then_some(ClusterAction::GenerateRootSecret(kept))
 }
 
 /// The password to set in etcd now. Authentication is enabled as soon as the first member serves, and again if a user has
@@ -65,6 +78,7 @@ pub(crate) fn wait(s: &ClusterSituation) -> Option<ClusterDecision> {
         (Login::Accepted(_), _) if due(s).is_none() => return None,
         (Login::Refused, _) => Wait::AuthCredentialsRejected,
         (Login::Unanswered, _) => Wait::NotKnownYet,
+        (Login::Unknown, _) if root.source == RootSource::Missing && !root.was_enabled => Wait::InProgress,
         (Login::Unknown, SpecPassword::Unusable(_)) if due(s).is_none() => Wait::AuthCredentialsUnusable,
         (Login::Accepted(_) | Login::Unknown, _) => Wait::InProgress,
     }))
@@ -76,7 +90,7 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
     let unchanged = "Members keep running, but the operator cannot add, replace or restart members";
     let Some(root) = &s.cluster.root else {
         let message = format!(
-            "etcd requires authentication, but spec.auth is not set. {unchanged}. Set spec.auth, with root's password in its Secret, and with allowPlaintext if the members have no client TLS. Or run `kubectl etcd run {} --credentials-secret SECRET -- etcdctl auth disable` with that Secret, which lets every client in",
+            "etcd requires authentication, but spec.auth is not set. {unchanged}. Set spec.auth, with root's password in the Secret of rootCredentialsSecretRef, and with allowPlaintext if the members have no client TLS. Or run `kubectl etcd run {} --credentials-secret SECRET -- etcdctl auth disable` with that Secret, which lets every client in",
             s.cluster.name
         );
         return refused.then_some((Reason::AuthRequiredNotConfigured, message));
@@ -95,6 +109,14 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
             let message = "no Secret holds root's current password. The operator has the password in memory and writes it to its own Secret. Do not restart the operator until this message is gone";
             Some((Reason::AuthCredentialsUnusable, message.to_owned()))
         }
+        SpecPassword::Unusable(_) if root.source == RootSource::Missing => {
+            let message = format!(
+                "root has a password in etcd, and Secret {} does not exist. The operator generates no other password. {unchanged}. Put the password into a Secret under the key password, and name it in auth.rootCredentialsSecretRef",
+                root.secret
+            );
+            let is_lost = (refused || root.was_enabled) && generate(s).is_none();
+            is_lost.then_some((Reason::AuthCredentialsUnusable, message))
+        }
         SpecPassword::Unusable(message) => {
             let effect = match s.login {
                 Login::Accepted(_) => "The operator keeps using the previous password",
@@ -105,9 +127,13 @@ pub(crate) fn problem(s: &ClusterSituation) -> Option<ReasonMessage> {
                 Login::Unknown if s.serving() > 0 => "Until then etcd runs without authentication",
                 Login::Unknown => "The operator has not logged in to etcd yet",
             };
-            let message = format!(
-                "{message}. Correct the Secret, or its name in auth.rootCredentialsSecretRef. {effect}"
-            );
+            let remedy = match root.source {
+                RootSource::Named => "Correct the Secret, or its name in auth.rootCredentialsSecretRef",
+                RootSource::Generated | RootSource::Missing => {
+                    "Name a Secret with root's password in auth.rootCredentialsSecretRef, or move this one out of the way"
+                }
+            };
+            let message = format!("{message}. {remedy}. {effect}");
             Some((Reason::AuthCredentialsUnusable, message))
         }
         SpecPassword::Usable(_) if refused => {

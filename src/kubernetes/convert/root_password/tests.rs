@@ -100,3 +100,29 @@ fn no_password_shows_in_a_log() {
     let shown = format!("{:?} {:?}", view(&on(), &get), passwords(&on(), &get));
     assert!(!shown.contains("s3cret") && !shown.contains("f0rmer"), "{shown}");
 }
+
+#[test]
+fn the_generated_secret_has_a_new_password_or_the_stored_one_and_a_foreign_one_is_not_read() {
+    let cluster = cluster(json!({"enabled": true}));
+    let secrets = |generated: SecretState| {
+        move |name: &str| match name {
+            "db-root-password" => generated.clone(),
+            _ => present(&[("password", "kept")], Some("u")),
+        }
+    };
+    let written = |kept| {
+        let secret = generated(&cluster, kept, secrets(SecretState::Absent)).unwrap().unwrap();
+        assert_eq!(secret.name_any(), "db-root-password");
+        secret.data.unwrap().remove(PASSWORD).unwrap().0
+    };
+    assert!(written(None).len() == GENERATED_LENGTH && written(None) != written(None));
+    let missing = view(&cluster, secrets(SecretState::Absent)).unwrap();
+    assert_eq!((missing.source, written(missing.kept.password)), (RootSource::Missing, b"kept".to_vec()));
+
+    for (owner, count) in [(Some("u"), 2), (Some("another"), 1), (None, 1)] {
+        let get = secrets(present(&[("password", "there")], owner));
+        assert_eq!(generated(&cluster, None, &get).unwrap(), None, "it is never overwritten");
+        assert_eq!(matches!(view(&cluster, &get).unwrap().wanted, SpecPassword::Usable(_)), count == 2);
+        assert_eq!(passwords(&cluster, &get).unwrap().len(), count);
+    }
+}

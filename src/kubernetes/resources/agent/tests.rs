@@ -333,3 +333,14 @@ fn a_recorder_mounts_the_keys_of_the_store_and_no_other_secret_beside_them() {
     assert_eq!((&secret["secretName"], &secret["optional"]), (&json!("keys"), &json!(true)));
     assert_eq!(files, ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "S3_CA"]);
 }
+
+#[test]
+fn a_restore_sets_the_password_of_root_only_if_the_operator_generates_it() {
+    for named in [Value::Null, json!({"name": "r"})] {
+        let auth = json!({"enabled": true, "allowPlaintext": true, "rootCredentialsSecretRef": named});
+        let source = json!({"pvc": {"claimName": "backups", "subPath": "one.db"}});
+        let pod = member_pod(json!({"auth": auth, "bootstrap": {"restore": {"source": source}}})).to_string();
+        assert!(pod.contains("restore-agent"), "{pod}");
+        assert_eq!(pod.contains("RESTORE_ROOT_PASSWORD"), named.is_null());
+    }
+}

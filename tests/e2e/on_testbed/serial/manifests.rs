@@ -9,7 +9,8 @@ use etcd_operator_api::{
 };
 use etcd_operator_testbed::{Testbed, eventually, object};
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
+use k8s_openapi::api::authentication::v1::TokenRequest;
+use k8s_openapi::api::core::v1::{Namespace, Pod, Service, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role};
 use kube::api::{DeleteParams, ListParams, LogParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
@@ -32,7 +33,6 @@ const IN_RESERVE: &[(&str, &str)] = &[
     ("create pods/eviction", "only when a changed spec restarts a member of three or more"),
     ("list resourcequotas", "only before a restart that the quorum depends on, under a full ResourceQuota"),
     ("list limitranges", "the same"),
-    ("create subjectaccessreviews", "only when another namespace has a Lease of the operator's name"),
     ("patch events", "only when an Event repeats"),
     ("get poddisruptionbudgets", "only when a create says that there is one already, or before a delete"),
     ("delete poddisruptionbudgets", "only when a cluster has no voter left that is wanted"),
@@ -141,6 +141,38 @@ async fn get(address: &str, path: &str) -> Result<(String, String), String> {
     Ok((head.lines().next().unwrap_or_default().to_owned(), body.to_owned()))
 }
 
+/// GET /metrics as Prometheus does with the chart's ServiceMonitor: the body, and then the status code.
+async fn scrape(address: &str, token: &str) -> String {
+    let mut curl = tokio::process::Command::new("curl");
+    curl.args(["--silent", "--insecure", "--noproxy", "*", "--write-out", "%{http_code}"]);
+    curl.args(["--oauth2-bearer", token, &format!("https://{address}:8080/metrics")]);
+    String::from_utf8(curl.output().await.unwrap().stdout).unwrap()
+}
+
+/// The metrics, which only an account with the permission gets.
+async fn protected_metrics(scene: &Scene, address: &str) -> String {
+    assert!(get(&format!("{address}:8080"), "/metrics").await.is_err(), "plain HTTP is served");
+    assert!(scrape(address, "forged").await.ends_with("401"));
+    let (accounts, create) = (scene.api::<ServiceAccount>(), PostParams::default());
+    let request = TokenRequest::default();
+    let token =
+        accounts.create_token_request("default", &create, &request).await.unwrap().status.unwrap().token;
+    assert!(scrape(address, &token).await.ends_with("403"));
+    // Kubernetes' own role for reading metrics.
+    let name = scene.namespace.name();
+    let binding = json!({"metadata": {"name": name}, "subjects": [{"kind": "ServiceAccount", "name": "default", "namespace": name}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "system:monitoring"}});
+    let bindings = Api::<ClusterRoleBinding>::all(scene.testbed.client());
+    bindings.create(&create, &serde_json::from_value(binding).unwrap()).await.unwrap();
+    let allowed = async || {
+        let answer = scrape(address, &token).await;
+        if answer.ends_with("200") { Ok(answer) } else { Err(answer) }
+    };
+    let metrics = eventually("the metrics", LIMIT, allowed).await.unwrap();
+    bindings.delete(name, &DeleteParams::default()).await.unwrap();
+    metrics
+}
+
 /// Every line is JSON with time, level and target, and a line about a cluster says which, as one about a member does.
 fn every_line_says_whom_it_concerns(log: &str, members: &[String]) {
     let mut about_members = 0;
@@ -211,8 +243,7 @@ async fn the_shipped_operator_is_allowed_all_that_it_does_and_nothing_else_and_c
     scene.scale("db", 1).await;
     converged(&scene, "db", 1, LIMIT).await;
 
-    let (status, metrics) = get(&format!("{address}:8080"), "/metrics").await.unwrap();
-    assert!(status.contains(" 200 "), "{status}");
+    let metrics = protected_metrics(&scene, &address).await;
     for series in [
         "leader 1",
         r#"shard_owned{shard="0"} 1"#,

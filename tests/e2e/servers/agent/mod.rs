@@ -15,6 +15,7 @@ mod proxy;
 mod recovery;
 mod stores;
 mod support;
+mod tokens;
 mod verify;
 mod volume;
 mod watcher;

@@ -15,7 +15,7 @@ use super::{
 
 /// Runs the agent on the data of `survivor`, which is stopped, and returns what it said. Err if etcd's own container would not
 /// start.
-fn try_raise(survivor: &Server, forced: bool) -> Result<String, String> {
+pub(super) fn try_raise(survivor: &Server, forced: bool) -> Result<String, String> {
     let metrics = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap();
     let output = Command::new(program("etcd-operator-agent"))
         .arg("raise-revision")

@@ -124,7 +124,7 @@ impl Oldest {
         }
     }
 
-    /// Whether the metrics of a release need a login, and the port of their Service.
+    /// Whether a release has the proxy, and the port of their Service.
     async fn metrics(&self, release: &str) -> (bool, Value) {
         let get = async |version, kind, namespace, suffix| {
             json!(self.api(version, kind, namespace).get_opt(&format!("{release}{suffix}")).await.unwrap())
@@ -227,7 +227,7 @@ async fn on_the_oldest_kubernetes_the_operator_begins_a_cluster_with_the_rights_
 }
 
 #[tokio::test]
-async fn an_upgrade_keeps_the_metrics_as_protected_as_the_go_chart_had_them_and_changes_nothing_for_ours() {
+async fn an_upgrade_keeps_the_metrics_as_protected_as_the_go_chart_had_them_and_adds_no_proxy_to_ours() {
     let oldest = Oldest::start().await;
     let (protected, open) = ((true, json!([["https", 8443]])), (false, json!([["metrics", 8080]])));
     let (go, no_crds) = ("tests/fixtures/go-chart", "--set=crds.enabled=false");

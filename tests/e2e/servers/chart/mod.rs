@@ -100,7 +100,8 @@ fn the_chart_grants_the_rights_of_the_plain_manifest_and_runs_the_same_pod() {
         assert_eq!(get(&rendered, kind, ours)["rules"], get(&plain, kind, theirs)["rules"], "{kind}");
     }
     let roles = rendered.keys().filter(|(kind, _)| kind.ends_with("Role")).count();
-    assert_eq!(roles, 4, "another role grants something");
+    assert_eq!(roles, 5, "another role grants something");
+    get(&rendered, "ClusterRole", "etcd-operator-metrics-reader");
 
     let (mut ours, theirs) = (pod(&rendered), pod(&plain));
     let container = &mut ours.containers[0];
@@ -313,10 +314,22 @@ fn container_port(spec: &Value, name: &Value) -> Option<u64> {
 #[test]
 fn the_service_monitor_reaches_the_operator_and_keeps_the_namespaces_of_clusters() {
     let helm = tool("helm");
-    for (proxy, number, scheme) in [(false, 8080, None), (true, 8443, Some("https"))] {
+    for (proxy, flag, number, scheme) in [
+        (None, None, 8080, Some("https")),
+        (Some(false), None, 8080, None),
+        (Some(true), None, 8443, Some("https")),
+        (None, Some("--metrics-secure=false"), 8080, None),
+        (Some(false), Some("-metrics-secure"), 8080, Some("https")),
+    ] {
         let mut values = everything();
         values["kubeRbacProxy"]["enabled"] = json!(proxy);
+        values["manager"]["extraArgs"] = json!(flag.as_slice());
         let rendered = render(&helm, &values).unwrap();
+        let is_secure = scheme.is_some() && proxy != Some(true);
+        let args = pod(&rendered).containers[0].args.clone().unwrap();
+        let rules = get(&rendered, "ClusterRole", "etcd-operator-manager-role")["rules"].to_string();
+        assert_eq!(args.contains(&"--metrics-secure=true".to_owned()), is_secure, "{args:?}");
+        assert_eq!(rules.contains("tokenreviews"), is_secure);
         let monitor = &get(&rendered, "ServiceMonitor", "etcd-operator-metrics")["spec"];
         let service = get(&rendered, "Service", "etcd-operator-metrics");
         let template = &get(&rendered, "Deployment", "etcd-operator")["spec"]["template"];
@@ -326,6 +339,7 @@ fn the_service_monitor_reaches_the_operator_and_keeps_the_namespaces_of_clusters
         assert_eq!(endpoint["port"], port["name"]);
         assert_eq!(container_port(&template["spec"], &port["targetPort"]), Some(number));
         assert_eq!(endpoint["scheme"].as_str(), scheme);
+        assert_eq!(endpoint["bearerTokenFile"].is_string(), scheme.is_some());
         assert_eq!(endpoint["honorLabels"].as_bool(), Some(true));
     }
 }

@@ -110,7 +110,8 @@ async fn a_service_that_becomes_a_load_balancer_gets_the_class_of_a_new_one() {
         let (api, kubernetes, key) = world().await;
         after(&kubernetes, &key, ClusterAction::Create(Owned::Service(ServiceKind::Client))).await;
         let mut cluster = api.get(CLUSTER).unwrap();
-        cluster["spec"]["clientService"] = json!({"type": "LoadBalancer", "loadBalancerClass": own});
+        cluster["spec"]["clientService"] =
+            json!({"type": "LoadBalancer", "allowUnauthenticated": true, "loadBalancerClass": own});
         api.put(CLUSTER, cluster);
         let (kubernetes, key) = over(&api).await;
         after(&kubernetes, &key, ClusterAction::ConfigureService).await;
