@@ -517,7 +517,8 @@ spec:
                   autoCompactionRetention:
                     description: |-
                       `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-                      mode periodic, revisions in mode revision).
+                      mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
+                      database nears its quota. 0 turns both off.
                     pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                     x-kubernetes-validations:
@@ -648,7 +649,9 @@ spec:
                     minimum: 1.0
                     type: integer
                   maxWals:
-                    description: '`--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd''s 5.'
+                    description: |-
+                      `--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd's 5, or fewer if
+                      storage.size is below 1Gi.
                     format: int32
                     maximum: 2147483647.0
                     minimum: 0.0
@@ -662,8 +665,7 @@ spec:
                   quotaBackendBytes:
                     description: |-
                       `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-                      0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
-                      that: see status.derivedQuotaBytes.
+                      0 means etcd's own default of 2 GiB. Absent means the same, or less if storage.size does not hold that.
                     format: int64
                     minimum: 0.0
                     type: integer
@@ -682,9 +684,9 @@ spec:
                     type: string
                   verifyPeersByName:
                     description: |-
-                      With tls.peer: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
+                      With peer TLS: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
                       Members then join without waiting for reverse DNS. Use it only with a CA that signs for this cluster's peers
-                      alone.
+                      alone. Absent means true if the cluster got peer TLS without tls.peer, and else false.
                     type: boolean
                   watchProgressNotifyInterval:
                     description: |-
@@ -1047,7 +1049,7 @@ spec:
                     - Memory
                     type: string
                     x-kubernetes-validations:
-                    - message: storage.medium cannot be changed. Copy the data into a new cluster with the medium you want. Deleting this one destroys its data by default
+                    - message: storage.medium cannot be changed. Copy the data into a new cluster with the medium you want
                       rule: self == oldSelf
                   size:
                     anyOf:
@@ -1068,7 +1070,7 @@ spec:
                       provisioning. Not used with medium Memory. For another class, members are replaced one at a time.
                     type: string
                   whenDeleted:
-                    description: What happens to the volumes when their EtcdCluster is deleted.
+                    description: What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
                     enum:
                     - Delete
                     - Retain
@@ -1098,6 +1100,12 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-map-type: atomic
+                  defaultPeer:
+                    description: How a member verifies a peer's certificate.
+                    enum:
+                    - ByName
+                    - ByAddress
+                    type: string
                   peerAutoTLS:
                     description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
                     type: boolean

@@ -28,8 +28,6 @@ spec:
   version: 3.6.16
   replicas: 3
   storage: {size: 1Gi}
-  options:
-    autoCompactionRetention: 1h
   tls:
     client: {selfSigned: {}}
     peer: {selfSigned: {}}

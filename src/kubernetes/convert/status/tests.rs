@@ -276,6 +276,7 @@ fn facts(object: &EtcdMember, recorded: MemberRecord) -> MemberFacts {
         failed_pods: FailedPods::default(),
         stranded: None,
         node_lost: None,
+        node_deleted: None,
         no_progress_since: None,
         last_up: None,
         crash_loop_at: None,

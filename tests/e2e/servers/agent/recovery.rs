@@ -34,7 +34,7 @@ pub(super) fn try_raise(survivor: &Server, forced: bool) -> Result<String, Strin
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-fn raise(survivor: &Server) -> String {
+pub(super) fn raise(survivor: &Server) -> String {
     try_raise(survivor, false).unwrap()
 }
 

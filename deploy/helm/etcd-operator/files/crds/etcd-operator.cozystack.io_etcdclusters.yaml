@@ -73,7 +73,9 @@ spec:
             description: Desired state of the cluster.
             properties:
               additionalMetadata:
-                description: Labels and annotations for every object that the operator creates for this cluster.
+                description: |-
+                  Labels and annotations for every object that the operator creates for this cluster. Of its Secrets, only those of
+                  clients get the annotations.
                 properties:
                   annotations:
                     additionalProperties:
@@ -490,7 +492,7 @@ spec:
                     description: Allows authentication without tls.client. Passwords and tokens then cross the network unencrypted.
                     type: boolean
                   enabled:
-                    description: Turns authentication on. Needs rootCredentialsSecretRef, and tls.client or allowPlaintext.
+                    description: Turns authentication on. Needs tls.client or allowPlaintext.
                     type: boolean
                   prune:
                     description: Also deletes users and roles that were added by hand, except root.
@@ -567,8 +569,9 @@ spec:
                     x-kubernetes-list-type: map
                   rootCredentialsSecretRef:
                     description: |-
-                      Secret of type kubernetes.io/basic-auth. Its key `password` becomes the password of etcd's root user. The name can be
-                      changed only while the operator cannot use the Secret.
+                      Secret of type kubernetes.io/basic-auth. Its key `password` becomes the password of etcd's root user. Absent means
+                      that the operator generates the Secret `<cluster>-root-password`. One name can be replaced by another only while the
+                      operator cannot use the Secret.
                     properties:
                       name:
                         default: ''
@@ -841,6 +844,11 @@ spec:
               clientService:
                 description: Settings of the Service `<cluster>-client`, and more names for the server's certificate. A change restarts no member.
                 properties:
+                  allowUnauthenticated:
+                    description: |-
+                      Allows exposing a cluster that has neither mTLS nor auth. Any client that reaches the Service can then read and write all
+                      keys.
+                    type: boolean
                   annotations:
                     additionalProperties:
                       type: string
@@ -921,8 +929,8 @@ spec:
                 type: object
               clients:
                 description: |-
-                  Applications that connect. Each gets a Secret `<cluster>-client-<name>` with the endpoints and its credentials. A change
-                  restarts no member.
+                  Applications that connect. Each gets a Secret `<cluster>-client-<name>` with the endpoints and its credentials. With
+                  selfSigned, removing a client revokes its certificates and restarts each member once. No other change restarts a member.
                 items:
                   description: An application that connects to the cluster.
                   properties:
@@ -1103,7 +1111,8 @@ spec:
                   autoCompactionRetention:
                     description: |-
                       `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-                      mode periodic, revisions in mode revision).
+                      mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
+                      database nears its quota. 0 turns both off.
                     pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                     type: string
                     x-kubernetes-validations:
@@ -1234,7 +1243,9 @@ spec:
                     minimum: 1.0
                     type: integer
                   maxWals:
-                    description: '`--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd''s 5.'
+                    description: |-
+                      `--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd's 5, or fewer if
+                      storage.size is below 1Gi.
                     format: int32
                     maximum: 2147483647.0
                     minimum: 0.0
@@ -1248,8 +1259,7 @@ spec:
                   quotaBackendBytes:
                     description: |-
                       `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-                      0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
-                      that: see status.derivedQuotaBytes.
+                      0 means etcd's own default of 2 GiB. Absent means the same, or less if storage.size does not hold that.
                     format: int64
                     minimum: 0.0
                     type: integer
@@ -1268,9 +1278,9 @@ spec:
                     type: string
                   verifyPeersByName:
                     description: |-
-                      With tls.peer: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
+                      With peer TLS: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
                       Members then join without waiting for reverse DNS. Use it only with a CA that signs for this cluster's peers
-                      alone.
+                      alone. Absent means true if the cluster got peer TLS without tls.peer, and else false.
                     type: boolean
                   watchProgressNotifyInterval:
                     description: |-
@@ -1815,7 +1825,7 @@ spec:
                     - Memory
                     type: string
                     x-kubernetes-validations:
-                    - message: storage.medium cannot be changed. Copy the data into a new cluster with the medium you want. Deleting this one destroys its data by default
+                    - message: storage.medium cannot be changed. Copy the data into a new cluster with the medium you want
                       rule: self == oldSelf
                   size:
                     anyOf:
@@ -1836,7 +1846,7 @@ spec:
                       provisioning. Not used with medium Memory. For another class, members are replaced one at a time.
                     type: string
                   whenDeleted:
-                    description: What happens to the volumes when their EtcdCluster is deleted.
+                    description: What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
                     enum:
                     - Delete
                     - Retain
@@ -1846,7 +1856,7 @@ spec:
                 description: TLS for the client and peer ports. Absent means plaintext. TLS can be turned on and off while the cluster runs.
                 properties:
                   client:
-                    description: TLS on the client port.
+                    description: TLS on the client port. Absent means plaintext.
                     properties:
                       certManager:
                         description: Let cert-manager issue the certificates.
@@ -1930,7 +1940,7 @@ spec:
                     - message: tls.client.operatorClientSecretRef cannot be combined with selfSigned, which is mutual by itself
                       rule: '!has(self.selfSigned) || !has(self.operatorClientSecretRef)'
                   peer:
-                    description: TLS on the peer port. Always mTLS.
+                    description: TLS on the peer port. Always mTLS. Absent means selfSigned if the cluster was created with tls.client, and else plaintext.
                     properties:
                       certManager:
                         description: Let cert-manager issue the certificate.
@@ -1959,6 +1969,11 @@ spec:
                         required:
                         - issuerRef
                         type: object
+                      plaintext:
+                        description: |-
+                          No TLS between members, as when a service mesh protects the port. Any Pod that reaches port 2380 can then bypass mTLS
+                          and authentication.
+                        type: object
                       secretRef:
                         description: Secret with tls.crt, tls.key and ca.crt. The certificate needs both serverAuth and clientAuth.
                         properties:
@@ -1972,8 +1987,8 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: tls.peer needs exactly one of secretRef, certManager and selfSigned
-                      rule: '[has(self.secretRef), has(self.certManager), has(self.selfSigned)].filter(set, set).size() == 1'
+                    - message: tls.peer needs exactly one of secretRef, certManager, selfSigned and plaintext
+                      rule: '[has(self.secretRef), has(self.certManager), has(self.selfSigned), has(self.plaintext)].filter(set, set).size() == 1'
                 type: object
               tolerations:
                 description: Tolerations of the members' Pods.
@@ -2267,7 +2282,7 @@ spec:
               rule: '!(has(self.replicas) && self.replicas == 0 && has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'')'
             - message: 'storage.size must be greater than 0 with storage.medium Memory: it is the limit of the tmpfs'
               rule: '!(has(self.storage) && has(self.storage.medium) && self.storage.medium == ''Memory'') || (has(self.storage.size) && quantity(string(self.storage.size)).isGreaterThan(quantity(''0'')))'
-            - message: auth cannot be turned off. Copy the keys to a new cluster with etcdctl make-mirror. Deleting this one destroys its data by default
+            - message: auth cannot be turned off. Copy the keys to a new cluster with etcdctl make-mirror
               rule: '!(has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || (has(self.auth) && has(self.auth.enabled) && self.auth.enabled)'
             - message: one edit cannot turn auth on and mTLS off, because etcd would let every client in meanwhile. Turn auth on, and wait for status.authEnabled
               rule: (has(oldSelf.auth) && has(oldSelf.auth.enabled) && oldSelf.auth.enabled) || !(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || !(has(oldSelf.tls) && has(oldSelf.tls.client) && (has(oldSelf.tls.client.selfSigned) || has(oldSelf.tls.client.operatorClientSecretRef) || (has(oldSelf.tls.client.certManager) && has(oldSelf.tls.client.certManager.operatorClientIssuerRef)))) || (has(self.tls) && has(self.tls.client) && (has(self.tls.client.selfSigned) || has(self.tls.client.operatorClientSecretRef) || (has(self.tls.client.certManager) && has(self.tls.client.certManager.operatorClientIssuerRef))))
@@ -2275,8 +2290,6 @@ spec:
               rule: '!has(self.auth) || has(self.auth.enabled) || !(has(self.auth.users) || has(self.auth.roles))'
             - message: auth.enabled needs tls.client, or auth.allowPlaintext to send passwords unencrypted
               rule: '!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || (has(self.tls) && has(self.tls.client)) || (has(self.auth.allowPlaintext) && self.auth.allowPlaintext)'
-            - message: 'auth.enabled needs auth.rootCredentialsSecretRef: the Secret with the password of root'
-              rule: '!(has(self.auth) && has(self.auth.enabled) && self.auth.enabled) || has(self.auth.rootCredentialsSecretRef)'
             - message: clientService.dnsNames and ipAddresses need selfSigned or certManager in tls.client. With your own Secret, put the names into its certificate
               rule: '!has(self.clientService) || !((has(self.clientService.dnsNames) && size(self.clientService.dnsNames) > 0) || (has(self.clientService.ipAddresses) && size(self.clientService.ipAddresses) > 0)) || (has(self.tls) && has(self.tls.client) && !has(self.tls.client.serverSecretRef))'
             - message: clientService.loadBalancerClass and loadBalancerSourceRanges need the type LoadBalancer
@@ -2371,6 +2384,35 @@ spec:
                   required:
                   - fingerprint
                   - subject
+                  - until
+                  type: object
+                type: array
+              clientCertificates:
+                description: |-
+                  The certificates that the operator has signed for clients, until some time after they expire. This is a copy of the
+                  record in Secret `<cluster>-server-crl`, from which the operator writes that Secret again if it is lost.
+                items:
+                  description: A certificate that the operator has signed for a client.
+                  properties:
+                    client:
+                      description: Name of the client.
+                      type: string
+                    revokedAt:
+                      description: |-
+                        When the operator found that the client was removed from the spec. The condition ClientsReady says whether a member
+                        may still serve the client.
+                      format: date-time
+                      type: string
+                    serial:
+                      description: Serial number of the certificate, in hex digits.
+                      type: string
+                    until:
+                      description: When the certificate expires.
+                      format: date-time
+                      type: string
+                  required:
+                  - client
+                  - serial
                   - until
                   type: object
                 type: array
@@ -2994,7 +3036,8 @@ spec:
                       autoCompactionRetention:
                         description: |-
                           `--auto-compaction-retention`: a duration such as 1h30m, or a bare number (hours in
-                          mode periodic, revisions in mode revision).
+                          mode periodic, revisions in mode revision). Absent means that the operator compacts the oldest history when the
+                          database nears its quota. 0 turns both off.
                         pattern: ^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$
                         type: string
                       backendBboltFreelistType:
@@ -3116,7 +3159,9 @@ spec:
                         minimum: 1.0
                         type: integer
                       maxWals:
-                        description: '`--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd''s 5.'
+                        description: |-
+                          `--max-wals`: write-ahead log files of 64 MB that are kept. 0 keeps all. Absent means etcd's 5, or fewer if
+                          storage.size is below 1Gi.
                         format: int32
                         maximum: 2147483647.0
                         minimum: 0.0
@@ -3130,8 +3175,7 @@ spec:
                       quotaBackendBytes:
                         description: |-
                           `--quota-backend-bytes`: size of the database, in bytes, at which etcd stops taking writes.
-                          0 means etcd's own default of 2 GiB. Absent means the same, or less for a new cluster whose storage.size does not hold
-                          that: see status.derivedQuotaBytes.
+                          0 means etcd's own default of 2 GiB. Absent means the same, or less if storage.size does not hold that.
                         format: int64
                         minimum: 0.0
                         type: integer
@@ -3150,9 +3194,9 @@ spec:
                         type: string
                       verifyPeersByName:
                         description: |-
-                          With tls.peer: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
+                          With peer TLS: accept a peer from any address if its certificate has the SAN `*.<cluster>.<namespace>.svc`.
                           Members then join without waiting for reverse DNS. Use it only with a CA that signs for this cluster's peers
-                          alone.
+                          alone. Absent means true if the cluster got peer TLS without tls.peer, and else false.
                         type: boolean
                       watchProgressNotifyInterval:
                         description: |-
@@ -3307,7 +3351,7 @@ spec:
                           provisioning. Not used with medium Memory. For another class, members are replaced one at a time.
                         type: string
                       whenDeleted:
-                        description: What happens to the volumes when their EtcdCluster is deleted.
+                        description: What happens to the volumes when their EtcdCluster is deleted. They are retained by default.
                         enum:
                         - Delete
                         - Retain
@@ -3329,6 +3373,12 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
+                      defaultPeer:
+                        description: How a member verifies a peer's certificate.
+                        enum:
+                        - ByName
+                        - ByAddress
+                        type: string
                       peerAutoTLS:
                         description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
                         type: boolean
@@ -3671,6 +3721,12 @@ spec:
                             type: string
                         type: object
                         x-kubernetes-map-type: atomic
+                      defaultPeer:
+                        description: How a member verifies a peer's certificate.
+                        enum:
+                        - ByName
+                        - ByAddress
+                        type: string
                       peerAutoTLS:
                         description: '`--peer-auto-tls`: encrypted between members, but not authenticated. Only on adopted clusters.'
                         type: boolean

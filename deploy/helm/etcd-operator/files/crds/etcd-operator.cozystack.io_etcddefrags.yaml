@@ -48,7 +48,7 @@ spec:
                 type: object
                 x-kubernetes-map-type: atomic
               rule:
-                description: Which members are defragmented. Absent means those with more than 200Mi to reclaim.
+                description: Which members are defragmented. Absent means the defaults of its fields.
                 properties:
                   all:
                     description: Defragment every member.
@@ -57,7 +57,7 @@ spec:
                     anyOf:
                     - type: integer
                     - type: string
-                    description: Defragment a member with more reclaimable space than this. Absent means 200Mi.
+                    description: Defragment a member with more reclaimable space than this. Absent means 200Mi, or a tenth of the quota if that is less.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -67,7 +67,7 @@ spec:
                     anyOf:
                     - type: integer
                     - type: string
-                    description: Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi.
+                    description: Reclaimable space that is enough above quotaUsageAbove. Absent means 32Mi, or 1/64 of the quota if that is less.
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -76,7 +76,7 @@ spec:
                   quotaUsageAbove:
                     description: |-
                       If the database uses more than this share of its quota ("1%" to "100%"), minReclaim applies instead of
-                      freeSpaceAbove.
+                      freeSpaceAbove. Absent means 80%, unless freeSpaceAbove is set.
                     pattern: ^([1-9][0-9]?|100)%$
                     type: string
                     x-kubernetes-validations:
