@@ -465,7 +465,7 @@ pub struct RecoveryStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_behind: Vec<String>,
 
-    /// Why the revision is not raised. The recovery waits, unless its request says force. If this is set after the recovery,
+    /// Why the revision is not raised. The recovery waits, unless its request says allow-old-revision. If this is set after the recovery,
     /// restart all clients that watch, or they may miss writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_not_raised: Option<String>,

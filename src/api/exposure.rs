@@ -64,11 +64,21 @@ impl EtcdCluster {
     }
 
     /// Whether the Service must stay inside Kubernetes, because the spec lets every client in. `was_open` says that the Service was
-    /// exposed by `allowUnauthenticated`. Otherwise a status without the spec's checks proves nothing: it may have been lost.
+    /// exposed by `allowUnauthenticated`. Otherwise a status without the spec's checks proves nothing unless it shows a change of
+    /// TLS: the status may have been lost.
     #[must_use]
     pub fn must_stay_inside(&self, was_open: bool) -> bool {
         !self.allows_unauthenticated()
-            && (self.client_checks() == (false, false) || (was_open && self.checks_lag()))
+            && (self.client_checks() == (false, false)
+                || ((was_open || self.changes_tls()) && self.checks_lag()))
+    }
+
+    /// Whether the status shows that TLS is being turned on or off.
+    fn changes_tls(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| {
+            let tls = status.observed.as_ref().and_then(|target| target.tls.as_ref());
+            status.tls_pass.is_some() || tls.is_some_and(|tls| tls.client_also_plain)
+        })
     }
 
     /// Whether the Service keeps its type until the members have the checks that the spec asks for.

@@ -91,8 +91,8 @@ pub const ADOPT_ONLY: &str = "etcd-operator.cozystack.io/adopt-only";
 /// On an EtcdCluster: "true" stops every action on the cluster. Its status is still updated.
 pub const RECONCILE_PAUSED: &str = "etcd-operator.cozystack.io/reconcile-paused";
 
-/// On an EtcdCluster that has lost its quorum for good: the name of the EtcdMember to recover from. The word `force` may
-/// follow, or any other word that makes it a new request. Each value acts at most once.
+/// On an EtcdCluster that has lost its quorum for good: the name of the EtcdMember to recover from. The words `force` and
+/// `allow-old-revision` may follow, or any other word that makes it a new request. Each value acts at most once.
 pub const RECOVER_FROM: &str = "etcd-operator.cozystack.io/recover-from";
 
 /// On the first EtcdMember of a restore in place: the lowest revision that its data may begin with.

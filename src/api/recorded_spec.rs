@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use crate::EtcdClusterSpec;
+use crate::{ClientTls, EtcdCluster, EtcdClusterSpec, SelfSigned};
 
 /// Stands for a value that may be secret.
 const REDACTED: &str = "<redacted>";
@@ -46,6 +46,27 @@ impl ClientTlsMode {
             Self::Server => "Server",
             Self::Mutual => "Mutual",
         }
+    }
+}
+
+impl EtcdCluster {
+    /// The spec for a backup of this cluster. Members keep TLS or mTLS that has left the spec until a user confirms that. The
+    /// spec then gets `selfSigned` in its place, so that a restore loses no protection either.
+    #[must_use]
+    pub fn protected_spec(&self) -> EtcdClusterSpec {
+        let mut spec = self.spec.clone();
+        let tls = self.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
+        let in_force =
+            match tls.filter(|tls| tls.client_server_secret_ref.is_some() && !tls.client_also_plain) {
+                Some(tls) if tls.client_mtls => ClientTlsMode::Mutual,
+                Some(_) => ClientTlsMode::Server,
+                None => ClientTlsMode::None,
+            };
+        if spec.client_tls_mode() < in_force {
+            let client = ClientTls { self_signed: Some(SelfSigned {}), ..Default::default() };
+            spec.tls.get_or_insert_default().client = Some(client);
+        }
+        spec
     }
 }
 
@@ -129,6 +150,21 @@ fn drop_redacted(value: &mut Value, path: &str, dropped: &mut Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tls_that_only_the_members_still_have_is_recorded() {
+        let mode = |tls: Value| {
+            let mut cluster = EtcdCluster::new("db", EtcdClusterSpec::new("3.6.16".to_owned()));
+            let mut observed = json!(cluster.spec);
+            observed["tls"] = tls;
+            cluster.status = serde_json::from_value(json!({ "observed": observed })).unwrap();
+            cluster.protected_spec().client_tls_mode()
+        };
+        let mut tls = json!({"clientServerSecretRef": {"name": "copy"}, "clientMTLS": true});
+        assert_eq!([mode(tls.clone()), mode(Value::Null)], [ClientTlsMode::Mutual, ClientTlsMode::None]);
+        tls["clientAlsoPlain"] = json!(true);
+        assert_eq!(mode(tls), ClientTlsMode::None);
+    }
 
     #[test]
     fn a_record_has_the_whole_spec_but_no_secret_value_and_no_request() {

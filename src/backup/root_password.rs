@@ -3,7 +3,11 @@
 //! A generated password may be lost with its namespace, and no person has seen it. A backup must not depend on it. The password
 //! is set before etcd runs on the data, so authentication is never off.
 
-use std::{fs::File, io, path::Path};
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+};
 
 use futures::TryFutureExt as _;
 use prost::Message;
@@ -14,7 +18,6 @@ use crate::{
     bolt,
     failure::{Failure, failure},
     local_etcd::{self, POLL_INTERVAL, is_ok},
-    restore::remove,
 };
 
 const USERS: &[u8] = b"authUsers";
@@ -44,7 +47,7 @@ pub(crate) async fn set(data: &Path, uri: &str, password: &str) -> Result<(), Fa
     };
     let copy = copy.map_err(|error| failure("set root's password in", &database, &error));
     local_etcd::start_and_check(&scratch, port, uri, copy).await?;
-    remove(&scratch)
+    fs::remove_dir_all(&scratch).map_err(|error| failure("remove", &scratch, &error))
 }
 
 /// Root with this password, as the empty etcd on `scratch` stores it.

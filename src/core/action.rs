@@ -5,8 +5,8 @@ use std::{fmt, time::Duration};
 
 use crate::{
     backoff::BackoffKey,
-    certificates::{Copy, IssuanceStep, Port},
-    clients::{ClientCertificate, ClientContent},
+    certificates::{ClientCertificate, Copy, IssuanceStep, Port},
+    clients::ClientContent,
     etcd::Downgrade,
     guard::Change,
     ids::{MemberName, Uid},

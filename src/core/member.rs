@@ -15,7 +15,7 @@ use crate::{
         resources::{pod, restart, shutdown, storage},
         tls::{repair, transition},
     },
-    view::Presence,
+    view::{MetadataDrift, Owned, Presence},
 };
 
 type Check = fn(&MemberSituation) -> Option<MemberDecision>;
@@ -78,7 +78,9 @@ pub fn decide(s: &MemberSituation) -> MemberDecision {
     if let Some(transfer) = leadership::ask(s, &decision).filter(|_| acts) {
         return transfer;
     }
-    let drift = s.facts.metadata_drift.first().filter(|_| idle && acts);
+    // A user may delete a halted cluster and apply it again, so its PVCs must lose their owners.
+    let may_repair = |drift: &&MetadataDrift| acts || (drift.object == Owned::Pvc && is_kept(s));
+    let drift = s.facts.metadata_drift.iter().find(may_repair).filter(|_| idle);
     drift.map_or(decision, |drift| MemberDecision::Act(MemberAction::RepairMetadata(drift.object)))
 }
 
@@ -95,10 +97,18 @@ fn next(s: &MemberSituation) -> MemberDecision {
 /// too. Otherwise a mistake in the spec would cost the quorum after a few evictions.
 fn halted(s: &MemberSituation) -> Option<MemberDecision> {
     let Owner::Present { halt_reason: Some(reason), .. } = s.owner else { return None };
-    let known = s.recovery.is_none() && s.is_formed() && s.facts.member.stays() && s.facts.member.had_data();
-    let keeps = matches!(reason, Reason::InvalidSpec | Reason::UnexplainedMember);
-    let keep = || KEPT.iter().filter(|_| known && keeps).find_map(|check| check(s));
+    let keep = || KEPT.iter().filter(|_| is_kept(s)).find_map(|check| check(s));
     Some(join::record(s, None).or_else(keep).unwrap_or(wait(reason)))
+}
+
+/// Whether the cluster is halted, and this member certainly belongs to it.
+fn is_kept(s: &MemberSituation) -> bool {
+    let known = s.recovery.is_none() && s.is_formed() && s.facts.member.stays() && s.facts.member.had_data();
+    known
+        && matches!(
+            s.owner,
+            Owner::Present { halt_reason: Some(Reason::InvalidSpec | Reason::UnexplainedMember), .. }
+        )
 }
 
 /// Whether the status still says Ready though there is no Pod, and no new Pod follows. Nothing else would correct the

@@ -255,6 +255,19 @@ fn a_client_that_a_returning_cluster_no_longer_lists_is_revoked() {
 }
 
 #[test]
+fn a_revocation_outlasts_a_manifest_that_returns_without_tls() {
+    let world = created(&json!({}));
+    let (api, had) = (&world.api, serial(&world.api, APP));
+    ready(&world, async |api| set(api, only_other()).await);
+    world.kill_operator();
+    world.runtime.block_on(delete_and_create(api, &json!({"tls": null, "clients": [{"name": "other"}]})));
+    world.start_operator();
+    world.after(async |_| tokio::time::sleep(std::time::Duration::from_secs(60)).await);
+    assert_eq!(with_flag(api, "--client-crl-file="), 3);
+    assert!(is_revoked(api, &had));
+}
+
+#[test]
 fn an_upgrade_restarts_no_member_for_the_crl_and_the_status_says_what_a_removal_still_needs() {
     let world = created(&json!({"updateStrategy": {"type": "OnDelete"}}));
     let (api, first, had) = (&world.api, pods(&world.api), serial(&world.api, APP));

@@ -187,8 +187,16 @@ fn the_golden_objects_really_set_every_field_of_our_own() {
             apiserver::unset(&schema["properties"][part], &object[part], part, &mut missing);
         }
         // A location, a rule, a permission, TLS and a policy's clusters are one of several things; the golden object has one of each.
-        let others =
-            [".pvc", "certManager", "selfSigned", "rule.all", ".prefix", "skipSnapshot", "spec.clusterRef"];
+        let others = [
+            ".pvc",
+            "certManager",
+            "selfSigned",
+            ".plaintext",
+            "rule.all",
+            ".prefix",
+            "skipSnapshot",
+            "spec.clusterRef",
+        ];
         // These need a certificate that the operator asks for.
         missing.retain(|path| !path.ends_with(".dnsNames") && !path.ends_with(".ipAddresses"));
         // The schedule's destination has all that any location can have beside its store.

@@ -9,6 +9,7 @@ pub mod lost;
 pub(crate) mod lost_copy;
 pub mod lost_node;
 pub(crate) mod placement;
+pub(crate) mod revoked;
 pub mod running;
 pub(crate) mod state;
 pub mod termination_message;

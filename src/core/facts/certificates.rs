@@ -6,7 +6,6 @@ use std::{
 };
 
 use crate::{
-    clients::CrlView,
     ids::{MemberName, Uid},
     stage::Stage,
     time::Time,
@@ -421,4 +420,45 @@ pub struct Copy {
     pub id: String,
     /// The CAs to trust.
     pub trusts: BTreeSet<Ca>,
+}
+
+/// A certificate that the operator has signed for a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientCertificate {
+    /// The client.
+    pub client: String,
+    /// Its serial number.
+    pub serial: String,
+    /// When it expires.
+    pub until: Time,
+    /// When it was revoked, in whole seconds. Each removal has a later time than the one before.
+    pub revoked: Option<Time>,
+}
+
+/// The Secret with the CRL, and the certificates that it must know.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CrlView {
+    /// Name of the Secret.
+    pub secret: String,
+    /// The certificates that the Secret records.
+    pub stored: Signed<Vec<ClientCertificate>>,
+    /// Whether the CRL is the one that the operator wrote for that record.
+    pub is_intact: bool,
+    /// The certificates that are in the clients' Secrets now.
+    pub in_use: Vec<ClientCertificate>,
+}
+
+impl CrlView {
+    /// The record that members' CRL agrees with. None if there is no usable CRL.
+    pub fn published(&self) -> Option<&[ClientCertificate]> {
+        match &self.stored {
+            Signed::Present(stored) if self.is_intact => Some(stored),
+            _ => None,
+        }
+    }
+}
+
+/// The time of the last revocation among these certificates.
+pub fn last_revocation(certificates: &[ClientCertificate]) -> Option<Time> {
+    certificates.iter().filter_map(|certificate| certificate.revoked).max()
 }

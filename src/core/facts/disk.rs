@@ -111,10 +111,14 @@ pub fn snapshot_count_for(volume: u64, quota: u64, wal: u64, max_request: u64) -
     (room / max_request.max(1)).clamp(1, SNAPSHOT_COUNT)
 }
 
+/// Local provisioners enforce no capacity. That shows when a volume holds a larger database `file` than it could.
+pub(crate) fn may_be_enforced(volume: u64, file: u64) -> bool {
+    file.saturating_add(FIRST_WAL) <= volume
+}
+
 /// Bytes in use that a defragmentation can copy beside the database `file`.
 pub(crate) fn room_for_copy(volume: u64, wal: u64, file: u64) -> u64 {
-    // Local provisioners enforce no capacity. That shows when a volume holds more than it could.
-    let enforced = file.saturating_add(FIRST_WAL) <= volume;
+    let enforced = may_be_enforced(volume, file);
     // A copy below one WAL file is within the error of the estimate, and may be the only way out of the alarm.
     if enforced { volume.saturating_sub(file.saturating_add(wal)).max(UNPURGED) } else { u64::MAX }
 }

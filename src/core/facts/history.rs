@@ -14,6 +14,8 @@ pub enum Compaction {
     Freed,
     /// It has left over 80 % of the quota in use, and no history to remove.
     FullOfKeys,
+    /// Its calls keep failing.
+    Failing,
 }
 
 /// Consecutive revisions, and the bytes by which they have grown the database.

@@ -692,7 +692,7 @@ reasons! {
     Warning NodesUnknown,
     /// Voters share a node while another node is free, so the operator [moves one voter](maintenance.md#voters-that-share-a-node).
     Normal VoterMoves,
-    /// Losing one node or zone would cost the quorum, and the operator cannot [move a voter](maintenance.md#voters-that-share-a-node).
+    /// Losing one node or zone would cost the quorum. The operator cannot [move a voter](maintenance.md#voters-that-share-a-node).
     ///
     /// Make room on another node or zone, then move a voter with `kubectl etcd replace-member <member>`. It stays until its
     /// successor votes.

@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 
 use crate::{
-    certificates::{ClientCa, MemberTls, Rejection, Repair},
-    clients::ClientCertificate,
+    certificates::{ClientCa, ClientCertificate, MemberTls, Rejection, Repair},
     ids::{ClusterId, MemberId, MemberName, Uid},
     spec::{Blueprint, Drift, Target},
     time::Time,
@@ -351,7 +350,7 @@ pub struct Recovery {
     pub others: Vec<MemberName>,
     /// Members that an earlier recovery left behind and that still existed.
     pub left_behind: Vec<MemberName>,
-    /// Why the revision is not raised. Only a forced recovery goes on while this is set.
+    /// Why the revision is not raised. The recovery waits while this is set, unless its request allows the old revision.
     pub revision_not_raised: Option<String>,
     /// When the request was accepted, by the operator's clock.
     pub begun: Time,

@@ -85,6 +85,8 @@ pub struct Compactor {
     is_asking: bool,
     ask_after: Time,
     backoff: Option<Backoff>,
+    /// Since when every compaction has failed.
+    failing_since: Option<Time>,
     not_before: Time,
 }
 
@@ -226,6 +228,7 @@ impl Compactor {
 
     fn end_round(&mut self, in_use: u64, is_exhausted: bool) {
         (self.goal, self.rest, self.is_exhausted) = (None, in_use, is_exhausted);
+        self.failing_since = None;
     }
 
     /// Records the answer to [`CompactionStep::AskRecorders`].
@@ -240,9 +243,10 @@ impl Compactor {
             let backoff =
                 self.backoff.get_or_insert_with(|| Backoff::new(Duration::from_millis(200), RESYNC_INTERVAL));
             self.not_before = now + backoff.failed(now);
+            self.failing_since.get_or_insert(now);
             return;
         };
-        self.backoff = None;
+        (self.backoff, self.failing_since) = (None, None);
         if let Some(before) = self.sample.filter(|before| before.is_full) {
             self.freed += before.in_use.saturating_sub(status.db_size_in_use);
         }
@@ -265,6 +269,10 @@ impl Compactor {
             true if self.pending.is_some() || self.is_asking => Compaction::Running,
             true if self.freed > limits.quota / 100 => Compaction::Freed,
             false if self.is_exhausted && is_near(self.rest, limits.quota) => Compaction::FullOfKeys,
+            // A change of the leader fails one call.
+            _ if self.failing_since.is_some_and(|since| self.not_before.since(since) >= RESYNC_INTERVAL) => {
+                Compaction::Failing
+            }
             _ => Compaction::Idle,
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     situation::ClusterSituation,
     spec::{Blueprint, Drift, Target},
     topics::{
-        auth::client_service,
+        auth::enabling,
         clients,
         membership::adoption,
         recovery::{quorum_loss, restore_in_place},
@@ -60,7 +60,7 @@ pub(super) fn record(
     record.recovered = record.last_recovered().or(s.cluster.recorded.last_recovered());
     restore_in_place::advance(s, &mut record);
     record.upgrade_waits_since = upgrade::waits_since(s);
-    record.auth_pending = client_service::is_pending(s);
+    record.auth_pending = enabling::is_pending(s);
     (record.clients, record.password_only) = (clients::record(s), clients::password_only(s));
     record.voter_move = spread::record(s, next);
     record.client_certificates = revocation::record(s);
@@ -154,7 +154,8 @@ fn formed_by_seed(s: &ClusterSituation) -> Option<ClusterId> {
         return None;
     }
     let status = seed.probe.status()?;
-    let formed = !status.is_learner && status.leader == Some(status.member_id);
+    // If the status was lost, another member may lead.
+    let formed = !status.is_learner && status.leader.is_some();
     (formed && status.cluster_id == seed.member.seed_cluster_id).then_some(status.cluster_id)
 }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    evidence::revoked,
     evidence::volume_drift::is_to_be_replaced,
     running::{has_outdated_pod, has_settings},
     situation::{ClusterSituation, MemberFacts},
-    topics::{rollout::drift::is_restart_requested, tls::revocation},
+    topics::rollout::drift::is_restart_requested,
     version::EtcdVersion,
 };
 
@@ -34,6 +35,6 @@ pub(super) fn is_updated(s: &ClusterSituation, m: &MemberFacts) -> bool {
             && (&has.pod, has.version) == (&spec.pod, spec.version)
             && !has_outdated_pod(m)
     });
-    let is_due = is_restart_requested(s, m) || revocation::wants_restart(s, m);
+    let is_due = is_restart_requested(s, m) || revoked::wants_restart(s, m);
     has_spec && !is_due && !s.is_restarting(m) && !is_to_be_replaced(s, m)
 }

@@ -9,7 +9,7 @@ use std::{cmp::Reverse, time::Duration};
 use crate::{
     action::{ClusterDecision, delete_lost},
     evidence::{
-        crowding::{self, PATIENCE},
+        crowding::{self, PATIENCE, Way},
         placement,
     },
     nodes::Reach,
@@ -112,7 +112,12 @@ fn has_failed(s: &ClusterSituation, m: &MemberFacts) -> bool {
 fn follow(s: &ClusterSituation, mut attempt: VoterMove) -> Option<VoterMove> {
     let (name, pod_uid) = attempt.voter.as_ref()?;
     let m = s.member(name).filter(|m| crowding::neighbours(s, m) > 0)?;
-    let is_back = m.pod.present().is_some_and(|pod| pod.uid != *pod_uid);
+    let new_pod = m.pod.present().filter(|pod| pod.uid != *pod_uid);
+    let mut is_back = new_pod.is_some();
+    // A voter whose volume cannot follow was restarted for another reason, so no node has been tried.
+    if let (Some(pod), Some((Way::Replacement, _))) = (new_pod, crowding::way(s, m, &attempt.tried)) {
+        (attempt.voter, is_back) = (Some((m.member.name.clone(), pod.uid.clone())), false);
+    }
     if is_back || (crowding::awaits_successor(s, m) && s.waiting.iter().any(|m| has_failed(s, m))) {
         let backoff = PATIENCE.saturating_mul(2_u32.saturating_pow(attempt.failures)).min(MAX_BACKOFF);
         attempt.tried.append(&mut attempt.offered);

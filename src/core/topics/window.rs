@@ -7,6 +7,7 @@ use crate::{
     etcd::Alarm,
     evidence::{
         crowding::{self, Way},
+        revoked,
         volume_drift::is_to_be_replaced,
     },
     reason::Reason,
@@ -14,7 +15,7 @@ use crate::{
     topics::{
         maintenance::nospace,
         rollout::{drift, upgrade},
-        tls::{revocation, rotation},
+        tls::rotation,
     },
     window::MaintenanceWindow,
 };
@@ -32,7 +33,7 @@ pub fn is_lifted(s: &ClusterSituation) -> bool {
             // Clients may have moved to a new CA already.
             || (has.tls.stages() == target.tls.stages() && drift::certificates_differ(s, &has.tls, &target.tls))
             || drift::is_restart_requested(s, m)
-            || revocation::wants_restart(s, m)
+            || revoked::wants_restart(s, m)
     };
     !s.cluster.is_rolling_update
         || s.staying().any(cannot_wait)

@@ -279,9 +279,12 @@ pub struct RecoverArgs {
     /// EtcdMember to recover from. Default: the member with the most recent data
     #[arg(long, value_name = "MEMBER")]
     pub from: Option<String>,
-    /// Recover even if that member does not respond, another member has newer data, or the revision cannot be raised. The newer data is lost
+    /// Recover even if that member does not respond or another member has newer data. The newer data is lost
     #[arg(long)]
     pub force: bool,
+    /// Recover even if the revision cannot be raised. Clients that watch may then miss writes until you restart them
+    #[arg(long)]
+    pub allow_old_revision: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,

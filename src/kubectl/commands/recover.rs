@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use etcd_operator_api::{EtcdMember, StorageMedium, labels, names};
-use etcd_operator_core::etcd::quorum;
+use etcd_operator_core::{etcd::quorum, topics::recovery::quorum_loss::ALLOW_OLD_REVISION};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
@@ -35,7 +35,9 @@ pub(super) async fn run(
     let status = cluster.status_or_default();
     let last =
         status.recovery.map(|r| r.request).into_iter().chain(status.refused_recovery.map(|r| r.request));
-    let request = request(&survivor.name, args.force, &last.collect::<Vec<_>>());
+    let words = [args.force.then_some("force"), args.allow_old_revision.then_some(ALLOW_OLD_REVISION)];
+    let words = Vec::from_iter(std::iter::once(survivor.name.as_str()).chain(words.into_iter().flatten()));
+    let request = request(&words.join(" "), &last.collect::<Vec<_>>());
     let name = annotate(kubernetes, &cluster, labels::RECOVER_FROM, Some(&request)).await?;
     screen.println(format!(
         "{name}: recovery from {} is requested. If the operator refuses, the condition SpecWarnings says why. Follow with {} --watch",
@@ -46,9 +48,8 @@ pub(super) async fn run(
 }
 
 /// A value for the annotation that differs from the previous ones: the operator considers each value only once.
-fn request(survivor: &str, force: bool, last: &[String]) -> String {
-    let plain = if force { format!("{survivor} force") } else { survivor.to_owned() };
-    let (mut request, mut again) = (plain.clone(), 0);
+fn request(plain: &str, last: &[String]) -> String {
+    let (mut request, mut again) = (plain.to_owned(), 0);
     while last.contains(&request) {
         again += 1;
         request = format!("{plain} again-{again}");
@@ -128,8 +129,7 @@ fn losses(report: &ClusterReport, survivor: &MemberReport, gone: &[String]) -> S
             "\nA quorum needs {needed} of the {voters} voters, and too few have their volumes. Waiting does not bring it back."
         )
     };
-    text += "\nThe revision is raised and all history is compacted, so clients with watches must list everything again. \
-             With --force that step may be skipped: if status.recovery.revisionNotRaised is set afterwards, restart those clients.";
+    text += "\nThe revision is raised and all history is compacted, so clients with watches must list everything again.";
     if report.members.iter().any(|m| m.serves == Serves::Unknown) {
         text += "\nSome Pods are Ready, and only this machine cannot reach them. The operator refuses to recover while they are Ready.";
     }
@@ -190,13 +190,12 @@ mod tests {
 
     #[test]
     fn each_request_for_a_recovery_is_a_new_one_even_after_a_refusal() {
-        let after = |force, last: &[&str]| {
-            request("db-a", force, &last.iter().map(|&l| l.to_owned()).collect::<Vec<_>>())
-        };
-        assert_eq!(after(false, &[]), "db-a");
-        assert_eq!(after(true, &["db-a"]), "db-a force");
-        assert_eq!(after(false, &["db-a"]), "db-a again-1");
-        assert_eq!(after(false, &["db-a", "db-a again-1"]), "db-a again-2");
-        assert_eq!(after(false, &["db-a again-1", "db-a"]), "db-a again-2");
+        let after =
+            |plain, last: &[&str]| request(plain, &last.iter().map(|&l| l.to_owned()).collect::<Vec<_>>());
+        assert_eq!(after("db-a", &[]), "db-a");
+        assert_eq!(after("db-a force", &["db-a"]), "db-a force");
+        assert_eq!(after("db-a", &["db-a"]), "db-a again-1");
+        assert_eq!(after("db-a", &["db-a", "db-a again-1"]), "db-a again-2");
+        assert_eq!(after("db-a", &["db-a again-1", "db-a"]), "db-a again-2");
     }
 }

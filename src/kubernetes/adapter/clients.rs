@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::UNIX_EPOCH};
 use etcd_operator_api::{EtcdCluster, labels, names};
 use etcd_operator_core::{
     api::{ActionResult, Outcome},
-    clients::{ClientCertificate, ClientContent, NewCertificate},
+    certificates::ClientCertificate,
+    clients::{ClientContent, NewCertificate},
 };
 use etcd_operator_failpoints::Failpoint;
 use etcd_operator_pki::{Purpose, TLS_CRT, TLS_KEY, parse_leaf};

@@ -122,8 +122,8 @@ impl Kubernetes {
                 }
                 let recovery =
                     self.stored_cluster(&key.cluster).and_then(|c| c.status.as_ref()?.recovery.clone());
-                let forced = recovery.filter(|recovery| quorum_loss::is_forced(&recovery.request));
-                let raise = match forced.map(|recovery| recovery.revision_not_raised) {
+                let lenient = recovery.filter(|recovery| quorum_loss::allows_old_revision(&recovery.request));
+                let raise = match lenient.map(|recovery| recovery.revision_not_raised) {
                     None => resources::RaiseRevision::Required,
                     Some(None) => resources::RaiseRevision::IfPossible,
                     Some(Some(_)) => resources::RaiseRevision::No,

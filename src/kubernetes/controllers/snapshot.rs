@@ -93,7 +93,7 @@ impl AgentTask for EtcdSnapshot {
     }
 
     fn record(&self, cluster: &EtcdCluster) -> Option<serde_json::Value> {
-        cluster.spec.record().filter(|_| self.spec.prefix.is_none())
+        cluster.protected_spec().record().filter(|_| self.spec.prefix.is_none())
     }
 
     fn location(&self) -> &SnapshotLocation {

@@ -3,10 +3,9 @@
 //! etcd refuses every client while it cannot read or parse the file. So a Pod gets the flag only with a CRL that the operator
 //! has checked, and no Pod is told to refresh any other.
 
-use etcd_operator_api::{ClientCertificateStatus, EtcdCluster, EtcdMember, labels, names};
+use etcd_operator_api::{ClientCertificateStatus, ClientTlsMode, EtcdCluster, EtcdMember, labels, names};
 use etcd_operator_core::{
-    certificates::{Port, Signed},
-    clients::{ClientCertificate, CrlView, last_revocation},
+    certificates::{ClientCertificate, CrlView, Port, Signed, last_revocation},
     time::Time,
 };
 use etcd_operator_pki::{Leaf, Purpose};
@@ -59,11 +58,18 @@ pub(crate) fn to_status(all: &[ClientCertificate]) -> Vec<ClientCertificateStatu
     all.iter().map(one).collect()
 }
 
-/// The Secret's name, if the cluster needs it. Certificates stay valid for a while after the spec has left `selfSigned`.
+/// Whether the operator signs for clients, or has. Certificates stay valid for a while after the spec has left `selfSigned`.
+fn has_signed(cluster: &EtcdCluster) -> bool {
+    cluster.status.as_ref().is_some_and(|status| !status.client_certificates.is_empty())
+        || self_signed::signed(cluster, Port::Client).is_some()
+}
+
+/// The Secret's name, if the cluster needs it or may have retained it: adopted members keep mTLS that the spec lacks.
 pub(crate) fn secret_name(cluster: &EtcdCluster) -> Option<String> {
-    let has_signed = cluster.status.as_ref().is_some_and(|status| !status.client_certificates.is_empty());
-    (has_signed || self_signed::signed(cluster, Port::Client).is_some())
-        .then(|| names::crl_secret(&cluster.name_any()))
+    let tls = cluster.status.as_ref().and_then(|status| status.observed.as_ref()?.tls.as_ref());
+    let keeps_mtls =
+        tls.is_some_and(|tls| tls.client_mtls) && cluster.spec.client_tls_mode() == ClientTlsMode::None;
+    (has_signed(cluster) || keeps_mtls).then(|| names::crl_secret(&cluster.name_any()))
 }
 
 /// The serial numbers that are revoked, each with its time in seconds since 1970.
@@ -117,6 +123,7 @@ pub(crate) fn view(cluster: &EtcdCluster, get: impl GetSecret) -> Option<CrlView
     let secret = secret_name(cluster)?;
     let (stored, is_intact) = match self_signed::read_own(cluster, secret.clone(), &get, read) {
         Signed::Unknown => (Signed::Unknown, false),
+        Signed::Absent | Signed::Foreign(_) if !has_signed(cluster) => return None,
         Signed::Absent => (Signed::Absent, false),
         Signed::Foreign(name) => (Signed::Foreign(name), false),
         Signed::Present((all, checksum)) => (Signed::Present(all), checksum.is_some()),

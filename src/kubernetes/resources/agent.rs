@@ -211,8 +211,9 @@ pub fn snapshot_pod(
     if let Some(prefix) = &snapshot.spec.prefix {
         inputs.set("KEY_PREFIX", prefix);
     } else {
-        inputs.set("CLUSTER_CLIENT_TLS", cluster.spec.client_tls_mode().as_str());
-        cluster.spec.record().iter().for_each(|record| inputs.set("CLUSTER_SPEC", record.to_string()));
+        let spec = cluster.protected_spec();
+        inputs.set("CLUSTER_CLIENT_TLS", spec.client_tls_mode().as_str());
+        spec.record().iter().for_each(|record| inputs.set("CLUSTER_SPEC", record.to_string()));
     }
     if let Some(continuous) = snapshot.annotations().get(labels::CONTINUOUS) {
         inputs.set("CONTINUOUS", continuous);

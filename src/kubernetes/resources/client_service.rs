@@ -351,6 +351,9 @@ mod tests {
         protected.status = from_value(json!({"clusterID": "1"})).unwrap();
         assert!(is_exposed(&settled(&was_protected, &protected).0));
         assert!(!is_exposed(&settled(&was_open, &protected).0));
+        let turns_on = json!({"clusterID": "1", "tlsPass": {"since": "2026-01-01T00:00:00Z"}});
+        protected.status = from_value(turns_on).unwrap();
+        assert!(!is_exposed(&settled(&was_protected, &protected).0), "the members still take plaintext");
     }
 
     #[test]

@@ -48,6 +48,7 @@ fn a_healthy_cluster_is_migrated_in_an_order_that_takes_nothing_from_its_members
             "give each volume to its EtcdMember",
             "give each Pod to its EtcdMember",
             "delete StatefulSet db and keep its Pods",
+            "keep the volumes if the EtcdCluster is deleted",
             "move the cluster IP of Service db to Service db-client, and make db headless",
             "resume reconciliation of EtcdCluster db",
             "delete the EtcdCluster db of the old API",
@@ -105,7 +106,7 @@ fn a_schedule_of_backups_does_not_end_unnoticed() {
 #[test]
 fn clients_keep_the_address_that_they_use() {
     let plan = planned(&objects());
-    let actions = &plan.steps[9].actions;
+    let actions = &plan.steps[10].actions;
     let Action::Create { object: client, .. } = &actions[1] else { panic!("{actions:?}") };
     assert_eq!(client["spec"]["clusterIP"], "10.98.7.6");
     assert_eq!(client["spec"]["selector"], json!(labels::voter_selector("db")));

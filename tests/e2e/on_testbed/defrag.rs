@@ -100,6 +100,7 @@ async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_
     // Enough to give back 1Mi. A file can take twice what it holds.
     etcd::ask(&scene, "db", &["put", "key", "1"]).await.unwrap();
     empty(&scene).await;
+    complete(&scene, "all", json!({"all": true})).await;
     assert_eq!(fill(&scene, 13).await, 13);
     empty(&scene).await;
     counted_below(&scene, 1 << 18).await;

@@ -274,7 +274,7 @@ mod slow {
         velero::restore(scene, &backup.0[0], false).await;
         site.apply().await;
         wait_condition(scene, "db", [conditions::DEGRADED, "True", "QuorumLost", "recover db --from"]).await;
-        let request = format!("{} force", scene.members().await[0].name_any());
+        let request = format!("{} force allow-old-revision", scene.members().await[0].name_any());
         site.survives("one volume of three", async {
             drop(scene.annotate("db", labels::RECOVER_FROM, Some(&request)).await)
         })

@@ -75,7 +75,8 @@ async fn a_deleted_cluster_comes_back_from_its_snapshot_with_its_protection() {
         "auth": {"enabled": true, "rootCredentialsSecretRef": {"name": "root"}, "users": [{"name": "app"}]}});
     crate::backup::create::<EtcdCluster>(&scene, json!({"metadata": {"name": "db"}, "spec": spec})).await;
     run(&scene, "wait db").await;
-    run(&scene, "run db -- put kept 1").await;
+    let etcdctl = scene.testbed.etcd_tool("etcdctl", crate::support::VERSION).unwrap();
+    run(&scene, &format!("run db -- {} put kept 1", etcdctl.display())).await;
     let saved = json!({"clusterRef": {"name": "db"}, "destination": snapshots::location(&store, "prod")});
     crate::backup::create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "s"}, "spec": saved})).await;
     let record = crate::backup::complete(&scene, "s").await.cluster_spec.unwrap();

@@ -200,7 +200,7 @@ async fn a_recovery_outlives_an_operator_that_dies_at_each_of_its_steps() {
 
     let pods = History::<Pod>::start(scene.api()).await;
     // This operator has no image, so it cannot raise the revision.
-    recover(&scene, "db", &format!("{survivor} force")).await;
+    recover(&scene, "db", &format!("{survivor} force allow-old-revision")).await;
     let steps: Vec<String> = STEPS.map(str::to_owned).to_vec();
     failpoint_chain::run(&mut scene, &steps, "db", 3).await;
     let is_same = |cluster: &EtcdCluster| cluster.status_or_default().cluster_id == id;
@@ -282,7 +282,7 @@ mod slow {
         // This operator has no image, so it cannot raise the revision.
         let waits = [conditions::PROGRESSING, "True", "Recovering", "the revision cannot be raised"];
         wait_condition_within(&scene, "db", waits, LIMIT).await;
-        recover(&scene, "db", &format!("{ahead} force")).await;
+        recover(&scene, "db", &format!("{ahead} force allow-old-revision")).await;
         assert!(recovered(&scene, "db").await.revision_not_raised.is_some());
         converged(&scene, "db", 5, LIMIT).await;
         for n in 0..20 {

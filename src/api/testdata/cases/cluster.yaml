@@ -190,15 +190,15 @@
   refused: operatorClientSecretRef cannot be combined with certManager
 - case: peer TLS from two sources
   spec: {version: 3.6.16, tls: {peer: {secretRef: {name: a}, certManager: {issuerRef: {name: a}}}}}
-  refused: exactly one of secretRef, certManager and selfSigned
+  refused: exactly one of secretRef, certManager, selfSigned and plaintext
 - case: peer TLS from no source
   spec: {version: 3.6.16, tls: {peer: {}}}
-  refused: exactly one of secretRef, certManager and selfSigned
+  refused: exactly one of secretRef, certManager, selfSigned and plaintext
 - case: TLS that the operator signs
   spec: {version: 3.6.16, tls: {client: {selfSigned: {}}, peer: {selfSigned: {}}}}
 - case: TLS that the operator signs, together with a Secret
   spec: {version: 3.6.16, tls: {peer: {selfSigned: {}, secretRef: {name: a}}}}
-  refused: exactly one of secretRef, certManager and selfSigned
+  refused: exactly one of secretRef, certManager, selfSigned and plaintext
 - case: TLS that the operator signs, together with the operator's own Secret
   spec: {version: 3.6.16, tls: {client: {selfSigned: {}, operatorClientSecretRef: {name: b}}}}
   refused: operatorClientSecretRef cannot be combined with selfSigned

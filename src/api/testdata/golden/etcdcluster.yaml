@@ -140,6 +140,8 @@ status:
   mtlsAcknowledgement: "2026-01-01"
   clients: [orders]
   passwordOnlyClients: [orders]
+  clientCertificates: [{client: orders, serial: 0a1b, until: "2026-04-01T00:00:00Z", revokedAt: "2026-01-02T00:00:00Z"}]
+  voterMove: {member: example-a1b2c, podUID: 5d7e, freeNodes: [n2], triedNodes: [n1], revision: 9c1e, failures: 1, retryAfter: "2026-01-02T00:00:00Z"}
   upgradeWaitsSince: "2026-01-01T00:00:00Z"
   observed: &observed
     replicas: 5
@@ -166,9 +168,9 @@ status:
       - {key: etcd, operator: Equal, value: only, effect: NoExecute, tolerationSeconds: 30}
     nodeSelector: {disk: nvme}
     podSecurityContext: {runAsUser: 1000600000, fsGroup: 1000600000}
-    tls: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensTLS}
+    tls: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensTLS, defaultPeer: ByName}
   tlsPass:
-    from: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensPlain}
+    from: {clientServerSecretRef: {name: golden-server-copy-a}, clientMTLS: true, peerSecretRef: {name: golden-peer-copy-a}, peerAutoTLS: true, clientAlsoPlain: true, peerStage: ListensPlain, defaultPeer: ByAddress}
     since: "2026-01-01T00:00:00Z"
   derivedQuotaBytes: 213909504
   derivedSnapshotCount: 170

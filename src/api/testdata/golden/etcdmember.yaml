@@ -39,6 +39,7 @@ spec:
     peerAutoTLS: true
     clientAlsoPlain: true
     peerStage: Unverified
+    defaultPeer: ByName
   restore:
     source:
       s3:

@@ -417,11 +417,17 @@ fn a_larger_volume_never_holds_less_and_the_advised_size_holds_the_quota() {
 
 #[test]
 fn a_small_cluster_of_an_earlier_release_keeps_its_settings_even_near_its_quota() {
-    let derived = Derived { quota: Some(32 * MIB), snapshot_count: Some(170) };
-    let has = Blueprint { quota: 32 * MIB, snapshot_count: Some(170), ..sized(640 * MIB) };
-    let mut s = running(sized(640 * MIB), &has, derived);
-    fill(&mut s, 30);
-    assert_eq!((&report(&s).record, decide(&s)), (&s.cluster.recorded, ClusterDecision::Settled));
+    for (size, quota) in [(640 * MIB, Some(32 * MIB)), (512 * MIB, None), (256 * MIB, None)] {
+        let derived = Derived { quota, snapshot_count: Some(170) };
+        let has = Blueprint { quota: quota.unwrap_or(2 * GIB), snapshot_count: Some(170), ..sized(size) };
+        let mut s = running(sized(size), &has, derived);
+        fill(&mut s, 30);
+        assert_eq!(
+            (&report(&s).record, decide(&s)),
+            (&s.cluster.recorded, ClusterDecision::Settled),
+            "{size}"
+        );
+    }
 }
 
 #[test]

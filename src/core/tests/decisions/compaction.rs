@@ -232,7 +232,7 @@ fn history_does_not_fill_a_volume_that_is_smaller_than_the_quota() {
     let mut s = healthy(3);
     s.cluster.has_quota = true;
     s.members.iter_mut().for_each(|m| pvc_of(m).capacity = Some(ROOMY_VOLUME));
-    for (file, quota) in [(100, 473), (1_500, 2_048)] {
+    for (file, quota) in [(100, 473), (500, 473), (1_500, 2_048)] {
         s.largest_file = Some(file * MIB);
         assert_eq!(limits(&s).unwrap().quota / MIB, quota);
     }
@@ -258,6 +258,8 @@ fn a_large_file_is_a_warning_only_if_compacting_does_not_help() {
     let mut s = healthy(3);
     fill(&mut s, 1_800);
     assert_eq!(report(&s).spec_warnings, None);
-    s.compaction = Compaction::FullOfKeys;
-    assert_eq!(report(&s).spec_warnings.unwrap().reason, Reason::DatabaseNearQuota);
+    for state in [Compaction::FullOfKeys, Compaction::Failing] {
+        s.compaction = state;
+        assert_eq!(report(&s).spec_warnings.unwrap().reason, Reason::DatabaseNearQuota);
+    }
 }

@@ -131,6 +131,11 @@ fn a_lost_pod_comes_back_while_the_spec_is_refused_and_nothing_else_is_done() {
     for reason in [Reason::InvalidSpec, Reason::UnexplainedMember] {
         assert!(matches!(act(&off(reason, lost.clone())), MemberAction::CreatePod { pvc_uid: Some(_), .. }));
         assert!(matches!(act(&off(reason, evicted.clone())), MemberAction::DeletePod { .. }));
+        let metadata_drift =
+            vec![MetadataDrift { object: Owned::Pvc, entry: "other owner references".into() }];
+        let mut owned = off(reason, MemberFacts { metadata_drift, ..voter(1) });
+        owned.facts.member.recorded.ready = true;
+        assert_eq!(act(&owned), MemberAction::RepairMetadata(Owned::Pvc));
         for other in
             [newcomer(3), MemberFacts { pvc: Presence::Absent, ..lost.clone() }, leaving(lost.clone())]
         {

@@ -114,6 +114,17 @@ fn all_members_wake_before_the_cluster_is_scaled_to_any_count() {
 }
 
 #[test]
+fn a_joining_member_wakes_only_once_a_voter_serves() {
+    let mut s = scaled(three_paused(), 3);
+    (s.members[2].member.recorded.member_id, s.members[2].member.recorded.is_voter) = (None, false);
+    follow(&mut s);
+    assert_eq!(Vec::from_iter(s.members.iter().map(|m| m.member.dormant)), [false, false, true]);
+    (s.members[0], s.members[1]) = (voter(0), voter(1));
+    follow(&mut s);
+    assert!(!s.members[2].member.dormant);
+}
+
+#[test]
 fn a_cluster_is_available_with_a_quorum_and_not_degraded_while_its_last_member_wakes() {
     let mut starting = parked(2);
     starting.member.dormant = false;

@@ -679,15 +679,18 @@ fn a_clock_that_is_behind_does_not_make_the_fencing_longer() {
     assert_eq!(recorded(&s), Some(Phase::Rewriting));
 }
 
-fn forced(mut s: ClusterSituation) -> ClusterSituation {
-    s.cluster.recover_from = Some("m0 force".into());
-    s.cluster.recorded.recovery.as_mut().unwrap().request = "m0 force".into();
+const LENIENT: &str = "m0 force allow-old-revision";
+
+fn requested(request: &str) -> ClusterSituation {
+    let mut s = under_way(Phase::Rewriting);
+    s.cluster.recover_from = Some(request.into());
+    s.cluster.recorded.recovery.as_mut().unwrap().request = request.into();
     s
 }
 
 #[test]
-fn a_recovery_waits_and_says_why_until_the_revision_is_raised_or_the_request_says_force() {
-    let mut s = under_way(Phase::Rewriting);
+fn even_a_forced_recovery_waits_and_says_why_until_the_revision_is_raised_or_the_old_one_is_allowed() {
+    let mut s = requested("m0 force");
     (s.members[1], s.members[2], s.members[0].probe) = (fenced(1), fenced(2), silent());
     let why = |s: &ClusterSituation| report(s).record.recovery.unwrap().revision_not_raised;
     let blocked = PodView {
@@ -701,7 +704,7 @@ fn a_recovery_waits_and_says_why_until_the_revision_is_raised_or_the_request_say
     s.cluster.recorded = report(&s).record;
     let said = report(&s).progressing.message;
     assert!(said.contains("waits, because the revision cannot be raised: no image"), "{said}");
-    assert!(said.contains("--from m0 --force"), "{said}");
+    assert!(said.contains("--from m0 --force --allow-old-revision"), "{said}");
     assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::ForcesNewCluster), "the kubelet pulls again");
     s.now = NOW + Duration::from_secs(120);
     assert_eq!(role(&s, &"m0".into()), Some(RecoveryRole::Fenced), "the next Pod may have another image");
@@ -711,17 +714,17 @@ fn a_recovery_waits_and_says_why_until_the_revision_is_raised_or_the_request_say
     assert_eq!(why(&s).as_deref(), Some("no image"));
 
     let mut insisted = s.clone();
-    insisted.cluster.recover_from = Some("m0 force".into());
+    insisted.cluster.recover_from = Some(LENIENT.into());
     let again = report(&insisted).record.recovery.unwrap();
-    assert_eq!((again.request.as_str(), again.phase), ("m0 force", Phase::Rewriting));
+    assert_eq!((again.request.as_str(), again.phase), (LENIENT, Phase::Rewriting));
 
     s.members[0].pod = Presence::Present(PodView { ready: true, ..recovery_pod(0) });
     assert_eq!((why(&s), recorded(&s)), (None, Some(Phase::Returning)), "that attempt has raised it");
 }
 
 #[test]
-fn a_forced_recovery_goes_on_without_the_agent_and_then_says_to_restart_watchers() {
-    let mut s = forced(under_way(Phase::Rewriting));
+fn a_recovery_that_allows_the_old_revision_goes_on_without_the_agent_and_then_says_to_restart_watchers() {
+    let mut s = requested(LENIENT);
     (s.members[1], s.members[2], s.members[0].probe) = (fenced(1), fenced(2), silent());
     let why = |s: &ClusterSituation| report(s).record.recovery.unwrap().revision_not_raised;
     let with = |revision_not_raised, ready| {
@@ -746,7 +749,7 @@ fn a_forced_recovery_goes_on_without_the_agent_and_then_says_to_restart_watchers
     let (_, message) = step(&s, &report(&s).record).unwrap();
     assert!(message.contains("Restart all clients that watch") && message.contains("no image"), "{message}");
 
-    let mut s = forced(under_way(Phase::Rewriting));
+    let mut s = requested(LENIENT);
     (s.members[0].pod, s.members[0].refused) = (Presence::Absent, Some("registry not allowed".into()));
     assert_eq!(why(&s), None);
     s.now = NOW + Duration::from_secs(60);

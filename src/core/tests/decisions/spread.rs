@@ -172,6 +172,13 @@ fn a_voter_on_a_local_volume_is_never_restarted_and_leaves_once_its_successor_ha
 }
 
 #[test]
+fn a_restart_for_another_reason_does_not_end_the_move_of_a_voter_on_a_local_volume() {
+    let mut s = with_successor(Some('c'));
+    comes_back(&mut s, 1);
+    assert_eq!((deleted(&s), warning(&s)), (Some("m1".into()), None));
+}
+
+#[test]
 fn a_successor_without_a_free_node_is_discarded_and_no_other_follows() {
     let mut pending = with_successor(None);
     assert_eq!((moves(&mut pending, 599), deleted(&pending)), (None, None));

@@ -8,20 +8,14 @@ use crate::{
     condition::ReasonMessage,
     reason::Reason,
     situation::ClusterSituation,
-    topics::auth::{enabling, root_password},
+    topics::auth::{
+        enabling::{self, is_empty, is_pending},
+        root_password,
+    },
     view::{ObjectState, Owned, ServiceKind},
 };
 
 const CLIENT: Owned = Owned::Service(ServiceKind::Client);
-
-fn is_empty(s: &ClusterSituation) -> bool {
-    !s.is_formed() && s.members.is_empty() && s.former.is_empty()
-}
-
-/// Whether authentication is yet to be turned on in a cluster that has never let a client in.
-pub(crate) fn is_pending(s: &ClusterSituation) -> bool {
-    enabling::is_off(s) && (is_empty(s) || s.cluster.recorded.auth_pending)
-}
 
 /// Closes or opens the Service.
 pub(crate) fn decide(s: &ClusterSituation) -> Option<ClusterDecision> {

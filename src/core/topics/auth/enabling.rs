@@ -14,6 +14,16 @@ pub(super) fn is_off(s: &ClusterSituation) -> bool {
     s.cluster.root.as_ref().is_some_and(|root| !root.was_enabled) && s.login == Login::Unknown
 }
 
+/// Whether nothing shows that the cluster has had a member.
+pub(super) fn is_empty(s: &ClusterSituation) -> bool {
+    !s.is_formed() && s.members.is_empty() && s.former.is_empty()
+}
+
+/// Whether authentication is yet to be turned on in a cluster that has never let a client in.
+pub(crate) fn is_pending(s: &ClusterSituation) -> bool {
+    is_off(s) && (is_empty(s) || s.cluster.recorded.auth_pending)
+}
+
 /// Whether authentication is yet to be turned on, and clients may be connected. A new cluster's Service is closed meanwhile.
 pub(super) fn is_under_way(s: &ClusterSituation) -> bool {
     is_off(s) && !s.cluster.recorded.auth_pending

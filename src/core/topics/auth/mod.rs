@@ -1,7 +1,7 @@
 //! etcd's authentication: the root password, users and roles.
 
 pub(crate) mod client_service;
-mod enabling;
+pub(crate) mod enabling;
 pub mod grants;
 pub(crate) mod jwt_key;
 pub(crate) mod root_password;

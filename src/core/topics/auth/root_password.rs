@@ -14,7 +14,7 @@ use crate::{
     login::{Login, PasswordId, RootSource, SpecPassword, StoredPasswords},
     reason::Reason,
     situation::{ClusterSituation, MemberFacts},
-    topics::auth::{client_service, enabling},
+    topics::auth::enabling,
 };
 
 /// How long a login may take before that is reported. A hundred times what a login needs on one core.
@@ -52,7 +52,7 @@ fn generate(s: &ClusterSituation) -> Option<ClusterAction> {
     let kept = root.kept.next.or(root.kept.password);
     // Adopted volumes may have a password. A member that serves without a login shows that they have none. A restore gives root
     // the generated password.
-    let has_none = client_service::is_pending(s) || (enabling::is_off(s) && s.serving() > 0);
+    let has_none = enabling::is_pending(s) || (enabling::is_off(s) && s.serving() > 0);
     (kept.is_some() || has_none).then_some(ClusterAction::GenerateRootSecret(kept))
 }
 

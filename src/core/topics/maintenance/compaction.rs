@@ -48,11 +48,11 @@ pub fn limits(s: &ClusterSituation) -> Option<Limits> {
     })
 }
 
-/// The member's quota, or less if its volume would be full first. A file that is larger already shows that nothing enforces
-/// the volume's size.
+/// The member's quota, or less if its volume would be full first.
 fn largest_size(s: &ClusterSituation, m: &MemberFacts) -> u64 {
-    let of_volume = volume(m).map(|volume| disk::largest_file(volume, m.member.blueprint.wal_bytes()));
-    let of_volume = of_volume.filter(|largest| s.largest_file.is_some_and(|file| file < *largest));
+    let enforced =
+        volume(m).filter(|volume| s.largest_file.is_some_and(|file| disk::may_be_enforced(*volume, file)));
+    let of_volume = enforced.map(|volume| disk::largest_file(volume, m.member.blueprint.wal_bytes()));
     let lower = pod_budget::quota(s, m).or(of_volume).filter(|_| !s.has_alarm(Alarm::NoSpace));
     lower.map_or(m.quota(), |lower| lower.min(m.quota()))
 }

@@ -93,7 +93,8 @@ fn near_quota(s: &ClusterSituation) -> Option<&MemberFacts> {
 /// The warning before the alarm. It names no member and no size, because those change all the time.
 pub(crate) fn pressure(s: &ClusterSituation) -> Option<ReasonMessage> {
     // Where the operator compacts, a large file is normal: its free pages are used again.
-    let m = near_quota(s).filter(|_| s.cluster.has_retention || s.compaction == Compaction::FullOfKeys)?;
+    let is_stuck = matches!(s.compaction, Compaction::FullOfKeys | Compaction::Failing);
+    let m = near_quota(s).filter(|_| s.cluster.has_retention || is_stuck)?;
     let message = format!(
         "a database takes more than 80 % of its quota of {} MiB. At the quota etcd takes no writes. Raise \
          {}, or delete keys, compact and defragment. A compaction destroys the history of all keys",
@@ -120,6 +121,7 @@ pub(crate) fn message(s: &ClusterSituation) -> Option<String> {
         no_room.map(|(name, why)| format!(". Member {name} is not defragmented: {why}")).unwrap_or_default();
     let compact = match s.cluster.has_retention {
         true => " and compact, which destroys the history of all keys",
+        false if s.compaction == Compaction::Failing => ". The operator cannot compact, and its log says why",
         false => ". The operator compacts the history",
     };
     Some(format!(

@@ -40,9 +40,11 @@ pub(crate) fn hold(s: &ClusterSituation) -> Option<ClusterDecision> {
     Some(ClusterDecision::Wait(wait))
 }
 
-/// Resumes the next dormant member. None waits for another, because they need each other for a quorum.
+/// Resumes the next dormant member. Members with data start together, because they need each other for a quorum. A joining
+/// member waits for them, because its etcd exits if no peer answers.
 pub(crate) fn resume(s: &ClusterSituation) -> Option<ClusterDecision> {
-    let dormant = s.members.iter().find(|m| m.member.dormant)?;
+    let can_start = |m: &MemberFacts| m.member.seed || m.member.had_data() || s.serving() > 0;
+    let dormant = s.members.iter().find(|m| m.member.dormant && can_start(m))?;
     let (name, uid) = (dormant.member.name.clone(), dormant.member.uid.clone());
     Some(act(ClusterAction::WakeMember { name, uid }))
 }

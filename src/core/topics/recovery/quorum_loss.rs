@@ -52,12 +52,21 @@ pub const FENCING: Duration = timeouts::API_CALL.saturating_mul(2);
 /// recovery Pod in flight, and etcd in that Pod would drop a member that has joined.
 pub const ALONE: Duration = timeouts::API_CALL;
 
-/// Word in a request that allows a recovery although another member may have more data, or the revision cannot be raised.
+/// Word in a request that allows a recovery although another member may have more data.
 const FORCE: &str = "force";
 
-/// Whether the word `force` follows the member's name in this request.
-pub fn is_forced(request: &str) -> bool {
-    request.split_whitespace().skip(1).any(|word| word == FORCE)
+/// Word in a request that allows a recovery although the revision cannot be raised. [`FORCE`] does not imply it, because every
+/// survivor that has restarted needs that word.
+pub const ALLOW_OLD_REVISION: &str = "allow-old-revision";
+
+/// Whether this word follows the member's name in the request.
+fn has_word(request: &str, word: &str) -> bool {
+    request.split_whitespace().skip(1).any(|has| has == word)
+}
+
+/// Whether this request accepts a recovery that does not raise the revision.
+pub fn allows_old_revision(request: &str) -> bool {
+    has_word(request, ALLOW_OLD_REVISION)
 }
 
 /// The recovery that is under way.
@@ -105,8 +114,8 @@ pub fn role(s: &ClusterSituation, name: &MemberName) -> Option<RecoveryRole> {
         return Some(if marks { RecoveryRole::MarksPvc } else { RecoveryRole::Fenced });
     }
     let pod = s.member(&r.survivor).and_then(|m| m.pod.present());
-    // The next Pod of a forced recovery has no agent. Any other tries again, perhaps with a corrected image.
-    let gives_way = |pod: &PodView| is_forced(&r.request) || pod.ended || is_slow(s, pod.created);
+    // If the old revision is allowed, the next Pod has no agent. Otherwise it tries again, perhaps with a corrected image.
+    let gives_way = |pod: &PodView| allows_old_revision(&r.request) || pod.ended || is_slow(s, pod.created);
     if r.revision_not_raised.is_some() && pod.is_some_and(|pod| is_blocked(pod) && gives_way(pod)) {
         return Some(RecoveryRole::Fenced);
     }
@@ -132,11 +141,13 @@ fn is_slow(s: &ClusterSituation, since: Time) -> bool {
 }
 
 /// Why the revision is not raised. Watchers would miss writes without that step, so the recovery waits for the cause to end.
-/// A forced recovery waits only for a while, and then goes on without the step.
+/// If the old revision is allowed, the recovery waits only for a while, and then goes on without the step.
 fn revision_not_raised(s: &ClusterSituation, r: &Recovery) -> Option<String> {
-    let (recorded, forced) = (r.revision_not_raised.clone(), is_forced(&r.request));
-    let Some(m) = s.member(&r.survivor).filter(|_| !(forced && recorded.is_some())) else { return recorded };
-    let counts = |since| !forced || is_slow(s, since);
+    let (recorded, may_skip) = (r.revision_not_raised.clone(), allows_old_revision(&r.request));
+    let Some(m) = s.member(&r.survivor).filter(|_| !(may_skip && recorded.is_some())) else {
+        return recorded;
+    };
+    let counts = |since| !may_skip || is_slow(s, since);
     let cause = match m.pod.present() {
         None => m.refused.clone().filter(|_| counts(r.begun)),
         Some(pod) if !pod.ours || pod.deleting || !pod.is_recovery => None,
@@ -376,7 +387,7 @@ fn admit(s: &ClusterSituation, request: &str) -> RecoveryCheck {
     if !voters.iter().all(is_probed) {
         return RecoveryCheck::NotYet;
     }
-    if let Some(why) = better(s, m).filter(|_| !is_forced(request)) {
+    if let Some(why) = better(s, m).filter(|_| !has_word(request, FORCE)) {
         return refuse(format!(
             "recover-from: {why}. To recover from {name} anyway, add {FORCE} after its name. That loses every write that {name} lacks"
         ));
@@ -510,10 +521,10 @@ pub(crate) fn message(s: &ClusterSituation, r: &Recovery) -> String {
             }
             let has_started = pod.is_some_and(|pod| pod.started);
             if let Some(why) =
-                r.revision_not_raised.as_ref().filter(|_| !is_forced(&r.request) && !has_started)
+                r.revision_not_raised.as_ref().filter(|_| !allows_old_revision(&r.request) && !has_started)
             {
                 return format!(
-                    "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. To continue without that step, run `kubectl etcd recover {} --from {name} --force`, and restart all clients that watch, or they may miss writes",
+                    "recovery from member {name} waits, because the revision cannot be raised: {why}. The operator keeps trying. To continue without that step, run `kubectl etcd recover {} --from {name} --force --allow-old-revision`, and restart all clients that watch, or they may miss writes",
                     s.cluster.name
                 );
             }

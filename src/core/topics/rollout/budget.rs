@@ -133,10 +133,17 @@ pub(crate) fn apply(s: &ClusterSituation, derived: Derived, next: &mut Blueprint
     next.quota = quota;
     // The count must suit the Pods that are created now.
     let pods = s.rollback().map(|_| s.cluster.recorded.unless_paused(next));
-    let fits = snapshot_count_for(pods.as_deref().unwrap_or(next));
+    let fits = snapshot_count_for(pods.as_deref().unwrap_or(next)).max(count_at_rest(s, next));
     let fitted = || derived.snapshot_count.map(|most| fits.map_or(most, |fits| fits.min(most)));
     next.snapshot_count = s.cluster.blueprint.snapshot_count.or_else(fitted);
     held.or(hold_snapshot_count(s, next))
+}
+
+/// The count that members on small volumes have, while nothing else restarts them. Earlier releases derived a higher one.
+fn count_at_rest(s: &ClusterSituation, next: &Blueprint) -> Option<u64> {
+    let inputs = |b: &Blueprint| (b.size, b.quota, b.wal, b.max_request, b.version);
+    let target = s.target().filter(|target| inputs(target) == inputs(next) && target.pod == next.pod)?;
+    target.snapshot_count.filter(|_| next.size.is_some_and(|size| size < disk::ROOMY_VOLUME))
 }
 
 /// The highest quota that a member has or runs with.

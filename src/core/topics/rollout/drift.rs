@@ -8,16 +8,14 @@ use crate::{
     certificates::{MemberTls, Port, PortView},
     evidence::{
         crowding::{self, Way},
+        revoked,
         volume_drift::is_to_be_replaced,
     },
     reason::Reason,
     running::{has_outdated_pod, is_up_to_date},
     situation::{ClusterSituation, MemberFacts},
     spec::Blueprint,
-    topics::{
-        rollout::{metadata, volume_expansion::is_smaller},
-        tls::revocation,
-    },
+    topics::rollout::{metadata, volume_expansion::is_smaller},
 };
 
 /// Whether a member that mounts `has` must be restarted to mount `wants`. Members of an earlier operator mount the spec's
@@ -102,7 +100,7 @@ pub(crate) fn is_restart_requested(s: &ClusterSituation, m: &MemberFacts) -> boo
 /// Why the member is due for a restart. A requested restart counts even where a changed spec restarts nothing.
 pub(crate) fn due(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let asked = || is_restart_requested(s, m).then_some(Reason::RestartRequested);
-    let removed = || revocation::wants_restart(s, m).then_some(Reason::ClientRemoved);
+    let removed = || revoked::wants_restart(s, m).then_some(Reason::ClientRemoved);
     let moves = || (crowding::due(s, m) == Some(Way::Restart)).then_some(Reason::VoterMoves);
     renewal(s, m).filter(|_| s.cluster.is_rolling_update).or_else(asked).or_else(removed).or_else(moves)
 }

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     action::{ClusterAction, ClusterDecision, unless_held},
-    certificates::{Signed, Source},
-    clients::{ClientCertificate, CrlView, last_revocation},
+    certificates::{ClientCertificate, CrlView, Signed, Source, last_revocation},
+    evidence::revoked::predates,
     situation::{ClusterSituation, MemberFacts},
     time::Time,
 };
@@ -63,19 +63,6 @@ fn is_listed(s: &ClusterSituation, client: &str) -> bool {
     s.cluster.clients.iter().any(|listed| listed.is_listed && listed.name == client)
 }
 
-/// Whether the member's Pod may have accepted a certificate that was revoked at this time.
-fn predates(m: &MemberFacts, revoked: Time) -> bool {
-    let is_older =
-        m.pod.present().is_some_and(|pod| pod.restore.is_none() && pod.last_revocation < Some(revoked));
-    m.member.blueprint.tls.mutual && is_older
-}
-
-/// Whether the member is to restart for a removed client. Not before its next Pod would get the CRL with that client in it.
-pub(crate) fn wants_restart(s: &ClusterSituation, m: &MemberFacts) -> bool {
-    let last = s.cluster.tls.crl.as_deref().and_then(CrlView::published).and_then(last_revocation);
-    s.cluster.is_rolling_update && last.is_some_and(|at| predates(m, at))
-}
-
 /// Whether the certificate in this client's Secret is revoked, as when its name was removed and added again.
 pub(crate) fn has_revoked_certificate(s: &ClusterSituation, client: &str) -> bool {
     let Some(crl) = s.cluster.tls.crl.as_deref() else { return false };
@@ -118,8 +105,8 @@ pub(crate) fn pending(s: &ClusterSituation) -> Option<String> {
         "keep its open connections"
     };
     let step = match s.cluster.is_rolling_update {
-        true => "The operator restarts them one at a time",
-        false => "With OnDelete, run `kubectl etcd restart`",
+        true => "The operator restarts them one at a time".to_owned(),
+        false => format!("With OnDelete, run `kubectl etcd restart {}`", s.cluster.name),
     };
     let names: Vec<&str> = older.iter().map(|m| m.member.name.as_str()).collect();
     (!names.is_empty()).then(|| {

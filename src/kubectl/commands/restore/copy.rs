@@ -68,7 +68,9 @@ fn rename_cluster(spec: &mut EtcdClusterSpec, old: &str, new: &str) -> String {
         if client.is_some() || peer.is_some() {
             how += ". selfSigned replaces the TLS Secrets, whose certificates lack the new names";
         }
-        (tls.client, tls.peer) = (client.or(tls.client.take()), peer.or(tls.peer.take()));
+        tls.client = client.or(tls.client.take());
+        // Beside client TLS, the default is selfSigned too, and does not depend on DNS.
+        tls.peer = peer.filter(|_| tls.client.is_none()).or(tls.peer.take());
     }
     // Selectors that spread the original's members must spread the new ones.
     let mut placement = json!([spec.affinity, spec.topology_spread_constraints]);

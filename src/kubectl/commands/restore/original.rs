@@ -1,7 +1,7 @@
 //! The spec of the cluster that was backed up: that of its EtcdCluster, or the one that a snapshot has recorded. Where it is not
 //! known, the data gets mTLS.
 
-use etcd_operator_api::{ClientTls, ClientTlsMode, EtcdCluster, EtcdClusterSpec, PeerTls, SelfSigned};
+use etcd_operator_api::{ClientTls, ClientTlsMode, EtcdCluster, EtcdClusterSpec, SelfSigned};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 
@@ -31,7 +31,8 @@ pub(super) fn find(live: Option<&EtcdCluster>, stored: &[Stored<'_>], snapshot: 
         |it: &&Stored<'_>| chosen.is_none_or(|own| own.artifact.cluster_id == it.artifact.cluster_id);
     let newest =
         stored.iter().rev().filter(is_same_cluster).find_map(|it| recorded(it, chosen.unwrap_or(it)));
-    let records = [chosen.and_then(|it| recorded(it, it)), newest];
+    // Access that was withdrawn after the snapshot stays withdrawn.
+    let records = [newest, chosen.and_then(|it| recorded(it, it))];
     // The first counts, unless TLS or auth was turned on or off between them.
     let best = of_live.into_iter().chain(records.into_iter().flatten()).reduce(|best, other| {
         if !best.is_known || is_weaker(&best.spec, &other.spec) { other } else { best }
@@ -48,7 +49,7 @@ fn is_weaker(spec: &EtcdClusterSpec, other: &EtcdClusterSpec) -> bool {
 }
 
 fn of_cluster(cluster: &EtcdCluster) -> Original {
-    let mut spec = cluster.spec.clone();
+    let mut spec = cluster.protected_spec();
     // An edit of the version may be what is wrong with the original. During an upgrade, the newer one reads both.
     let running = cluster.status.as_ref().and_then(|it| it.running_version.as_ref()?.rsplit(',').next());
     spec.version = running.map_or(spec.version, str::to_owned);
@@ -108,9 +109,8 @@ impl Original {
             spec.auth.iter_mut().for_each(|auth| auth.allow_plaintext = true);
             self.how += ". It has NO TLS and no clientService, as --plaintext asks";
         } else if !self.is_known && spec.client_tls_mode() == ClientTlsMode::None {
-            let (tls, self_signed) = (spec.tls.get_or_insert_default(), Some(SelfSigned {}));
-            tls.client = Some(ClientTls { self_signed: self_signed.clone(), ..Default::default() });
-            tls.peer.get_or_insert(PeerTls { self_signed, ..Default::default() });
+            let client = ClientTls { self_signed: Some(SelfSigned {}), ..Default::default() };
+            spec.tls.get_or_insert_default().client = Some(client);
             self.how += ". The data may have been protected, so it gets selfSigned mTLS. List applications in spec.clients, or add --plaintext";
         }
     }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use etcd_operator_access::by_name;
 use etcd_operator_core::time::timeouts;
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume};
 use kube::{Api, Client};
@@ -106,7 +107,7 @@ async fn read(client: &Client, name: &str) -> Volume {
         return Volume::Unreadable(Instant::now() + RECHECK);
     }
     let volumes = Api::<PersistentVolume>::all(client.clone());
-    let failure = match timeout(timeouts::API_CALL, volumes.get(name)).await {
+    let failure = match timeout(timeouts::API_CALL, by_name::get(&volumes, name)).await {
         Ok(Ok(volume)) => return Volume::of(volume),
         Ok(Err(failure)) => failure.to_string(),
         Err(failure) => failure.to_string(),

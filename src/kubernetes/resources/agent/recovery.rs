@@ -20,9 +20,12 @@ pub enum RaiseRevision {
 pub(in crate::resources) fn raise_revision(spec: &mut PodSpec, image: &str, wanted: RaiseRevision) {
     let Some(mut etcd) = spec.containers.first().cloned() else { return };
     if wanted == RaiseRevision::IfPossible {
-        let forced =
-            EnvVar { name: "RECOVERY_FORCED".to_owned(), value: Some("true".to_owned()), value_from: None };
-        etcd.env.get_or_insert_default().push(forced);
+        let allowed = EnvVar {
+            name: "ALLOW_OLD_REVISION".to_owned(),
+            value: Some("true".to_owned()),
+            value_from: None,
+        };
+        etcd.env.get_or_insert_default().push(allowed);
     }
     let agent = [format!("{TOOLS}/agent"), names::REVISION_CONTAINER.to_owned()];
     let mount = volumes::mount(&tools().name, TOOLS, true);

@@ -300,7 +300,7 @@ fn a_recovery_raises_the_revision_with_etcds_own_command_line_and_its_pod_shows_
     {
         assert!(matches!(seen(built(settings, raise).unwrap(), "", json!({})), Some(NotRaised::Skipped(_))));
     }
-    assert!(built(settings(), RaiseRevision::IfPossible).unwrap().to_string().contains("RECOVERY_FORCED"));
+    assert!(built(settings(), RaiseRevision::IfPossible).unwrap().to_string().contains("ALLOW_OLD_REVISION"));
 }
 
 fn in_bucket(key: &str, secret: &str) -> Value {

@@ -34,7 +34,7 @@ fn fields() -> Vec<(&'static str, Vec<Vec<Value>>)> {
     spread_wide["maxSkew"] = json!(2);
     let etcds_own = json!({"quotaBackendBytes": 0, "autoCompactionMode": "periodic", "autoCompactionRetention": "0",
         "heartbeatIntervalMs": 100, "electionTimeoutMs": 1000, "maxRequestBytes": 1_572_864, "maxTxnOps": 128,
-        "maxSnapshots": 5, "maxWals": 5, "logLevel": "info", "metrics": "basic"});
+        "maxSnapshots": 5, "logLevel": "info", "metrics": "basic"});
     vec![
         ("version", vec![vec![json!("3.6.16")], vec![json!("3.6.17")]]),
         (
@@ -113,7 +113,9 @@ fn fields() -> Vec<(&'static str, Vec<Vec<Value>>)> {
             vec![
                 vec![Value::Null, json!({}), etcds_own],
                 vec![json!({"quotaBackendBytes": 1})],
-                vec![json!({"heartbeatIntervalMs": 5, "maxWals": 5}), json!({"heartbeatIntervalMs": 5})],
+                vec![json!({"heartbeatIntervalMs": 5, "maxSnapshots": 5}), json!({"heartbeatIntervalMs": 5})],
+                // Without the option, a small volume gets fewer.
+                vec![json!({"maxWals": 5})],
                 vec![json!({"maxWals": 6})],
                 vec![json!({"autoCompactionMode": "revision"})],
             ],

@@ -160,7 +160,7 @@ async fn it_survives_ten_quotas_of_writes_a_reboot_a_pause_its_deletion_and_a_de
     serves(&scene, revision).await;
     println!("three voters served {:.0?} after the Node was deleted", deleted.elapsed());
     writer.finish(&scene).await;
-    assert_eq!(scene.get("db").await.status_or_default().cluster_id, cluster_id);
+    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, cluster_id);
     down.start().await;
     all_ready(&scene.testbed).await;
     scene.finish().await;

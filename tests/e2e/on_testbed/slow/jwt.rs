@@ -48,7 +48,7 @@ async fn a_restart_waits_for_the_key_and_a_lost_quorum_is_recovered_after_the_to
     let members = scene.members().await;
     kubectl(&format!("delete pvc/data-{0} pod/{0}", members[0].name_any())).await;
     tokio::time::sleep(Duration::from_secs(40)).await;
-    let recover = json!({labels::RECOVER_FROM: members[1].name_any() + " force"});
+    let recover = json!({labels::RECOVER_FROM: members[1].name_any() + " force allow-old-revision"});
     scene.edit("db", json!({"metadata": {"annotations": recover}, "spec": {"replicas": 1}})).await;
     let found = eventually("a read", LIMIT, async || etcd::ask(&scene, "db", &["get", "key"]).await).await;
     assert_eq!(found.unwrap()["count"], 1);

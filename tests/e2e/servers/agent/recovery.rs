@@ -15,7 +15,7 @@ use super::{
 
 /// Runs the agent on the data of `survivor`, which is stopped, and returns what it said. Err if etcd's own container would not
 /// start.
-pub(super) fn try_raise(survivor: &Server, forced: bool) -> Result<String, String> {
+pub(super) fn try_raise(survivor: &Server, may_skip: bool) -> Result<String, String> {
     let metrics = etcd_operator_testbed::reserve_port([127, 0, 0, 1]).unwrap();
     let output = Command::new(program("etcd-operator-agent"))
         .arg("raise-revision")
@@ -27,7 +27,7 @@ pub(super) fn try_raise(survivor: &Server, forced: bool) -> Result<String, Strin
         .arg(format!("--listen-peer-urls={}", survivor.peer_url))
         .arg(format!("--listen-metrics-urls=http://{metrics}"))
         .args(["--force-new-cluster=true", "--initial-cluster-state=existing"])
-        .envs(forced.then_some(("RECOVERY_FORCED", "true")))
+        .envs(may_skip.then_some(("ALLOW_OLD_REVISION", "true")))
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -134,7 +134,7 @@ async fn so_does_a_survivor_that_has_raft_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_it_is_forced() {
+async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_the_old_revision_is_allowed() {
     let mut survivor = Server::seed(version("3.6"), &[]).await;
     for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
         survivor.raw().await.alarm(AlarmAction::Activate, alarm, None).await.unwrap();

@@ -3536,7 +3536,7 @@ spec:
                     type: string
                   revisionNotRaised:
                     description: |-
-                      Why the revision is not raised. The recovery waits, unless its request says force. If this is set after the recovery,
+                      Why the revision is not raised. The recovery waits, unless its request says allow-old-revision. If this is set after the recovery,
                       restart all clients that watch, or they may miss writes.
                     type: string
                   survivor:

@@ -25,7 +25,7 @@ fn restored(into: &str, live: Value, snapshots: &[Value], plaintext: bool) -> (V
 }
 
 fn mutual() -> Value {
-    json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}})
+    json!({"client": {"selfSigned": {}}})
 }
 
 fn protected() -> Value {
@@ -82,6 +82,14 @@ fn protection_that_the_cluster_had_at_the_snapshot_or_at_its_end_is_kept() {
         let (spec, how) = restored("db2", live, &[snapshot(1, "a", first), snapshot(2, "a", last)], false);
         assert!(spec["tls"] == mutual() && spec["auth"]["enabled"] == true, "{how}");
     }
+}
+
+#[test]
+fn a_client_that_was_removed_after_the_snapshot_does_not_return() {
+    let mut later = protected();
+    later["clients"] = json!([{"name": "new"}]);
+    let snapshots = [snapshot(1, "a", &protected()), snapshot(2, "a", &later)];
+    assert_eq!(restored("db", Value::Null, &snapshots, false).0["clients"], later["clients"]);
 }
 
 #[test]

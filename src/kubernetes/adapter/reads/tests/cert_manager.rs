@@ -189,7 +189,7 @@ async fn the_operator_signs_by_the_clock_of_the_api_server_and_overwrites_nothin
     api.set_clock(60);
     assert_eq!(sign(IssuanceStep::FirstCa).await, Ok(Outcome::Done));
     let authority = api.get(&format!("{SECRETS}/c-peer-ca")).unwrap();
-    assert_eq!(authority["metadata"]["ownerReferences"][0]["uid"], "c-uid");
+    assert!(authority["metadata"]["ownerReferences"].is_null(), "it is retained with the volumes");
     assert_eq!(sign(IssuanceStep::FirstCa).await, Ok(Outcome::Outdated), "there is one");
     assert_eq!(api.get(&format!("{SECRETS}/c-peer-ca")).unwrap(), authority);
     assert_eq!(sign(IssuanceStep::Certificate(CertificateKind::Peer)).await, Ok(Outcome::Outdated));

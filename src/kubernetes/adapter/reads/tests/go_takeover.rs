@@ -253,7 +253,9 @@ impl World {
             }
             ClusterAction::PutCertificates(copy) => {
                 let get = |name: &str| cached.secrets.get(name).cloned().unwrap_or_default();
-                let mut secret = json!(tls::copy(cluster, &copy, get).unwrap().unwrap());
+                let mut secret = tls::copy(cluster, &copy, get).unwrap().unwrap();
+                resources::owners::set_or_retain(&mut secret.metadata, resources::owners::of_secret(cluster));
+                let mut secret = json!(secret);
                 secret["kind"] = json!("Secret");
                 self.objects.push(secret);
             }
