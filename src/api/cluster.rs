@@ -186,12 +186,12 @@ pub struct EtcdClusterSpec {
     pub additional_metadata: Option<AdditionalMetadata>,
 
     /// Affinity of the members' Pods. Pods also prefer nodes and zones that have no other member of the cluster, unless a
-    /// podAntiAffinity selects the members. An empty podAntiAffinity turns that preference off, and no voter is moved.
+    /// podAntiAffinity selects the members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
 
     /// Topology spread constraints of the members' Pods. They replace the default preference for different zones. One with the
-    /// topologyKey kubernetes.io/hostname replaces that for different nodes too.
+    /// topologyKey kubernetes.io/hostname replaces that for different nodes too, and with a maxSkew above 1 no voter is moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
 

@@ -240,7 +240,9 @@ fn symptom(s: &ClusterSituation, m: &MemberFacts, around: &Surroundings) -> Opti
         (Presence::Present(pod), _) if !pod.has_run() && !m.member.recorded.is_voter && !m.member.adopted => {
             None
         }
-        _ if is_new && (!s.is_formed() || pause::transition(s).is_some()) => None,
+        // The EtcdCluster may have been read just before it was scaled up.
+        _ if is_new && (!s.is_formed() || s.cluster.replicas == 0 && s.cluster.was_scaled_to_zero) => None,
+        _ if is_new && pause::transition(s).is_some() => None,
         // It only waits for the others.
         (_, Some(_)) if s.serving() == 0 => None,
         (Presence::Absent | Presence::Unknown, _) => down(format!("member {name} has no Pod")),

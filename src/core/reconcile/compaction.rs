@@ -51,6 +51,7 @@ struct Sample {
     member: MemberId,
     index: u64,
     revision: u64,
+    file: u64,
     in_use: u64,
     is_full: bool,
 }
@@ -72,6 +73,8 @@ pub struct Compactor {
     compacted: u64,
     /// Bytes a second of recent growth.
     rate: u64,
+    /// The free bytes that a large file had when it last grew. They are too scattered for the values that clients write.
+    scattered: u64,
     /// The bytes in use after the last round, or the fewest since.
     rest: u64,
     /// Whether the last round has left only the newest writes.
@@ -124,12 +127,14 @@ impl Compactor {
             member: status.member_id,
             index: status.applied_index,
             revision: status.revision,
+            file: status.db_size,
             in_use: status.db_size_in_use,
             is_full: status.has_alarm(Alarm::NoSpace),
         };
         if self.sample.is_some_and(|last| last.cluster != sample.cluster) {
             *self = Self { limits: self.limits, ..Self::default() };
         }
+        self.measure_scattered(sample, limits, shows_growth);
         let grown = match self.sample.replace(sample) {
             None => sample.in_use,
             Some(last) => {
@@ -156,10 +161,26 @@ impl Compactor {
         }
     }
 
+    /// etcd compares the quota with the file, which grows when no run of free pages is long enough for a value.
+    fn measure_scattered(&mut self, sample: Sample, limits: Limits, shows_growth: bool) {
+        let has_grown =
+            self.sample.is_some_and(|last| last.member == sample.member && sample.file > last.file);
+        if !is_near(sample.file, limits.quota) {
+            self.scattered = 0;
+        } else if has_grown && shows_growth {
+            self.scattered = sample.file.saturating_sub(sample.in_use).min(limits.quota / 2);
+        }
+    }
+
+    /// The bytes in use at which the file reaches the quota. A defragmentation follows the alarm, and frees the scattered pages.
+    fn capacity(&self, limits: Limits, sample: Sample) -> u64 {
+        if sample.is_full { limits.quota } else { limits.quota.saturating_sub(self.scattered) }
+    }
+
     /// The bytes in use above which a round begins: 80 % of the quota, or two thirds under fast writes. After a round that
     /// left more, a third of the remaining room must fill first.
     fn threshold(&self, limits: Limits, sample: Sample) -> u64 {
-        let quota = limits.quota;
+        let quota = self.capacity(limits, sample);
         if sample.is_full {
             return limits.curable.min(quota / 5 * 4);
         }
@@ -173,7 +194,8 @@ impl Compactor {
         if self.pending.is_some() || now < self.not_before {
             return None;
         }
-        let (quota, in_use, threshold) = (limits.quota, sample.in_use, self.threshold(limits, sample));
+        let (quota, in_use, threshold) =
+            (self.capacity(limits, sample), sample.in_use, self.threshold(limits, sample));
         // A round that is close to its goal would only chase the writes.
         if in_use <= self.goal.map_or(threshold, |goal| threshold.min(goal + quota / 10)) {
             if self.goal.is_some() {

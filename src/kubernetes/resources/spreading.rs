@@ -44,7 +44,7 @@ impl Spreading {
         });
         let is_together =
             |key: &str| near.iter().flatten().any(|term| term.topology_key == key && selects(term, &own));
-        let is_off = apart.as_ref().is_some_and(Vec::is_empty) || is_together(labels::HOSTNAME);
+        let is_off = is_together(labels::HOSTNAME);
         let has_own_rule = is_off || apart.iter().flatten().any(|term| selects(term, &own));
         let mut over_nodes = constraints.iter().filter(|spread| spread.topology_key == labels::HOSTNAME);
         Self {

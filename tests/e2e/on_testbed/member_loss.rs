@@ -1,6 +1,6 @@
 //! A member loses its Pod, its process, its volume or its EtcdMember, and the cluster keeps its identity and data.
 
-use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, names};
+use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels, names};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
@@ -118,7 +118,7 @@ async fn a_member_never_starts_on_another_volume_of_the_same_name() {
     wait_condition(&scene, "db", [conditions::DEGRADED, "True", "VolumeMissing", &name]).await;
     wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "ClusterUnreachable", ""]).await;
     let copy = json!({
-        "metadata": {"name": name, "labels": ours.labels(), "ownerReferences": ours.owner_references()},
+        "metadata": {"name": name, "labels": ours.labels(), "annotations": {labels::MEMBER: ours.annotations()[labels::MEMBER]}},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
     });
     let copy = volumes.create(&PostParams::default(), &serde_json::from_value(copy).unwrap()).await.unwrap();

@@ -89,8 +89,8 @@ async fn members_move_to_smaller_volumes_of_another_class_and_wrong_edits_cost_n
     let storage =
         |size: &str, class: &str| json!({"spec": {"storage": {"size": size, "storageClassName": class}}});
 
-    scene.edit("db", storage("256Mi", "testbed-net")).await;
-    wait_condition(&scene, "db", [conditions::PROGRESSING, "False", "StorageChangeRefused", "not 256Mi"])
+    scene.edit("db", storage("200Mi", "testbed-net")).await;
+    wait_condition(&scene, "db", [conditions::PROGRESSING, "False", "StorageChangeRefused", "not 200Mi"])
         .await;
     assert_eq!(sizes(&scene).await, old);
 

@@ -26,6 +26,9 @@ struct Database {
     now: Time,
     next_sample: Time,
     in_use: u64,
+    file: u64,
+    /// The free bytes that no write can use.
+    scattered: u64,
     /// The bytes that compacting each revision frees, from the oldest that is left.
     history: VecDeque<u64>,
     compacted: u64,
@@ -44,6 +47,8 @@ impl Database {
             now: NOW,
             next_sample: NOW,
             in_use: QUOTA / 100 * percent,
+            file: 0,
+            scattered: 0,
             history: VecDeque::new(),
             compacted: 0,
             is_full: false,
@@ -62,7 +67,13 @@ impl Database {
 
     fn status(&self) -> MemberStatus {
         let errors = Vec::from_iter(self.is_full.then(|| "alarm:NOSPACE".to_owned()));
-        MemberStatus { revision: self.revision(), db_size_in_use: self.in_use, errors, ..status(0) }
+        MemberStatus {
+            revision: self.revision(),
+            db_size: self.file.max(self.in_use),
+            db_size_in_use: self.in_use,
+            errors,
+            ..status(0)
+        }
     }
 
     fn compact(&mut self, revision: u64) {
@@ -99,7 +110,8 @@ impl Database {
     fn write(&mut self, writes: u64, bytes: u64, rate: u64, rewrites: bool) {
         let start = self.now;
         for n in 1..=writes {
-            assert!(self.in_use + bytes < QUOTA, "write {n} is refused");
+            self.file = self.file.max(self.in_use + self.scattered + bytes);
+            assert!(self.file < QUOTA, "write {n} is refused");
             self.history.push_back(if rewrites { bytes } else { 0 });
             self.in_use += bytes;
             self.now = start + Duration::from_millis(n * bytes * 1_000 / rate);
@@ -119,6 +131,15 @@ fn ten_quotas_of_rewrites_are_taken_at_any_speed_and_size() {
         db.write(10 * QUOTA / bytes, bytes, rate, true);
         assert!(db.compactions.iter().all(|percent| *percent >= 66), "{bytes}: {:?}", db.compactions);
         assert!(db.compactions.len() < 60 && db.percent() > 45, "{bytes}: {:?}", db.compactions);
+    }
+}
+
+#[test]
+fn free_pages_that_are_too_scattered_for_a_value_do_not_count_as_room() {
+    let mut database = Database::with_live(15);
+    for percent in 0..=45 {
+        database.scattered = QUOTA / 100 * percent;
+        database.write(200, 400_000, 2_000_000, true);
     }
 }
 

@@ -81,7 +81,7 @@ fn a_restore_pod_that_does_not_run_is_created_again_after_ten_minutes_and_one_th
 
 #[test]
 fn restored_data_gets_the_derived_quota_only_if_it_is_known_to_fit() {
-    for (bytes, quota) in [(Some(800), Some(1_000)), (Some(810), None), (None, None)] {
+    for (bytes, quota) in [(Some(950), Some(1_000)), (Some(1_000), None), (None, None)] {
         let pod = PodView { restore: Some(Restore::Done(bytes)), ended: true, ..idle_pod(0) };
         assert_eq!(next(true, Some(pod), NOW), MemberDecision::Act(MemberAction::RecordRestore { quota }));
     }

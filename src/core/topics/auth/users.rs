@@ -186,6 +186,9 @@ fn obstacle(s: &ClusterSituation) -> Option<&'static str> {
         Some("the operator is not logged in to etcd")
     } else if s.serving() == 0 || !s.is_formed() {
         Some("no member serves")
+    } else if s.members.iter().all(|m| m.member.recorded.member_id.is_none()) {
+        // As just after an adoption or a restore. A call would fail, and its retry would delay Ready.
+        Some("no member's ID is recorded yet")
     } else {
         None
     }

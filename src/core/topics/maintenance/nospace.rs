@@ -56,7 +56,8 @@ fn to_raise(s: &ClusterSituation, m: &MemberFacts) -> String {
     }
     let follows = !s.cluster.has_quota && quota < disk::DEFAULT_QUOTA;
     let with = if follows { "" } else { " and options.quotaBackendBytes with it" };
-    format!("storage.size above {}Mi{with}", disk::needed_mib(quota, wal))
+    let has = volume(m).unwrap_or_default().div_ceil(disk::MIB);
+    format!("storage.size above {}Mi{with}", disk::needed_mib(quota, wal).max(has))
 }
 
 /// The serving voters with their statuses. None without a quorum, or if a status is from before the alarm. An absent member

@@ -9,7 +9,6 @@ use crate::{
         Time,
         timeouts::{HELPER_SLOW, HELPER_START},
     },
-    topics::rollout::budget::is_near,
     view::{PodFailure, PodView, Restore},
 };
 
@@ -24,7 +23,8 @@ pub(crate) fn fill(s: &MemberSituation) -> Option<MemberDecision> {
         }
         Restore::Waiting | Restore::Running => Some(wait(Reason::Restoring)),
         Restore::Done(bytes) => {
-            let quota = s.restore_quota.filter(|quota| bytes.is_some_and(|bytes| !is_near(bytes, *quota)));
+            // The file of a cluster that the operator compacts is normally near its quota. A restore frees its history.
+            let quota = s.restore_quota.filter(|quota| bytes.is_some_and(|bytes| bytes < *quota));
             s.facts.member.restores.then_some(MemberDecision::Act(MemberAction::RecordRestore { quota }))
         }
     }

@@ -58,6 +58,8 @@ fn choosing_a_node_pool_or_a_place_beside_other_pods_keeps_the_spreading() {
         json!({"nodeAffinity": pool}),
         json!({"podAffinity": others}),
         json!({"podAntiAffinity": others}),
+        // The placeholders of many charts.
+        json!({"nodeAffinity": pool, "podAffinity": {}, "podAntiAffinity": {}}),
     ] {
         let spec = json!({ "affinity": affinity });
         let mut wanted = spec.clone();
@@ -89,8 +91,6 @@ fn a_users_own_statement_about_spreading_wins() {
         (json!({"affinity": apart(&siblings())}), true),
         (json!({"topologySpreadConstraints": over_nodes(1)}), true),
         (json!({"topologySpreadConstraints": over_nodes(2)}), false),
-        // The way to have none at all.
-        (json!({"affinity": {"podAntiAffinity": {}}}), false),
         (json!({"affinity": {"podAffinity": {REQUIRED: [term(labels::HOSTNAME, &siblings())]}}}), false),
     ] {
         assert_eq!((scheduled(spec.clone()), moves_voters(&spec)), (spec, moves));
@@ -175,14 +175,12 @@ fn a_successor_avoids_the_members_that_stay_by_every_key_of_the_spread() {
         assert_eq!(anti[PREFERRED].as_array().unwrap()[own..], wanted[..]);
         assert_eq!(anti.get(REQUIRED), None);
     }
-    let none = json!({"affinity": {"podAntiAffinity": {}}});
-    assert_eq!(placed(none.clone(), &["stays"], false), none, "no spread is wanted");
 }
 
 #[test]
 fn a_hard_spread_does_not_count_the_members_that_leave() {
-    let of =
-        |spread: &Value| json!({"affinity": {"podAntiAffinity": {}}, "topologySpreadConstraints": [spread]});
+    let apart = json!({"podAntiAffinity": {REQUIRED: [term("row", &siblings())]}});
+    let of = |spread: &Value| json!({"affinity": apart, "topologySpreadConstraints": [spread]});
     let hard = spread_over_racks("DoNotSchedule", &siblings());
     let wanted = spread_over_racks("DoNotSchedule", &siblings_by_name("NotIn", "leaves"));
     assert_eq!(placed(of(&hard), &[], false), of(&wanted));

@@ -99,7 +99,7 @@ spec:
               affinity:
                 description: |-
                   Affinity of the members' Pods. Pods also prefer nodes and zones that have no other member of the cluster, unless a
-                  podAntiAffinity selects the members. An empty podAntiAffinity turns that preference off, and no voter is moved.
+                  podAntiAffinity selects the members.
                 properties:
                   nodeAffinity:
                     properties:
@@ -2010,7 +2010,7 @@ spec:
               topologySpreadConstraints:
                 description: |-
                   Topology spread constraints of the members' Pods. They replace the default preference for different zones. One with the
-                  topologyKey kubernetes.io/hostname replaces that for different nodes too.
+                  topologyKey kubernetes.io/hostname replaces that for different nodes too, and with a maxSkew above 1 no voter is moved.
                 items:
                   properties:
                     labelSelector:

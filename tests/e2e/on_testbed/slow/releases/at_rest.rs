@@ -174,7 +174,9 @@ async fn clusters_with_older_defaults_restart_no_member_and_outlive_their_deleti
             restarts.check(&scene, name, 0, 0).await;
         }
 
-        for cluster in [&all[0], &all[3]] {
+        let mut grown = all[0].clone();
+        grown.spec.replicas = 2;
+        for cluster in [&grown, &all[3]] {
             let name = cluster.name_any();
             scene.api::<EtcdCluster>().delete(&name, &DeleteParams::default()).await.unwrap();
             scene.wait_gone::<EtcdCluster>(&name).await;
