@@ -14,6 +14,8 @@ pub enum Compaction {
     Freed,
     /// It has left over 80 % of the quota in use, and no history to remove.
     FullOfKeys,
+    /// The file nears the quota because its free pages are too scattered. Only a defragmentation helps.
+    Scattered,
     /// Its calls keep failing.
     Failing,
 }

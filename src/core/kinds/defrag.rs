@@ -12,6 +12,7 @@ use crate::{
     disk::MIB,
     etcd::{Alarm, Probe},
     guard::{Change, DefragThreshold},
+    history::Compaction,
     ids::{MemberId, MemberName, Uid},
     reason::Reason,
     running::awaits_restarted,
@@ -19,7 +20,10 @@ use crate::{
     time::Time,
     topics::{
         halt::halt_reason,
-        maintenance::nospace::{self, NospaceStep},
+        maintenance::{
+            compaction,
+            nospace::{self, NospaceStep},
+        },
         membership::pause,
         recovery::quorum_loss,
         rollout::liveness,
@@ -166,6 +170,8 @@ pub struct DefragMemory {
     leaks: Option<Attempt>,
     /// The failures since the last defragmentation that helped against the alarm.
     backoff: Option<DefragBackoff>,
+    /// The followers that have had their turn since the free pages became scattered.
+    had_turn: Vec<MemberName>,
     /// The compacted revision when a snapshot was last interrupted during this alarm.
     interrupted_at: Option<u64>,
 }
@@ -219,7 +225,7 @@ pub enum DefragAction {
         member: MemberName,
         /// The request for the guard.
         change: Change,
-        /// The EtcdDefrag that it is for. None if it is for the alarm.
+        /// The EtcdDefrag that it is for. None if it is for the alarm, or to prevent it.
         of: Option<Uid>,
     },
     /// Have the members count their free pages again.
@@ -261,6 +267,8 @@ impl DefragMemory {
     ) -> Option<String> {
         self.waits = None;
         let was_leader = self.current.take().is_some_and(|(current, led)| led && current == name);
+        self.had_turn.retain(|other| !was_leader && *other != name);
+        self.had_turn.extend((of.is_none() && !was_leader).then(|| name.clone()));
         let Some(of) = of else { return self.record_nospace_outcome(&name, change, &outcome, now) };
         self.ended = Some((of, MemberDefrag { name, was_leader, outcome: Some(outcome) }));
         None
@@ -280,13 +288,13 @@ impl DefragMemory {
                 let delay = backoff.until.since(now);
                 if backoff.given_up.is_some() {
                     return Some(format!(
-                        "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. Each attempt can leave a file db.tmp on its \
+                        "member {name} could not be defragmented to make room: {why}. Each attempt can leave a file db.tmp on its \
                          volume, so the next attempt waits until an edit reaches its Pod or the data in use has halved. Raise options.quotaBackendBytes and storage.size, or correct the cause \
                          and create an EtcdDefrag"
                     ));
                 }
                 return Some(format!(
-                    "member {name} could not be defragmented to clear the NOSPACE alarm: {why}. The member serves nothing during an attempt, so the next attempt is in {} minutes, in a new Pod, or when the data in use has halved. To make room, raise options.quotaBackendBytes and storage.size, or delete keys and \
+                    "member {name} could not be defragmented to make room: {why}. The member serves nothing during an attempt, so the next attempt is in {} minutes, in a new Pod, or when the data in use has halved. To make room, raise options.quotaBackendBytes and storage.size, or delete keys and \
                      compact, which destroys the history of all keys",
                     delay.as_secs() / 60
                 ));
@@ -300,6 +308,12 @@ impl DefragMemory {
             }
             (MemberOutcome::Defragmented { after: Some(_), .. }, _) => {
                 self.back_off(self.in_use / 20 * 19, None, now);
+                Duration::ZERO
+            }
+            // The next voter has its turn at once.
+            (_, Change::Defragment { threshold, .. })
+                if threshold.min_free_space < u64::MAX && !self.had_turn.is_empty() =>
+            {
                 Duration::ZERO
             }
             _ => MAX_PROBE_AGE,
@@ -330,6 +344,7 @@ impl DefragMemory {
     pub fn alarm_ended(&mut self, now: Time) {
         self.not_before = now + MAX_PROBE_AGE;
         self.interrupted_at = None;
+        self.had_turn.clear();
         self.backoff.take_if(|backoff| backoff.given_up.is_some());
     }
 }
@@ -366,7 +381,8 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
     }
     let interrupt =
         || s.snapshot.clone().filter(|_| !s.has_alarm(Alarm::Corrupt)).map(DefragAction::InterruptSnapshot);
-    match nospace::remedy(s)? {
+    let Some(remedy) = nospace::remedy(s) else { return before_alarm(s, memory) };
+    match remedy {
         NospaceStep::EndAlarm => Some(DefragAction::EndAlarm),
         // Pages that were freed during a snapshot count as in use until it ends. During the alarm, only a compaction frees any.
         NospaceStep::Recount => {
@@ -382,6 +398,20 @@ fn nospace_action(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragA
             Some(ask(m, DefragThreshold { min_free_space: u64::MAX, size, min_reclaim: 1 }, None))
         }
     }
+}
+
+/// Defragments the members whose scattered pages are about to raise the alarm. Only one member's file is measured, so each
+/// voter gets a turn, the leader last. The guard skips a member without free pages.
+fn before_alarm(s: &ClusterSituation, memory: &DefragMemory) -> Option<DefragAction> {
+    let has_begun = !memory.had_turn.is_empty();
+    let is_due = (s.compaction == Compaction::Scattered || has_begun) && !s.has_alarm(Alarm::NoSpace);
+    let quota = compaction::limits(s).filter(|_| is_due && waits(s).is_none())?.quota;
+    let remaining = s.voters().filter(|m| s.is_leader(m) || !memory.had_turn.contains(&m.member.name));
+    let m = remaining.min_by_key(|m| (s.is_leader(m), &m.member.name))?;
+    let is_held = memory.backoff.as_ref().is_some_and(|backoff| backoff.holds(s, m));
+    let is_safe = s.voters().all(|m| m.probe.serves()) && nospace::no_room_to_defragment(m).is_none();
+    let threshold = DefragThreshold { min_free_space: quota / 20, size: quota, min_reclaim: quota / 20 };
+    (is_safe && !is_held).then(|| ask(m, threshold, None))
 }
 
 /// The status of an EtcdDefrag, and the next member to defragment.

@@ -73,8 +73,8 @@ pub struct Compactor {
     compacted: u64,
     /// Bytes a second of recent growth.
     rate: u64,
-    /// The free bytes that a large file had when it last grew. They are too scattered for the values that clients write.
-    scattered: u64,
+    /// The most bytes in use since the file last shrank.
+    peak: u64,
     /// The bytes in use after the last round, or the fewest since.
     rest: u64,
     /// Whether the last round has left only the newest writes.
@@ -94,16 +94,21 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    /// Takes the limits of a reconcile, and the last probe of the sampled member. Without limits it forgets everything, because
+    /// Takes the limits of a reconcile, and the last probe of the sampled member. Without limits it forgets all sizes, because
     /// the data may be replaced meanwhile.
     pub fn reconciled(&mut self, limits: Option<Limits>, probed: Option<&MemberStatus>, now: Time) {
         if limits.is_none() {
-            *self = Self::default();
+            *self = Self { compacted: self.compacted, ..Self::default() };
         }
         self.limits = limits;
-        // During the alarm no write causes a sample.
+        // During the alarm no write causes a sample, and neither does a defragmentation.
+        let is_scattered = self.state() == Compaction::Scattered;
         let is_news = |status: &&MemberStatus| {
-            self.sample.is_none_or(|last| last.is_full || status.has_alarm(Alarm::NoSpace))
+            self.sample.is_none_or(|last| {
+                last.is_full
+                    || (is_scattered && status.db_size < last.file)
+                    || status.has_alarm(Alarm::NoSpace)
+            })
         };
         if let Some(status) = probed.filter(is_news) {
             self.sampled(status, now);
@@ -112,6 +117,8 @@ impl Compactor {
 
     /// Records a member's Status. While a compaction runs, the size says nothing.
     pub fn sampled(&mut self, status: &MemberStatus, now: Time) {
+        let has_shrunk = self.sample.is_some_and(|last| status.db_size < last.file);
+        self.peak = status.db_size_in_use.max(if has_shrunk { 0 } else { self.peak });
         let is_late = |last: Sample| last.member == status.member_id && status.applied_index < last.index;
         if self.pending.is_none() && !self.sample.is_some_and(is_late) {
             self.record(status, true, now);
@@ -134,7 +141,6 @@ impl Compactor {
         if self.sample.is_some_and(|last| last.cluster != sample.cluster) {
             *self = Self { limits: self.limits, ..Self::default() };
         }
-        self.measure_scattered(sample, limits, shows_growth);
         let grown = match self.sample.replace(sample) {
             None => sample.in_use,
             Some(last) => {
@@ -149,8 +155,8 @@ impl Compactor {
             }
         };
         self.history.record(sample.revision, grown, limits.quota / 32);
-        if limits.compacted <= sample.revision {
-            self.history.was_compacted(limits.compacted);
+        for gone in [limits.compacted, self.compacted].into_iter().filter(|gone| *gone <= sample.revision) {
+            self.history.was_compacted(gone);
         }
         if shows_growth {
             self.history.shrink_to(sample.in_use);
@@ -161,26 +167,18 @@ impl Compactor {
         }
     }
 
-    /// etcd compares the quota with the file, which grows when no run of free pages is long enough for a value.
-    fn measure_scattered(&mut self, sample: Sample, limits: Limits, shows_growth: bool) {
-        let has_grown =
-            self.sample.is_some_and(|last| last.member == sample.member && sample.file > last.file);
-        if !is_near(sample.file, limits.quota) {
-            self.scattered = 0;
-        } else if has_grown && shows_growth {
-            self.scattered = sample.file.saturating_sub(sample.in_use).min(limits.quota / 2);
-        }
-    }
-
-    /// The bytes in use at which the file reaches the quota. A defragmentation follows the alarm, and frees the scattered pages.
-    fn capacity(&self, limits: Limits, sample: Sample) -> u64 {
-        if sample.is_full { limits.quota } else { limits.quota.saturating_sub(self.scattered) }
+    /// Whether the file is larger than its data has ever been, and near the quota. A file grows despite free pages if no run of
+    /// them is long enough for a value. The margin is wide, because the other members' files grow at their own pace.
+    fn is_scattered(&self, limits: Limits, sample: Sample) -> bool {
+        let explained = self.peak.max(limits.quota / 5 * 4);
+        let free = sample.file.saturating_sub(sample.in_use);
+        sample.file > explained + limits.quota / 20 && free >= limits.quota / 12
     }
 
     /// The bytes in use above which a round begins: 80 % of the quota, or two thirds under fast writes. After a round that
     /// left more, a third of the remaining room must fill first.
     fn threshold(&self, limits: Limits, sample: Sample) -> u64 {
-        let quota = self.capacity(limits, sample);
+        let quota = limits.quota;
         if sample.is_full {
             return limits.curable.min(quota / 5 * 4);
         }
@@ -194,8 +192,7 @@ impl Compactor {
         if self.pending.is_some() || now < self.not_before {
             return None;
         }
-        let (quota, in_use, threshold) =
-            (self.capacity(limits, sample), sample.in_use, self.threshold(limits, sample));
+        let (quota, in_use, threshold) = (limits.quota, sample.in_use, self.threshold(limits, sample));
         // A round that is close to its goal would only chase the writes.
         if in_use <= self.goal.map_or(threshold, |goal| threshold.min(goal + quota / 10)) {
             if self.goal.is_some() {
@@ -288,6 +285,7 @@ impl Compactor {
     pub fn state(&self) -> Compaction {
         let Some((limits, sample)) = self.limits.zip(self.sample) else { return Compaction::Idle };
         match sample.is_full {
+            false if self.is_scattered(limits, sample) => Compaction::Scattered,
             true if self.pending.is_some() || self.is_asking => Compaction::Running,
             true if self.freed > limits.quota / 100 => Compaction::Freed,
             false if self.is_exhausted && is_near(self.rest, limits.quota) => Compaction::FullOfKeys,

@@ -162,19 +162,19 @@ async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_tak
 #[tokio::test]
 async fn large_values_are_taken_although_small_keys_scatter_the_free_pages() {
     let scene = Scene::new("scatter").await;
-    scene.create(&spec::cluster_with("db", 1, |spec| spec.storage.size.0 = "512Mi".to_owned())).await;
-    converged(&scene, "db", 1, LIMIT).await;
+    scene.create(&spec::cluster_with("db", 3, |spec| spec.storage.size.0 = "512Mi".to_owned())).await;
+    converged(&scene, "db", 3, LIMIT).await;
     let mut client = bulk::client(&scene, "db").await.unwrap();
-    // Six quotas, at 5 MB a second.
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
-    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    // Six quotas, at about 3 MB a second.
     for n in 0..1_300 {
-        pace.tick().await;
+        tokio::time::sleep(std::time::Duration::from_millis(140)).await;
         let small = |key| TxnOp::put(format!("small/{}", (n * 128 + key) % 40_000), vec![b'x'; 600], None);
-        let written = client.txn(Txn::new().and_then(Vec::from_iter((0..128).map(small)))).await;
-        written.unwrap_or_else(|refusal| panic!("transaction {n}: {refusal}"));
-        let written = client.put(format!("large/{}", n % 10), vec![b'x'; 400_000], None).await;
-        written.unwrap_or_else(|refusal| panic!("write {n}: {refusal}"));
+        let small = client.txn(Txn::new().and_then(Vec::from_iter((0..128).map(small)))).await.err();
+        let large = client.put(format!("large/{}", n % 10), vec![b'x'; 400_000], None).await.err();
+        // etcd drops a proposal while it transfers the leadership, which comes before the leader's defragmentation.
+        for error in small.into_iter().chain(large) {
+            assert!(error.to_string().contains("raft proposal dropped"), "write {n}: {error}");
+        }
     }
     scene.finish().await;
 }

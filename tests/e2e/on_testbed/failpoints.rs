@@ -67,13 +67,12 @@ const JOIN: [&str; 10] = [
 
 /// What the way out of a leader, and then of a follower, does to the outside world, in this order: the follower is sent
 /// away as soon as etcd has let go of the leader, while that one's objects are still being cleared away. The leader may be
-/// evicted. The follower, as one of two voters, always loses its label and has its Pod deleted. The budget falls beside all that.
-const LEAVE: [&str; 8] = [
+/// evicted. The follower, as one of two voters, keeps its label and always has its Pod deleted. The budget falls beside all that.
+const LEAVE: [&str; 7] = [
     "cluster-status",
     "move-leader",
     "member-remove",
     "delete-member",
-    "patch-pod",
     "delete-pod",
     "delete-pvc",
     "release-member",

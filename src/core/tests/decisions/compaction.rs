@@ -135,12 +135,15 @@ fn ten_quotas_of_rewrites_are_taken_at_any_speed_and_size() {
 }
 
 #[test]
-fn free_pages_that_are_too_scattered_for_a_value_do_not_count_as_room() {
+fn free_pages_that_are_too_scattered_for_a_value_ask_for_a_defragmentation_and_cost_no_history() {
     let mut database = Database::with_live(15);
-    for percent in 0..=45 {
-        database.scattered = QUOTA / 100 * percent;
-        database.write(200, 400_000, 2_000_000, true);
-    }
+    database.scattered = QUOTA / 100 * 30;
+    database.write(225, 400_000, 2_000_000, true);
+    assert_eq!((database.percent(), database.compacted), (57, 0));
+    assert_eq!(database.compactor.state(), Compaction::Scattered);
+    (database.file, database.scattered) = (database.in_use, 0);
+    database.compactor.reconciled(Some(LIMITS), Some(&database.status()), database.now);
+    assert_eq!(database.compactor.state(), Compaction::Idle, "after a defragmentation");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use etcd_operator_core::{
     etcd::{MemberStatus, Probe},
     guard::Change,
+    history::Compaction,
     kinds::defrag::{
         DefragAction, DefragMemory, DefragQueue, DefragView, MemberOutcome, Phase, Progress, Rule, next,
         pending,
@@ -402,4 +403,24 @@ fn a_pod_whose_probe_would_kill_a_long_defragmentation_is_replaced_for_it_and_fo
     assert_eq!(said(&view, &s), (Phase::Pending, Reason::RollingUpdate));
     steps::fill(&mut s, 500);
     assert_eq!((steps::next(&s), asked(&view, &s, &memory)), (None, Some("m1".into())));
+}
+
+#[test]
+fn scattered_pages_are_defragmented_before_the_alarm_and_the_leader_goes_last() {
+    let (mut s, mut memory) = (three(), DefragMemory::default());
+    assert_eq!(relief(&s, &memory), None);
+    s.compaction = Compaction::Scattered;
+    let mut order = Vec::new();
+    while let Some(DefragAction::Defragment { member, change, of: None }) = relief(&s, &memory) {
+        // The measured member may be the first.
+        s.compaction = Compaction::Idle;
+        memory.asked(&member, &s);
+        let done = MemberOutcome::Defragmented { before: 2, after: Some(1) };
+        memory.ended(None, member.clone(), &change, done, s.now);
+        order.push(member.0);
+    }
+    assert_eq!(order, ["m1", "m2", "m0"]);
+    s.compaction = Compaction::Scattered;
+    steps::stop(&mut s, 2, None);
+    assert_eq!(relief(&s, &memory), None);
 }

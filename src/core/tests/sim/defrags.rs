@@ -107,7 +107,10 @@ impl Operator {
             Some(DefragAction::Defragment { member, change, of }) => {
                 let about = member_of(member.as_str()).expect("it is one of ours");
                 guard.ask(SUPERVISOR, s.cluster.uid.clone(), about, change, w.now);
+                // Nothing in the world shows that this work is left.
+                let prevents_alarm = of.is_none() && !w.has_alarm();
                 self.maintenance.asked_for = of;
+                return prevents_alarm || written || compacted;
             }
             Some(DefragAction::EndAlarm) => {
                 let serves = |p: &&Process| w.etcd.serves(p) && Some(p.instance) == w.main_instance();

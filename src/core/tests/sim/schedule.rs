@@ -96,12 +96,15 @@ fn play(mut w: World, seed: u64, only: Option<&[u64]>) -> Outcome {
     if DEFRAGS.contains(&seed) || HISTORY.contains(&seed) {
         w.server = Server::new([1, 2, 3, 3, 3, 3, 5][seed as usize % 7], seed % 11 == 5);
         (profile.by_hand, profile.end_of_cluster) = (false, false);
+        // Before the cluster settles, so that the operator's cache has it.
+        if HISTORY.contains(&seed) {
+            w.server.edit_cluster(|c| c.view.has_retention = seed % 8 == 5);
+        }
         fair(&mut w);
         (w.fair, w.defrags) = (false, Some(Defrags::default()));
     }
     if HISTORY.contains(&seed) {
         w.clients = Some(Clients { recorded: seed.is_multiple_of(3).then_some(0) });
-        w.server.edit_cluster(|c| c.view.has_retention = seed % 8 == 5);
     }
     if EDITS.contains(&seed) || SLOW.contains(&seed) {
         // A restart of one of two voters is an outage, and so is that of a member in memory without a quorum.

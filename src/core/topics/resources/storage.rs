@@ -84,7 +84,11 @@ pub(crate) fn claim(s: &MemberSituation) -> Option<MemberDecision> {
 /// Expands a PVC that is smaller than the spec says.
 pub(crate) fn grow(s: &MemberSituation) -> Option<MemberDecision> {
     let smaller = |pvc: &&PvcView| pvc.requested.is_some() && pvc.requested < s.facts.member.blueprint.size;
-    let pvc = volume(s).ok()?.filter(smaller).filter(|_| s.facts.cannot_grow.is_none())?;
+    // The API server lets only a bound PVC grow.
+    let pvc = volume(s)
+        .ok()?
+        .filter(smaller)
+        .filter(|pvc| pvc.capacity.is_some() && s.facts.cannot_grow.is_none())?;
     Some(MemberDecision::Act(MemberAction::GrowPvc {
         size: s.facts.member.blueprint.size?,
         pvc_uid: pvc.uid.clone(),

@@ -28,7 +28,7 @@ async fn a_shrink_that_the_data_has_outgrown_has_no_effect_on_a_later_replacemen
     let roll = Rollout::watch(&scene).await;
     // The successor gets no Pod.
     let quotas = quota(&scene, 3).await;
-    scene.edit("db", json!({"spec": {"storage": {"size": "700Mi"}}})).await;
+    scene.edit("db", json!({"spec": {"storage": {"size": "400Mi"}}})).await;
     let successor = eventually("a successor", LIMIT, async || {
         identities(&scene).await.into_keys().find(|name| !old.contains_key(name)).ok_or("none".to_owned())
     });
@@ -147,7 +147,7 @@ async fn larger_volumes_end_nospace_while_the_pod_of_one_member_is_refused() {
     let mut scene = Scene::new("full-refused").await;
     scene.expect_refusals();
     let storage =
-        serde_json::from_value(json!({"size": "640Mi", "storageClassName": "testbed-net"})).unwrap();
+        serde_json::from_value(json!({"size": "320Mi", "storageClassName": "testbed-net"})).unwrap();
     scene.create(&spec::cluster_with("db", 3, |spec| spec.storage = storage)).await;
     converged(&scene, "db", 3, LIMIT).await;
     let absent = followers(&scene).await[0].name_any();

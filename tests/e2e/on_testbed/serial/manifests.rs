@@ -33,6 +33,7 @@ const IN_RESERVE: &[(&str, &str)] = &[
     ("create pods/eviction", "only when a changed spec restarts a member of three or more"),
     ("list resourcequotas", "only before a restart that the quorum depends on, under a full ResourceQuota"),
     ("list limitranges", "the same"),
+    ("get persistentvolumes", "only when voters share a node while another is free, or a Node is deleted"),
     ("patch events", "only when an Event repeats"),
     ("get poddisruptionbudgets", "only when a create says that there is one already, or before a delete"),
     ("delete poddisruptionbudgets", "only when a cluster has no voter left that is wanted"),

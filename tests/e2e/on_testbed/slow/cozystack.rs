@@ -142,7 +142,8 @@ impl Tenant {
         println!("the snapshot is at {uri}\n");
         // Cozystack waits for the volumes to go.
         self.scene.edit("etcd", json!({"spec": {"storage": {"whenDeleted": "Delete"}}})).await;
-        converged(&self.scene, "etcd", 3, LIMIT).await;
+        let is_owned = |pvc: &PersistentVolumeClaim| !pvc.owner_references().is_empty();
+        self.scene.wait_all("the volumes have owners", |pvcs| pvcs.iter().all(is_owned)).await;
         self.kubectl("delete etcdcluster etcd").await;
         let volumes = ListParams::default().labels("app.kubernetes.io/instance=etcd");
         eventually("no volume of the cluster", LIMIT, async || {

@@ -210,6 +210,7 @@ async fn every_credential_is_rotated_under_load_and_the_backup_stays_exact() {
     status(&scene, "the backup is current", |status| conditions::is_true(&status.conditions, READY)).await;
     let mut copy = restored("copy", source(&store, "prod", json!({"latest": true})));
     copy.spec.auth.insert(auth::with_root()).allow_plaintext = true;
+    copy.spec.bootstrap.as_mut().unwrap().restore.as_mut().unwrap().source.allow_plaintext = true;
     scene.create(&copy).await;
     ready(&scene, "copy").await;
     let kept = ask(&scene, &client().await, address, &["get", "--prefix", "/"]).await.unwrap()["kvs"].clone();

@@ -53,7 +53,7 @@ async fn a_snapshot_with_authentication_on_is_restored_only_into_a_cluster_that_
     let restored = Server::new(version("3.6"), "b", &[]);
     let mut place = volume(&folder.0, "one.db");
     let refused = restore(&restored, version("3.6"), &place).unwrap_err();
-    assert!(refused.contains("spec.auth"), "{refused}");
+    assert!(refused.contains("auth.enabled"), "{refused}");
     place.push(("ETCD_USERNAME", "root".to_owned()));
     restore(&restored, version("3.6"), &place).unwrap();
 }

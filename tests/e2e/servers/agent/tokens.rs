@@ -3,7 +3,6 @@
 use std::{fs, time::Duration};
 
 use etcd_client::{Client, ConnectOptions, MemberAddOptions};
-use etcd_operator_core::etcd::Probe;
 use etcd_operator_testbed::eventually;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -36,6 +35,18 @@ async fn log_in(server: &Server, name: &str, password: &str) -> Option<String> {
 async fn root(server: &Server) -> Client {
     let options = ConnectOptions::new().with_user("root", "then");
     Client::connect([format!("http://{}", server.client)], Some(options)).await.unwrap()
+}
+
+/// Waits until a client can log in and read. A probe without a login gets no answer.
+#[expect(clippy::disallowed_methods, reason = "a client of one member, with a password")]
+async fn serves(server: &Server) {
+    let read = async || {
+        let options = ConnectOptions::new().with_user("app", "own").with_timeout(Duration::from_secs(5));
+        Client::connect([format!("http://{}", server.client)], Some(options)).await?.get("any", None).await
+    };
+    let served =
+        eventually("it serves", PATIENCE, async || read().await.map_err(|error| error.to_string())).await;
+    served.unwrap_or_else(|error| panic!("{error}\n{}", server.log()));
 }
 
 /// A token whose raft index is far beyond what the server had before.
@@ -77,7 +88,7 @@ async fn restored(minor: &str, place: &Env) -> Server {
     let mut server = Server::new(version(minor), "b", &[]);
     restore(&server, version(minor), place).unwrap();
     server.spawn("existing", &server.itself());
-    server.until("serves", Probe::serves).await;
+    serves(&server).await;
     server
 }
 
@@ -97,7 +108,7 @@ async fn join(first: &Server, minor: &str) -> Server {
     new.spawn("existing", &format!("{},{}", first.itself(), new.itself()));
     let promote = async || client.clone().member_promote(id).await.map_err(|error| error.to_string());
     eventually("it is promoted", PATIENCE, promote).await.unwrap();
-    new.until("serves", Probe::serves).await;
+    serves(&new).await;
     new
 }
 
@@ -120,7 +131,7 @@ async fn an_old_token_gets_an_answer_after_each_restore_and_from_members_that_jo
         let next = minors().find(|next| *next > minor).unwrap_or(minor);
         for server in [&mut twice, &mut joined] {
             server.restart_as(version(next));
-            server.until("serves", Probe::serves).await;
+            serves(server).await;
             logs_in_again(server, &token).await;
         }
     }
@@ -139,8 +150,8 @@ async fn an_old_token_gets_an_answer_from_a_survivor_that_lagged_also_if_its_rec
             std::process::Command::new("cp").arg("-r").args([&member, &before]).status().unwrap().success()
         );
         survivor.spawn("existing", &survivor.itself());
-        survivor.until("serves", Probe::serves).await;
-        lost.until("serves", Probe::serves).await;
+        serves(&survivor).await;
+        serves(&lost).await;
         let token = late_token(&lost).await;
         survivor.kill();
         lost.kill();
@@ -159,7 +170,7 @@ async fn an_old_token_gets_an_answer_from_a_survivor_that_lagged_also_if_its_rec
 
         assert!(raise(&survivor).contains("is raised"));
         survivor.spawn("existing", &survivor.itself());
-        survivor.until("serves", Probe::serves).await;
+        serves(&survivor).await;
         logs_in_again(&survivor, &token).await;
         logs_in_again(&join(&survivor, minor).await, &token).await;
     }
