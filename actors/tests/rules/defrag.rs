@@ -20,10 +20,10 @@ fn fill(world: &World, size: u64, in_use: u64) {
     world.at(|s| s.etcd.sizes = ids.into_iter().map(|id| (id, (size, in_use))).collect());
 }
 
-/// Every member's quota is 10,000 bytes.
+/// Every member's quota is 10,000 bytes. With a retention, the operator does not defragment before the alarm.
 fn limit(world: &World) {
     world.edit_cluster("c", |c| {
-        c.blueprint.quota = 10_000;
+        (c.blueprint.quota, c.has_retention) = (10_000, true);
         c.recorded.target.as_mut().unwrap().blueprint.quota = 10_000;
     });
     let now = world.now();

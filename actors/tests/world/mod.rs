@@ -228,7 +228,10 @@ impl World {
                 adopt_only: false,
                 refused: vec![],
                 replicas,
-                blueprint: etcd_operator_core::spec::Blueprint::default(),
+                blueprint: etcd_operator_core::spec::Blueprint {
+                    quota: etcd_operator_core::disk::DEFAULT_QUOTA,
+                    ..Default::default()
+                },
                 has_quota: false,
                 evacuate_after: None,
                 pending_timeout: Duration::from_secs(900),
