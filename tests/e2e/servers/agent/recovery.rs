@@ -148,7 +148,7 @@ async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_the_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_raises_the_revision_although_etcdutl_has_no_flag_for_it() {
+async fn a_restore_raises_the_revision_although_etcdutl_3_5_has_no_flag_for_it() {
     let (folder, server) = (Folder::new(), Server::seed(version("3.5"), &[]).await);
     let written = fill(&server, 3).await;
     save(&server, &volume(&folder.0, ""), "a", "uid").unwrap();
