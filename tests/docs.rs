@@ -469,7 +469,7 @@ fn the_makefile_explains_each_of_its_verbs_and_the_readme_names_the_two_that_mat
 
 #[test]
 fn every_step_of_ci_is_in_the_table_that_says_how_to_repeat_it() {
-    let table = read("docs/development.md");
+    let table = read("docs/contributing/development.md");
     for line in read("hack/test").lines().map(str::trim) {
         let Some(step) = line
             .split("step ")
@@ -480,6 +480,6 @@ fn every_step_of_ci_is_in_the_table_that_says_how_to_repeat_it() {
             continue;
         };
         let fixed = step.bytes().all(|b| b.is_ascii_lowercase() || b == b'-');
-        assert!(!fixed || table.contains(&format!("| {step} |")), "docs/development.md lacks {step}");
+        assert!(!fixed || table.contains(&format!("| {step} |")), "docs/contributing/development.md lacks {step}");
     }
 }

@@ -1,4 +1,4 @@
-# A tag such as v0.1.0 publishes that version. Each script can be run by hand: docs/development.md#a-release
+# A tag such as v0.1.0 publishes that version. Each script can be run by hand: docs/contributing/development.md#a-release
 name: release
 
 on:

@@ -1,4 +1,4 @@
-# The alarms that end-to-end tests may raise. Any other fails the test: see docs/development.md.
+# The alarms that end-to-end tests may raise. Any other fails the test: see docs/contributing/development.md.
 
 # What one kind of fault raises. Which of these a test sees depends on timing.
 causes:

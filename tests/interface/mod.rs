@@ -1,7 +1,7 @@
 //! What was released keeps working: nothing in `releases/` disappears or narrows.
 //!
 //! A line of a release is one fact: what it is about, then its attributes as JSON. A release has only the lines that no
-//! other has. docs/development.md says how to add one.
+//! other has. docs/contributing/development.md says how to add one.
 
 mod compare;
 mod facts;
