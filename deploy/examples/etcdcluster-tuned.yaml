@@ -21,10 +21,10 @@ spec:
   replicas: 5
   resources:
     limits:
-      memory: 2Gi
+      memory: 12Gi
     requests:
       cpu: 500m
-      memory: 1Gi
+      memory: 12Gi
   storage:
     medium: ''
     size: 20Gi

@@ -96,8 +96,10 @@ fn tuned_cluster(name: &str) -> EtcdCluster {
     spec.replicas = 5;
     spec.storage.size = quantity("20Gi");
     spec.resources = Some(ResourceRequirements {
-        requests: Some([("cpu".to_owned(), quantity("500m")), ("memory".to_owned(), quantity("1Gi"))].into()),
-        limits: Some([("memory".to_owned(), quantity("2Gi"))].into()),
+        requests: Some(
+            [("cpu".to_owned(), quantity("500m")), ("memory".to_owned(), quantity("12Gi"))].into(),
+        ),
+        limits: Some([("memory".to_owned(), quantity("12Gi"))].into()),
         ..Default::default()
     });
     spec.options = Some(EtcdOptions {
