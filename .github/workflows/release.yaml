@@ -50,7 +50,7 @@ jobs:
     permissions:
       contents: write
       packages: write
-      # cosign signs with the identity of this workflow. docs/install.md has this file's name.
+      # cosign signs with the identity of this workflow. docs/contributing/release-artifacts.md has this file's name.
       id-token: write
     steps:
       - uses: actions/checkout@v7

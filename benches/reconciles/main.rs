@@ -1,5 +1,5 @@
 //! `reconciles [CLUSTERS…]`: the throughput of the real actors, cache and converters, without a network. See
-//! docs/performance.md#reconciles.
+//! docs/contributing/benchmarks.md#reconciles.
 #![allow(clippy::print_stdout, reason = "its table is its result")]
 
 mod api;
