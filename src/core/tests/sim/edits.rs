@@ -345,7 +345,8 @@ impl World {
         }
         self.mend();
         self.converge();
-        let file = self.etcd.processes.iter().map(|p| self.file(p)).max().unwrap_or(0);
+        // The operator rightly refuses volumes or a quota that a database file has outgrown.
+        let file = self.largest_file();
         match self.load().original.clone().filter(|(_, was)| !outages && file < was.quota / 10 * 8) {
             Some((_, was)) => {
                 self.open_window();

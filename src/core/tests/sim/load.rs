@@ -277,6 +277,14 @@ impl World {
             + self.etcd.volumes[p.volume].as_ref().map_or(0, |data| data.free)
     }
 
+    /// Bytes of the largest database file, also of a member that is restarting.
+    pub(crate) fn largest_file(&self) -> u64 {
+        let running = self.etcd.processes.iter().map(|p| self.file(p));
+        let on_volumes = self.server.pvcs.iter().filter_map(|pvc| self.etcd.volumes[pvc.volume].as_ref());
+        let stored = on_volumes.map(|data| self.etcd.instances[data.instance].in_use + data.free);
+        running.chain(stored).max().unwrap_or(0)
+    }
+
     fn quota_of(&self, p: &Process) -> u64 {
         self.server.pod(p.m).map_or(u64::MAX, |pod| pod.made_from.quota)
     }
