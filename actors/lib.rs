@@ -45,7 +45,7 @@ pub use clock::Clock;
 pub use context::{Context, EtcdPorts};
 pub use launch::{LaunchError, Running, WorkSender};
 pub use messages::OperatorMsg;
-pub use metrics::{Metric, Metrics, Series};
+pub use metrics::{Metric, Metrics};
 pub use operator::{Operator, OperatorArgs};
 pub use queues::Queues;
 pub use start_limit::StartRateLimit;

@@ -1,7 +1,6 @@
 //! The operator's Prometheus metrics. A cluster's gauges are built at each scrape from its last status report.
 
 mod clusters;
-mod deprecated;
 mod schedules;
 mod table;
 
@@ -38,39 +37,30 @@ struct Inner {
     clusters: Mutex<Clusters>,
     /// By owned shard.
     schedules: Mutex<BTreeMap<u32, ScheduleSource>>,
-    series: Series,
-}
-
-/// Which series are served.
-#[derive(Debug, Clone, Copy)]
-pub struct Series {
     /// Whether each cluster has series of its own.
-    pub per_cluster: bool,
-    /// Whether the deprecated metrics and labels are served too.
-    pub deprecated: bool,
+    per_cluster: bool,
 }
 
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.0.process.encode(&mut encoder)?;
-        let Series { per_cluster, deprecated } = self.0.series;
-        let gauges = FleetMetrics::new(deprecated);
+        let gauges = FleetMetrics::new();
         self.set_schedule_gauges(&gauges);
         let clusters = self.clusters();
         clusters::set_sums(&clusters, &gauges);
         gauges.encode(&mut encoder)?;
-        if per_cluster { clusters::encode(&clusters, deprecated, &mut encoder) } else { Ok(()) }
+        if self.0.per_cluster { clusters::encode(&clusters, &mut encoder) } else { Ok(()) }
     }
 }
 
 impl Metrics {
-    /// Creates the metrics in `registry`.
-    pub fn register(registry: &mut Registry, series: Series) -> Self {
+    /// Creates the metrics in `registry`. Without `per_cluster`, only sums over the clusters are served.
+    pub fn register(registry: &mut Registry, per_cluster: bool) -> Self {
         let inner = Inner {
-            process: ProcessMetrics::new(series.deprecated),
+            process: ProcessMetrics::new(),
             clusters: Mutex::default(),
             schedules: Mutex::default(),
-            series,
+            per_cluster,
         };
         inner.process.build_info(env!("CARGO_PKG_VERSION")).set(1);
         // Present from the start, so that their absence means that no operator is running.
@@ -240,7 +230,7 @@ mod tests {
     #[test]
     fn restarts_of_controllers_are_counted_from_zero() {
         let mut registry = Registry::default();
-        let metrics = Metrics::register(&mut registry, Series { per_cluster: true, deprecated: false });
+        let metrics = Metrics::register(&mut registry, true);
         for count in 0..2 {
             let mut text = String::new();
             prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
@@ -255,7 +245,7 @@ mod tests {
     #[test]
     fn dropped_events_are_counted_from_zero() {
         let mut registry = Registry::default();
-        let metrics = Metrics::register(&mut registry, Series { per_cluster: true, deprecated: false });
+        let metrics = Metrics::register(&mut registry, true);
         for count in 0..2 {
             let mut text = String::new();
             prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();

@@ -124,7 +124,8 @@ impl GuardState {
             Command::PublishEvent(reason, member, message) => {
                 context.writes.publish_event(key, reason, Some(&member), message);
             }
-            Command::Judged(change, verdict) => context.metrics.judged(&change, &verdict),
+            // Metrics count the answer, which includes the result of the call to etcd.
+            Command::Judged(..) => {}
             Command::Answer(request, answer) => {
                 context.metrics.answered(&request.change, &answer, self.now().since(request.sent_at));
                 (request.reply)(request.change, answer);
@@ -148,7 +149,6 @@ impl GuardState {
     }
 
     async fn call(&mut self, change: &Change, call: &Call, voters: &[Endpoint]) -> Event {
-        self.args.context.metrics.called(call);
         let writer = &mut self.args.writer;
         let result: Result<Option<MemberList>, EtcdFailure> = match (call, voters.first()) {
             (Call::Add(peer_url), _) => {

@@ -70,9 +70,8 @@ fn options_table() -> String {
 
 fn metrics_table() -> String {
     let mut text = "| metric | type | labels | series | what |\n| --- | --- | --- | --- | --- |\n".to_owned();
-    for metric @ Metric { name, kind, labels, each, help } in Metric::all() {
-        let deprecated = metric.deprecated_label().map(|label| format!(" (deprecated: {label})"));
-        let labels = labels.join(", ") + &deprecated.unwrap_or_default();
+    for Metric { name, kind, labels, each, help } in Metric::all() {
+        let labels = labels.join(", ");
         let series = match each {
             0 => String::new(),
             1 => "1 for each cluster".to_owned(),

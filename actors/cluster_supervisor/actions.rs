@@ -14,7 +14,7 @@ use etcd_operator_core::{
 };
 use futures::TryFutureExt as _;
 
-use super::{etcd_actions, replacement::Replacement, scope::Scope, status};
+use super::{etcd_actions, replacement::Replacement, scope::Scope};
 use crate::{messages::SupervisorMsg, tasks::bounded};
 
 #[derive(Default)]
@@ -75,7 +75,7 @@ impl Actions {
 
     fn run(&mut self, scope: &mut Scope, action: ClusterAction, s: &ClusterSituation) {
         let Scope { key, context, root, .. } = &*scope;
-        context.metrics.cluster_acted(&action);
+        context.metrics.acted(action.name(), action.why());
         if let ClusterAction::DeleteMember { why, lost: true, .. } = action {
             context.metrics.replaced(why);
         }

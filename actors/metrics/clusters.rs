@@ -146,16 +146,12 @@ pub(super) fn set_sums(clusters: &Clusters, gauges: &FleetMetrics) {
 }
 
 /// Writes the series of each cluster.
-pub(super) fn encode(
-    clusters: &Clusters,
-    deprecated: bool,
-    encoder: &mut DescriptorEncoder<'_>,
-) -> fmt::Result {
+pub(super) fn encode(clusters: &Clusters, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let mut all: Vec<_> = clusters.iter().collect();
     // A cluster that was deleted and created again is there twice for a moment, and a series must not be.
     all.dedup_by_key(|(key, _)| (key.namespace.as_str(), key.name.as_str()));
     for gauge in ClusterGauge::ALL {
-        gauge.encode(encoder, deprecated, |series| {
+        gauge.encode(encoder, |series| {
             for (key, state) in &all {
                 state.series(*gauge, |labels, value| series(key, labels, value));
             }
@@ -173,7 +169,7 @@ mod tests {
     use prometheus_client::registry::Registry;
 
     use super::*;
-    use crate::{Metrics, Series};
+    use crate::Metrics;
 
     fn state() -> Box<ClusterState> {
         let available = Some((ConditionStatus::Unknown, Reason::NotKnownYet));
@@ -193,9 +189,9 @@ mod tests {
     }
 
     /// The lines about the cluster `c`, which has existed under these UIDs.
-    fn lines(uids: &[&str], state: fn() -> Box<ClusterState>, deprecated: bool) -> Vec<String> {
+    fn lines(uids: &[&str], state: fn() -> Box<ClusterState>) -> Vec<String> {
         let mut registry = Registry::default();
-        let metrics = Metrics::register(&mut registry, Series { per_cluster: true, deprecated });
+        let metrics = Metrics::register(&mut registry, true);
         for uid in uids {
             let key = ClusterKey { namespace: "ns".into(), name: "c".into(), uid: (*uid).into() };
             metrics.clusters().insert(key, state());
@@ -208,32 +204,28 @@ mod tests {
 
     #[test]
     fn each_value_of_a_cluster_has_one_series_even_while_its_predecessor_is_known() {
-        for (deprecated, last) in [(false, ""), (true, r#",cluster="c""#)] {
-            let wanted = [
-                ("condition", r#",condition="Available",reason="NotKnownYet""#, -1),
-                ("problem", r#",reason="RolledBack""#, 1),
-                ("edit_pending", "", 1),
-                ("members", r#",role="voter",state="serving""#, 2),
-                ("ready_members", "", 2),
-                ("quorum_margin", "", -1),
-                ("changes_in_flight", r#",change="joining""#, 1),
-                ("waiting_since_timestamp_seconds", r#",reason="NotKnownYet""#, 5),
-                ("db_size_bytes", "", 10),
-                ("db_quota_bytes", "", 20),
-                ("certificate_expiry_timestamp_seconds", r#",port="peer""#, 9),
-            ]
-            .map(|(name, more, value)| {
-                format!(r#"{name}{{namespace="ns",etcd_cluster="c"{more}{last}}} {value}"#)
-            });
-            let mut found = lines(&["old", "new"], state, deprecated);
-            assert!(found.contains(&"# TYPE condition gauge".to_owned()), "{found:?}");
-            found.retain(|line| !line.starts_with('#'));
-            assert_eq!(found, wanted);
-        }
+        let wanted = [
+            ("condition", r#",condition="Available",reason="NotKnownYet""#, -1),
+            ("problem", r#",reason="RolledBack""#, 1),
+            ("edit_pending", "", 1),
+            ("members", r#",role="voter",state="serving""#, 2),
+            ("ready_members", "", 2),
+            ("quorum_margin", "", -1),
+            ("changes_in_flight", r#",change="joining""#, 1),
+            ("waiting_since_timestamp_seconds", r#",reason="NotKnownYet""#, 5),
+            ("db_size_bytes", "", 10),
+            ("db_quota_bytes", "", 20),
+            ("certificate_expiry_timestamp_seconds", r#",port="peer""#, 9),
+        ]
+        .map(|(name, more, value)| format!(r#"{name}{{namespace="ns",etcd_cluster="c"{more}}} {value}"#));
+        let mut found = lines(&["old", "new"], state);
+        assert!(found.contains(&"# TYPE condition gauge".to_owned()), "{found:?}");
+        found.retain(|line| !line.starts_with('#'));
+        assert_eq!(found, wanted);
     }
 
     #[test]
     fn a_gauge_without_series_is_left_out() {
-        assert_eq!(lines(&["u"], Box::default, false), [""; 0]);
+        assert_eq!(lines(&["u"], Box::default), [""; 0]);
     }
 }

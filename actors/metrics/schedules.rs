@@ -38,7 +38,7 @@ impl Metrics {
                 let lags = record.lag_at(now) > MAX_LAG;
                 gauges.schedules_in_trouble(Reason::BackupLagging.as_str()).inc_by(i64::from(lags));
             }
-            if !self.0.series.per_cluster {
+            if !self.0.per_cluster {
                 continue;
             }
             let (namespace, cluster, name) = (&*schedule.namespace, &*schedule.cluster, &*schedule.name);
@@ -100,8 +100,7 @@ mod tests {
     fn a_schedule_has_its_series_while_its_shard_is_owned() {
         for each in [true, false] {
             let mut registry = Registry::default();
-            let metrics =
-                Metrics::register(&mut registry, crate::Series { per_cluster: each, deprecated: false });
+            let metrics = Metrics::register(&mut registry, each);
             let page = || {
                 let mut page = String::new();
                 encode(&mut page, &registry).unwrap();

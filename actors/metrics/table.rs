@@ -24,16 +24,7 @@ pub struct Metric {
     pub help: &'static str,
 }
 
-/// Deprecated labels, each with the label that replaces it.
-const DEPRECATED_LABELS: [(&str, &str); 2] = [("cluster", "etcd_cluster"), ("name", "action")];
-
 impl Metric {
-    /// The label that the metric has beside `labels`, unless deprecated series are turned off. Every metric of a cluster has
-    /// `cluster`, so that two such metrics still match in a query without `on`.
-    pub fn deprecated_label(&self) -> Option<&'static str> {
-        DEPRECATED_LABELS.iter().find(|(_, new)| self.labels.contains(new)).map(|(old, _)| *old)
-    }
-
     /// Every metric of the operator.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         ProcessMetrics::ROWS.iter().chain(FleetMetrics::ROWS).chain(ClusterGauge::ROWS)
@@ -41,16 +32,6 @@ impl Metric {
 }
 
 type Labels = Vec<(&'static str, String)>;
-
-/// Adds the deprecated label, with the value of its successor unless `value` is given.
-fn with_deprecated(mut labels: Labels, value: Option<&str>) -> Labels {
-    for (old, new) in DEPRECATED_LABELS {
-        if let Some((_, same)) = labels.iter().find(|(name, _)| *name == new) {
-            labels.push((old, value.unwrap_or(same).to_owned()));
-        }
-    }
-    labels
-}
 
 /// A metric type, with the constructor of a new series.
 trait Kind: Clone + EncodeMetric + TypedMetric {
@@ -105,14 +86,12 @@ macro_rules! metrics {
         $(#[doc = $about])+
         #[derive(Debug)]
         pub(super) struct $table {
-            /// Whether series have the deprecated labels.
-            deprecated: bool,
             $($name: Family<Labels, $kind>,)+
         }
 
         impl $table {
-            pub(super) fn new(deprecated: bool) -> Self {
-                Self { deprecated, $($name: Family::new_with_constructor(<$kind as Kind>::begin as fn() -> $kind),)+ }
+            pub(super) fn new() -> Self {
+                Self { $($name: Family::new_with_constructor(<$kind as Kind>::begin as fn() -> $kind),)+ }
             }
 
             const ROWS: &'static [Metric] = &[$(Metric {
@@ -127,7 +106,7 @@ macro_rules! metrics {
                 /// The series with these labels.
                 pub(super) fn $name(&self, $($label: &str),*) -> $kind {
                     let labels = vec![$((stringify!($label), $label.to_owned())),*];
-                    self.$name.get_or_create_owned(&if self.deprecated { with_deprecated(labels, None) } else { labels })
+                    self.$name.get_or_create_owned(&labels)
                 }
             )+
 
@@ -186,18 +165,6 @@ metrics! {
         /// When the API server last accepted this watch. Watches are renewed every minute, so an older value means a broken
         /// watch
         Gauge watch_accepted_timestamp_seconds(resource, namespace) 0;
-        /// Deprecated, use guard_decisions_total. Verdicts of the guard: allow, already-done, wait or refuse
-        Counter guard_verdicts(change, verdict, reason) 0;
-        /// Deprecated, use etcd_call_duration_seconds_count. Membership calls made to etcd
-        Counter membership_calls(name) 0;
-    }
-}
-
-impl ProcessMetrics {
-    /// The series of an action that has another value in the deprecated label `name`.
-    pub(super) fn renamed_actions(&self, action: &str, reason: &str, name: &str) -> Counter {
-        let labels = vec![("action", action.to_owned()), ("reason", reason.to_owned())];
-        self.actions.get_or_create_owned(&with_deprecated(labels, Some(name)))
     }
 }
 
@@ -289,7 +256,6 @@ impl ClusterGauge {
     pub(super) fn encode(
         self,
         encoder: &mut DescriptorEncoder<'_>,
-        deprecated: bool,
         each: impl Fn(OnSeries<'_>),
     ) -> fmt::Result {
         let mut is_empty = true;
@@ -297,13 +263,11 @@ impl ClusterGauge {
         let Some(row) = Self::ROWS.get(self as usize).filter(|_| !is_empty) else { return Ok(()) };
         let name = row.name.trim_start_matches("etcd_operator_");
         let mut family = encoder.encode_descriptor(name, row.help, None, MetricType::Gauge)?;
-        let (old, mut result) = (row.deprecated_label().filter(|_| deprecated), Ok(()));
+        let mut result = Ok(());
         each(&mut |key, others, value| {
             let values =
                 [key.namespace.as_str(), key.name.as_str()].into_iter().chain(others.iter().copied());
-            let labels =
-                row.labels.iter().copied().zip(values).chain(old.map(|old| (old, key.name.as_str())));
-            let labels: Vec<(&str, &str)> = labels.collect();
+            let labels: Vec<(&str, &str)> = row.labels.iter().copied().zip(values).collect();
             result = result.and_then(|()| family.encode_family(&labels)?.encode_gauge(&value));
         });
         result

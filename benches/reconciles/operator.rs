@@ -3,7 +3,7 @@
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, EtcdPorts, LaunchError, Metrics, Queues, Running, Series, StartRateLimit,
+    Clock, Context, EtcdPorts, LaunchError, Metrics, Queues, Running, StartRateLimit,
 };
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -35,7 +35,7 @@ pub(crate) async fn run(client: kube::Client, etcd: Arc<dyn EtcdPorts>) -> Resul
         writes: kubernetes,
         etcd,
         clock: Clock::system(),
-        metrics: Metrics::register(&mut Registry::default(), Series { per_cluster: true, deprecated: true }),
+        metrics: Metrics::register(&mut Registry::default(), true),
         owns_for: Arc::new(|_| true),
         replacements: Queues::without_timeout(1),
         creations: queues(),

@@ -31,11 +31,6 @@ pub(crate) struct Args {
           action = ArgAction::Set, value_parser = BoolishValueParser::new())]
     pub(crate) metrics_per_cluster: bool,
 
-    /// Also serve the deprecated metrics and labels. Disable it if your Prometheus has a label cluster of its own.
-    #[arg(long, default_value = "true", default_missing_value = "true", num_args = 0..=1, require_equals = true,
-          action = ArgAction::Set, value_parser = BoolishValueParser::new())]
-    pub(crate) metrics_deprecated: bool,
-
     /// Address for /healthz and /readyz, in the same form. 0 disables them.
     #[arg(long, default_value = ":8081")]
     pub(crate) health_probe_bind_address: String,

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use etcd_operator_actors::{Clock, LaunchError, Metrics, Queues, Series, StartRateLimit};
+use etcd_operator_actors::{Clock, LaunchError, Metrics, Queues, StartRateLimit};
 use etcd_operator_core::{
     reason::Reason,
     topics::{
@@ -86,7 +86,6 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         metrics_bind_address,
         metrics_secure,
         metrics_per_cluster,
-        metrics_deprecated,
         health_probe_bind_address,
         leader_elect,
         leader_elect_namespace,
@@ -115,8 +114,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     let config = client::config(kubeconfig.as_deref()).await?;
     let lease_namespace = leader_elect_namespace.unwrap_or_else(|| config.config.default_namespace.clone());
     let mut registry = Registry::default();
-    let series = Series { per_cluster: metrics_per_cluster, deprecated: metrics_deprecated };
-    let (metrics, clock) = (Metrics::register(&mut registry, series), Clock::system());
+    let (metrics, clock) = (Metrics::register(&mut registry, metrics_per_cluster), Clock::system());
     let counter = |count: fn(&Metrics)| {
         let metrics = metrics.clone();
         move || count(&metrics)

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use etcd_operator_actors::{Clock, Context, Metrics, Queues, Running, Series, StartRateLimit};
+use etcd_operator_actors::{Clock, Context, Metrics, Queues, Running, StartRateLimit};
 use etcd_operator_api::{API_VERSION, labels, names::suffix};
 use etcd_operator_kubernetes::{
     Kubernetes,
@@ -215,10 +215,7 @@ async fn operator(client: kube::Client, world: Arc<Shared>, takes_snapshots: boo
         writes: kubernetes,
         etcd: Arc::new(FakeEtcd(world.clone())),
         clock: world.clock.clone(),
-        metrics: Metrics::register(
-            &mut Registry::default(),
-            Series { per_cluster: false, deprecated: false },
-        ),
+        metrics: Metrics::register(&mut Registry::default(), false),
         owns_for: Arc::new(|_| true),
         replacements: Queues::without_timeout(1),
         creations: Queues::new(1, LIMIT),

@@ -8,7 +8,6 @@ use etcd_operator_core::{
     history::Compaction,
     kinds::defrag::{
         DefragAction, DefragMemory, DefragQueue, DefragView, MemberOutcome, Phase, Progress, Rule, next,
-        pending,
     },
     reason::Reason,
     situation::{ClusterSituation, MemberFacts, ObservedList},
