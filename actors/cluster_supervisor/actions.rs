@@ -96,7 +96,7 @@ impl Actions {
         let (cached, now) = (scope.context.reads.cluster(&scope.key), scope.now());
         if let Some(drift) = self.reconciler.on_written(result, &cached, &mut scope.memory, now) {
             let message = drift.contested(&scope.key.name);
-            tracing::warn!(target: status::LOG_TARGET, words = message, "another controller or a webhook keeps changing metadata");
+            tracing::warn!(words = message, "another controller or a webhook keeps changing metadata");
             scope.publish(Reason::DriftRepaired, None, message);
         }
     }

@@ -13,11 +13,7 @@ use etcd_operator_core::{
 };
 use etcd_operator_kubernetes::ports::ActionFuture;
 
-use super::{maintenance, scope::Scope};
-
-// Users filter logs by these targets: do not rename them.
-const USERS_LOG: &str = "etcd_operator_actors::cluster_supervisor::users";
-const DOWNGRADE_LOG: &str = "etcd_operator_actors::cluster_supervisor::downgrade";
+use super::scope::Scope;
 
 pub(super) fn set_password(scope: &Scope, password: PasswordId) -> ActionFuture {
     let (root, context) = (scope.root.clone(), scope.context.clone());
@@ -27,7 +23,7 @@ pub(super) fn set_password(scope: &Scope, password: PasswordId) -> ActionFuture 
             return Err(ApiFailure::NotOwner);
         }
         let Err(failure) = root.set_password(password, &may_write).await else { return Ok(Outcome::Done) };
-        tracing::warn!(target: USERS_LOG, %failure, "cannot set the password of etcd's user root. Trying again");
+        tracing::warn!(%failure, "cannot set the password of etcd's user root. Trying again");
         Ok(Outcome::Outdated)
     })
 }
@@ -38,7 +34,7 @@ pub(super) fn pad_log(scope: &Scope) -> ActionFuture {
     let voters = endpoints(&scope.context.reads.cluster(&scope.key));
     Box::pin(async move {
         let Err(failure) = etcd.pad_log(&voters, log_padding::BATCH).await else { return Ok(Outcome::Done) };
-        tracing::warn!(target: maintenance::LOG_TARGET, %failure, "cannot pad etcd's raft log. The rollout waits. Trying again");
+        tracing::warn!(%failure, "cannot pad etcd's raft log. The rollout waits. Trying again");
         Ok(Outcome::Outdated)
     })
 }
@@ -52,7 +48,7 @@ pub(super) fn downgrade(scope: &Scope, call: Downgrade, s: &ClusterSituation) ->
     Box::pin(async move {
         let Some(voter) = voter else { return Ok(Outcome::Outdated) };
         let Err(failure) = etcd.downgrade(&voter, call).await else {
-            tracing::info!(target: DOWNGRADE_LOG, ?call, "etcd accepted a call of its downgrade API");
+            tracing::info!(?call, "etcd accepted a call of its downgrade API");
             return Ok(Outcome::Done);
         };
         let message = match call {
@@ -61,7 +57,7 @@ pub(super) fn downgrade(scope: &Scope, call: Downgrade, s: &ClusterSituation) ->
             }
             Downgrade::Cancel => format!("cannot cancel etcd's downgrade: {failure}. Trying again"),
         };
-        tracing::warn!(target: DOWNGRADE_LOG, words = message, "a call of etcd's downgrade API failed");
+        tracing::warn!(words = message, "a call of etcd's downgrade API failed");
         writes.publish_event(&key, Reason::DowngradeCallFailed, None, message);
         Ok(Outcome::Outdated)
     })

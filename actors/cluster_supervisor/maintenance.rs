@@ -28,9 +28,6 @@ use crate::{
     messages::{GuardMsg, MaintenanceMsg, SupervisorMsg},
 };
 
-// Users filter logs by this target: do not rename it.
-pub(super) const LOG_TARGET: &str = "etcd_operator_actors::cluster_supervisor::upkeep";
-
 /// Shorter than the interval between comparisons, so that two comparisons never overlap.
 const LONGEST_COMPARISON: Duration = corruption::COMPARE_INTERVAL.saturating_sub(Duration::from_secs(30));
 
@@ -100,7 +97,7 @@ impl Maintenance {
         voters.retain(|voter| s.member(&voter.member).is_some_and(|m| m.probe.serves()));
         let task = async move {
             if let Err(failure) = etcd.pad_log(&voters, 1).await {
-                tracing::debug!(target: LOG_TARGET, %failure, "cannot write a raft entry");
+                tracing::debug!(%failure, "cannot write a raft entry");
             }
         };
         scope.spawn(task, |()| SupervisorMsg::Wake);
@@ -134,7 +131,7 @@ impl Maintenance {
             }
             MaintenanceMsg::StatusWritten(result) => {
                 if let Err(failure) = &result {
-                    tracing::debug!(target: LOG_TARGET, %failure, "cannot write the status of an EtcdDefrag");
+                    tracing::debug!(%failure, "cannot write the status of an EtcdDefrag");
                 }
                 self.status_writes.ended(&result.map(|_| Outcome::Done), now);
             }
@@ -145,13 +142,13 @@ impl Maintenance {
                 match result {
                     Ok(()) => scope.publish(Reason::SpaceFreed, None, freed.to_owned()),
                     Err(failure) => {
-                        tracing::warn!(target: LOG_TARGET, %failure, "cannot disarm the NOSPACE alarm. Trying again");
+                        tracing::warn!(%failure, "cannot disarm the NOSPACE alarm. Trying again");
                     }
                 }
             }
             MaintenanceMsg::SnapshotInterrupted(compacted, result) => {
                 if let Err(failure) = &result {
-                    tracing::warn!(target: LOG_TARGET, %failure, "cannot interrupt a snapshot. Trying again");
+                    tracing::warn!(%failure, "cannot interrupt a snapshot. Trying again");
                 }
                 self.reconciler.on_snapshot_interrupted(compacted, &result, now);
             }

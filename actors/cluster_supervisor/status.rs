@@ -16,9 +16,6 @@ use etcd_operator_core::{
 use super::scope::Scope;
 use crate::messages::SupervisorMsg;
 
-// Users filter logs by this target: do not rename it.
-pub(super) const LOG_TARGET: &str = "etcd_operator_actors::cluster_supervisor::telling";
-
 #[derive(Default)]
 pub(super) struct StatusWriter {
     writes: WriteLoop<Box<Report>>,
@@ -66,7 +63,7 @@ impl StatusWriter {
         }
         let effect = scope.context.writes.write_status(&scope.key, &s.cluster, &report, s.now);
         for (reason, message) in self.events.new_warnings(&report) {
-            tracing::warn!(target: LOG_TARGET, %reason, words = message, "the spec has a risky or unsupported setting");
+            tracing::warn!(%reason, words = message, "the spec has a risky or unsupported setting");
             scope.context.metrics.spec_warning(reason);
             // If the status does not change, a previous operator process has published the Event.
             if effect.is_some() {
@@ -98,17 +95,17 @@ impl StatusWriter {
 pub(super) fn publish_refusal(scope: &Scope, object: &str, backoff: &mut WriteBackoff) {
     if let Some(why) = backoff.unpublished_refusal(scope.now()) {
         let message = format!("cannot write the status of {object}: {why}");
-        tracing::warn!(target: LOG_TARGET, words = message, "the API server refuses a status write. The status is stale");
+        tracing::warn!(words = message, "the API server refuses a status write. The status is stale");
         scope.publish(Reason::ObjectRefused, None, message);
     }
 }
 
 fn publish_transitions(scope: &Scope, Transitions { formed, recovery, restore, available }: Transitions) {
     if let Some((reason, message)) = &recovery {
-        tracing::warn!(target: LOG_TARGET, %reason, words = message, "recovery from lost quorum");
+        tracing::warn!(%reason, words = message, "recovery from lost quorum");
     }
     if let Some((reason, message)) = &restore {
-        tracing::warn!(target: LOG_TARGET, %reason, words = message, "restore in place");
+        tracing::warn!(%reason, words = message, "restore in place");
     }
     for (reason, message) in [formed, recovery, restore, available].into_iter().flatten() {
         scope.publish(reason, None, message);

@@ -24,9 +24,6 @@ use crate::{
     rpc::Rpc,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_etcd::upkeep";
-
 /// The longest gRPC timeout: eight digits of milliseconds.
 pub(crate) const NO_LIMIT: Duration = Duration::from_millis(99_999_999);
 
@@ -171,7 +168,7 @@ impl EtcdMaintenance for Etcd {
                 Ok(()) | Err(EtcdFailure::Refused(Refusal::LearnerAsked)) => {}
                 Err(EtcdFailure::Refused(Refusal::Other(why))) if why.ends_with("compacted") => {}
                 Err(failure) => tracing::warn!(
-                    target: LOG_TARGET, member = %target.member, %failure,
+                    member = %target.member, %failure,
                     "a member did not recount its free pages, so its database may look fuller than it is. The operator will retry"
                 ),
             }
@@ -211,7 +208,7 @@ fn answered<T>((target, answer): (&Endpoint, Result<T, EtcdFailure>)) -> Option<
     match answer {
         Ok(answer) => Some((target, answer)),
         Err(failure) => {
-            tracing::warn!(target: LOG_TARGET, member = %target.member, %failure, "a member is left out of the hash comparison");
+            tracing::warn!(member = %target.member, %failure, "a member is left out of the hash comparison");
             None
         }
     }

@@ -28,9 +28,6 @@ use kube::{Client, core::Selector};
 
 use super::etcd::ProcessEtcd;
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator::operator::work";
-
 /// What all shards of the process share.
 pub(super) struct Manager {
     pub(super) api: Client,
@@ -122,7 +119,7 @@ impl Manager {
                 () = self.lease_ownership.lost() => return Err(ManagerError::LeaseLost),
                 granted = granted => granted,
             };
-            tracing::info!(target: LOG_TARGET, shard = index, "the cache has synced. The operator starts its work");
+            tracing::info!(shard = index, "the cache has synced. The operator starts its work");
             let secrets = secrets.for_shard();
             let mut running = self
                 .start(index, shard.ownership(), cache.stores(), secrets.clone())
@@ -136,14 +133,14 @@ impl Manager {
                 }
                 () = running.exited() => return Err(ManagerError::RootExited),
                 () = shutdown.clone() => {}
-                () = shard.revoked() => tracing::info!(target: LOG_TARGET, shard = index, "handing this shard to another replica"),
+                () = shard.revoked() => tracing::info!(shard = index, "handing this shard to another replica"),
             }
             if !running.stop(ACTORS_STOP).await {
                 return Err(ManagerError::Stuck);
             }
             self.workers().remove(&index);
             secrets.forget_all();
-            tracing::info!(target: LOG_TARGET, shard = index, "the actors and controllers of this shard have stopped");
+            tracing::info!(shard = index, "the actors and controllers of this shard have stopped");
             shard.release();
             cache.release();
         }

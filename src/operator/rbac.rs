@@ -6,9 +6,6 @@ use etcd_operator_kubernetes::client::{error::ApiFailure, rbac::missing};
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use kube::Client;
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator::operator::rights";
-
 /// The only list of the operator's RBAC rules.
 const MANIFEST: &str = include_str!("../../deploy/kustomize/base/operator.yaml");
 
@@ -33,12 +30,11 @@ pub(super) async fn check(
     match lacking_permissions(&client, &namespaces, lease.as_deref(), reviews_tokens).await {
         Ok(permissions) if permissions.is_empty() => {}
         Ok(permissions) => tracing::warn!(
-            target: LOG_TARGET,
             "the operator lacks these RBAC permissions: {}. The operator does what it can without them. Apply the ClusterRole and Role of this release",
             Vec::from_iter(permissions).join(", ")
         ),
         Err(failure) => {
-            tracing::info!(target: LOG_TARGET, %failure, "cannot check the operator's RBAC permissions")
+            tracing::info!(%failure, "cannot check the operator's RBAC permissions")
         }
     }
 }

@@ -38,9 +38,6 @@ use crate::{
     util::lock,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::secrets";
-
 /// With Secrets of the maximum size, this many GETs take about 40 MiB.
 const MAX_CONCURRENT_GETS: usize = 10;
 
@@ -146,7 +143,7 @@ impl Entry {
         }
         let first = !std::mem::replace(&mut read.logged, true);
         if first {
-            tracing::warn!(target: LOG_TARGET, namespace, name, error = %failure, "cannot read a Secret. Trying again");
+            tracing::warn!(namespace, name, error = %failure, "cannot read a Secret. Trying again");
         }
         // Cached data outlasts an outage of the API server. The first message stays, because later ones differ in ports and
         // times.
@@ -373,7 +370,7 @@ impl Shared {
                 "" => "its name is empty",
                 _ => "its name is not valid. A name has at most 253 characters of a-z, 0-9, '-' and '.'",
             };
-            tracing::warn!(target: LOG_TARGET,
+            tracing::warn!(
                 namespace = key.0,
                 name = cut(key.1.clone(), 256),
                 error = why,

@@ -26,9 +26,6 @@ use crate::{
     leader::lease::Ownership,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::gate";
-
 /// What `valid_for` must cover beyond the call's own deadline: the time between the check and the send.
 const SLACK: Duration = Duration::from_millis(500);
 
@@ -344,7 +341,7 @@ impl Writer {
             return Err(ApiFailure::Ambiguous("the reply was lost by a failpoint".into()));
         }
         if let Err(failure) = &answer {
-            tracing::debug!(target: LOG_TARGET, effect = failpoint.name(), %failure, "a write failed");
+            tracing::debug!(effect = failpoint.name(), %failure, "a write failed");
         }
         answer
     }

@@ -25,9 +25,6 @@ use crate::{
     ports::ClusterKey,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::adapter::protection";
-
 const NOT_INSTALLED: &str = "deletionProtection is not enforced, because one of its ValidatingAdmissionPolicies or bindings is missing. Install the chart with deletionProtection.enabled, or apply deploy/kustomize/deletion-protection";
 const NOT_SERVED: &str = "deletionProtection is not enforced, because the API server has no ValidatingAdmissionPolicies. They need Kubernetes 1.30";
 const FORBIDDEN: &str = "deletionProtection may not be enforced: the operator has no right to list and watch ValidatingAdmissionPolicies and their bindings. Apply the roles of this release and deploy/kustomize/deletion-protection";
@@ -128,7 +125,7 @@ impl Watch {
                     } else if is_list_refused(&error, 403) {
                         self.answer(Err(FORBIDDEN));
                     } else {
-                        tracing::warn!(target: LOG_TARGET, kind = %K::kind(&()), %error, "a watch failed and is retried");
+                        tracing::warn!(kind = %K::kind(&()), %error, "a watch failed and is retried");
                     }
                     tokio::time::sleep(retry_delay(&mut backoff, &error)).await;
                     continue;

@@ -19,9 +19,6 @@ use crate::{
     ports::{ClusterKey, MemberKey},
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::adapter::staged";
-
 impl Kubernetes {
     pub(super) async fn stage_member(&self, key: &ClusterKey) -> ActionResult {
         let member = self.stored_cluster(key).and_then(|cluster| restore_in_place::member(&cluster));
@@ -84,7 +81,6 @@ impl Kubernetes {
         for name in others {
             if reader.get::<Pod>(namespace, name.as_str()).await?.is_some() {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     namespace,
                     pod = name.as_str(),
                     "the restore waits until this Pod is gone. If the Pod stays, delete it"

@@ -12,7 +12,7 @@ use kube::{
 };
 
 use super::{
-    Key, Kind, LOG_TARGET, Scopes, Stored, Stores,
+    Key, Kind, Scopes, Stored, Stores,
     division::Division,
     key_of,
     kinds::{KindCheck, for_all_kinds},
@@ -62,7 +62,9 @@ impl CatchUp {
         if !self.process.is_ready() {
             self.process.relist().await;
         } else if !for_all_kinds(self).await {
-            tracing::info!(target: LOG_TARGET, "cannot confirm that the cache is up to date for a new shard. Listing the operator's own kinds again");
+            tracing::info!(
+                "cannot confirm that the cache is up to date for a new shard. Listing the operator's own kinds again"
+            );
             self.process.relist().await;
         }
         self.process.ready().await;

@@ -11,9 +11,6 @@ use tokio::sync::watch::{Receiver, Sender};
 use super::{Key, Kind, Stored};
 use crate::util::lock;
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::stores::budget";
-
 /// Bytes that an entry takes in addition to its content: keys, indexes, a task.
 pub(crate) const ENTRY: usize = 2 << 10;
 
@@ -120,7 +117,7 @@ impl MemoryLimit {
         let first = !std::mem::replace(&mut account.refused, true);
         drop(accounts);
         if first {
-            tracing::error!(target: LOG_TARGET, namespace, error = why, "the operator ignores further objects in this namespace");
+            tracing::error!(namespace, error = why, "the operator ignores further objects in this namespace");
         }
         Err(OverLimit { why, first })
     }

@@ -58,9 +58,6 @@ pub(crate) use nodes::Search;
 pub(crate) use store::{Key, key_of};
 pub(crate) use watch::{WATCH_BACKOFF, is_list_refused, jittered_delay, retry_delay};
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::stores";
-
 /// An object was created, changed or deleted, so its cluster needs a reconcile.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WatchEvent {
@@ -159,7 +156,10 @@ impl Shared {
         self.note_ready(&sync);
         drop(sync);
         if let Some(namespace) = opened {
-            tracing::info!(target: LOG_TARGET, namespace, "the operator now has its RBAC permissions in this namespace, and manages the clusters there");
+            tracing::info!(
+                namespace,
+                "the operator now has its RBAC permissions in this namespace, and manages the clusters there"
+            );
             let events = self.resync_events().into_iter().filter(|event| event.namespace == namespace);
             events.for_each(|event| self.queue.push(event));
         }
@@ -170,7 +170,7 @@ impl Shared {
     fn forbidden(&self, watch: usize, namespace: &str) {
         let mut sync = lock(&self.sync);
         if !sync.forbids(namespace) {
-            tracing::warn!(target: LOG_TARGET,
+            tracing::warn!(
                 namespace,
                 "RBAC forbids the operator to list objects in this namespace, so it manages no cluster there. Create the namespace if it is missing, then run helm upgrade or apply the roles of this release"
             );

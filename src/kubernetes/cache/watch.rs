@@ -26,9 +26,6 @@ use crate::client::{
     error::{Call, classify},
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::stores::watch";
-
 pub(super) struct Watch<K> {
     pub(super) shared: Arc<Shared>,
     /// The watched namespace. `None` means all.
@@ -99,9 +96,9 @@ impl<K: Stored> Watch<K> {
                     let shown = text.split(" in the namespace ").next().map(str::to_owned);
                     let is_new = self.shared.set_error(self.number, shown);
                     if is_new && unknown_kind && !K::OWN {
-                        tracing::info!(target: LOG_TARGET, kind = ?K::KIND, "the API server does not serve this optional kind");
+                        tracing::info!(kind = ?K::KIND, "the API server does not serve this optional kind");
                     } else if is_new {
-                        tracing::warn!(target: LOG_TARGET, kind = ?K::KIND, scope = self.scope, error = text, "a watch failed and is retried");
+                        tracing::warn!(kind = ?K::KIND, scope = self.scope, error = text, "a watch failed and is retried");
                     }
                     // The stream sends no request while it is not polled.
                     tokio::time::sleep(retry_delay(&mut backoff, &error)).await;
@@ -152,8 +149,7 @@ impl<K: Stored> Watch<K> {
                 let meta = &invalid.metadata;
                 let key = (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default());
                 if store.note_unreadable(key.clone(), invalid.error.clone()) {
-                    tracing::error!(target: LOG_TARGET,
-                        kind = ?K::KIND, namespace = key.0, name = key.1, error = invalid.error,
+                    tracing::error!(kind = ?K::KIND, namespace = key.0, name = key.1, error = invalid.error,
                         "the object cannot be read as this version of the API. The operator skips only this object"
                     );
                     if let Some(events) = &self.shared.events {

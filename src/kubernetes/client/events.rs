@@ -18,9 +18,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::events";
-
 /// The reporting controller of each Event.
 const CONTROLLER: &str = "etcd-operator";
 /// The start of a large fleet queues a few Events for each cluster.
@@ -75,7 +72,7 @@ impl Events {
                     let outcome = timeout(WRITE_TIMEOUT, recorder.publish(&event, &object)).await;
                     if !matches!(outcome, Ok(Ok(()))) {
                         failed();
-                        tracing::debug!(target: LOG_TARGET, reason = event.reason, ?outcome, "cannot write an Event");
+                        tracing::debug!(reason = event.reason, ?outcome, "cannot write an Event");
                     }
                     sleep(MIN_INTERVAL).await;
                 }

@@ -37,9 +37,6 @@ use crate::{
     resources,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::policies";
-
 /// Reconciles EtcdDefragPolicies.
 pub struct DefragPolicyReconciler(pub ControllerContext);
 
@@ -140,7 +137,12 @@ impl DefragPolicyReconciler {
         let (namespace, name) = (policy.namespace(), defrag.name_any());
         match self.0.writer.create(Failpoint::CreateDefrag, &defrag).await? {
             Created::New(_) => {
-                tracing::info!(target: LOG_TARGET, namespace, policy = policy.name_any(), defrag = name, "created a scheduled EtcdDefrag");
+                tracing::info!(
+                    namespace,
+                    policy = policy.name_any(),
+                    defrag = name,
+                    "created a scheduled EtcdDefrag"
+                );
                 Ok(Requeue::Now)
             }
             // Either our EtcdDefrag, which the cache will soon show, or a foreign object.

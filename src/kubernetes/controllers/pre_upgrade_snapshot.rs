@@ -16,9 +16,6 @@ use crate::{
     resources,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::upgrades";
-
 /// Reconciles the EtcdClusters that wait for a snapshot.
 pub struct PreUpgradeSnapshotReconciler(pub ControllerContext);
 
@@ -44,7 +41,7 @@ impl Reconciler for PreUpgradeSnapshotReconciler {
             .map_err(|error| ApiFailure::Other(error.to_string()))?;
         match self.0.writer.create(Failpoint::CreateSnapshot, &snapshot).await {
             Ok(Created::New(_)) => {
-                tracing::info!(target: LOG_TARGET,
+                tracing::info!(
                     namespace,
                     cluster = cluster.name_any(),
                     snapshot = name,

@@ -36,9 +36,6 @@ use crate::{
     util::lock,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::per_object";
-
 /// Backoff after a failed reconcile.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
@@ -89,7 +86,7 @@ impl ControllerContext {
         let before = conditions::find(before, conditions::READY);
         if before.is_none_or(|before| before.reason != reason.as_str() || before.message != message) {
             let (namespace, name, kind) = (object.namespace(), object.name_any(), K::KIND);
-            tracing::info!(target: LOG_TARGET, namespace, name, ?kind, %reason, "{message}");
+            tracing::info!(namespace, name, ?kind, %reason, "{message}");
             self.events.publish(object, reason, message);
         }
         Ok(())
@@ -313,7 +310,7 @@ async fn run<S: Reconciler>(reconciler: &S, scope: &Scope, key: &ObjectKey, wake
                 let mut delay = backoff.next_delay();
                 if let Err(failure) = result {
                     let kind = S::Object::KIND;
-                    tracing::warn!(target: LOG_TARGET, namespace, name, ?kind, %failure, "a reconcile failed. Retrying with backoff");
+                    tracing::warn!(namespace, name, ?kind, %failure, "a reconcile failed. Retrying with backoff");
                     if failure.retry_after() > delay {
                         // Keep doubling from the delay that the API server asked for.
                         delay = failure.retry_after();

@@ -35,9 +35,6 @@ use crate::{
     resources::{self, BuildError},
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::snapshots";
-
 /// Reconciles EtcdSnapshots.
 pub struct SnapshotReconciler(pub ControllerContext);
 
@@ -249,7 +246,7 @@ impl ControllerContext {
             return Ok(Requeue::OnChange);
         };
         self.patch_status(snapshot, patch).await?;
-        tracing::info!(target: LOG_TARGET, namespace, snapshot = snapshot.name_any(), %reason, "{message}");
+        tracing::info!(namespace, snapshot = snapshot.name_any(), %reason, "{message}");
         if !matches!(reason, Reason::SnapshotStarting | Reason::SnapshotRunning) {
             self.events.publish(snapshot, reason, message);
         }

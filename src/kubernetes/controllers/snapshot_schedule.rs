@@ -45,9 +45,6 @@ use crate::{
 pub(crate) use continuous::stored_revision;
 pub use metrics::{ScheduleMetrics, ScheduleReads};
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::schedules";
-
 /// Reconciles EtcdSnapshotSchedules.
 pub struct ScheduleReconciler(pub ControllerContext, pub resources::PodSettings);
 
@@ -253,7 +250,7 @@ impl ScheduleReconciler {
         let (namespace, name) = (schedule.namespace(), snapshot.name_any());
         match self.0.writer.create(Failpoint::CreateSnapshot, &snapshot).await? {
             Created::New(_) => {
-                tracing::info!(target: LOG_TARGET,
+                tracing::info!(
                     namespace,
                     schedule = schedule.name_any(),
                     snapshot = name,
@@ -300,7 +297,7 @@ impl ScheduleReconciler {
             return Ok(Requeue::Backoff);
         }
         let message = format!("EtcdSnapshot {} was deleted: {message}", snapshot.name_any());
-        tracing::info!(target: LOG_TARGET, namespace = schedule.namespace(), schedule = schedule.name_any(), "{message}");
+        tracing::info!(namespace = schedule.namespace(), schedule = schedule.name_any(), "{message}");
         self.0.events.publish(schedule, Reason::SnapshotExpired, message);
         Ok(Requeue::Now)
     }

@@ -43,9 +43,6 @@ use crate::{
 
 pub use crate::leader::ownership::{LeaseState, Ownership};
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::lease";
-
 /// Annotation on the Lease: the holder's identity, `=`, and the namespaces that the holder watches, separated by commas.
 /// Empty for all. Another holder leaves the annotation unchanged, so it counts only together with that identity.
 const WATCHES: &str = "etcd-operator.cozystack.io/watches";
@@ -244,7 +241,7 @@ impl Candidate {
                 started.elapsed() + conflict_delay()
             }
             Err(failure) => {
-                tracing::warn!(target: LOG_TARGET, lease = self.settings.name, %failure, "cannot read or write the Lease");
+                tracing::warn!(lease = self.settings.name, %failure, "cannot read or write the Lease");
                 // Another process wrote first, so there is a new record to read at once.
                 if matches!(failure, ApiFailure::Conflict(_)) {
                     jittered(RETRY_EVERY / 8)
@@ -274,7 +271,7 @@ impl Candidate {
         let ours = record.holder.as_deref() == Some(self.holder())
             && (self.assigner.is_none() || ShardTable::of(&lease).is_some());
         if !ours && self.shared.end("another process holds it") {
-            tracing::error!(target: LOG_TARGET,
+            tracing::error!(
                 lease = self.settings.name,
                 holder = record.holder,
                 "another process took the Lease"
@@ -356,7 +353,7 @@ impl Candidate {
 
     fn keep(&mut self, lease: Lease, started: Instant, wall: SystemTime) {
         if lease.resource_version().is_none() {
-            tracing::error!(target: LOG_TARGET, lease = self.settings.name, "the API server returned a Lease without a version");
+            tracing::error!(lease = self.settings.name, "the API server returned a Lease without a version");
             return;
         }
         self.last_written = Some(lease);

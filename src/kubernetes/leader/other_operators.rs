@@ -47,9 +47,6 @@ use crate::{
     },
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::other_operators";
-
 /// Interval of checks while another operator may exist. A running operator renews its Lease more often.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// Interval of checks while this operator works. Each check is one list.
@@ -116,7 +113,7 @@ pub async fn acquire_exclusive(
         if let Some(held) = lease.take()
             && let Err(failure) = held.release().await
         {
-            tracing::warn!(target: LOG_TARGET, %failure, "cannot release the Lease. It expires by itself");
+            tracing::warn!(%failure, "cannot release the Lease. It expires by itself");
         }
         while detector.check().await != OtherOperators::None {
             sleep(CHECK_EVERY).await;
@@ -323,7 +320,7 @@ impl<F: FnMut(&OtherOperators)> Detector<F> {
             }
         }
         if self.ignored.insert(namespace.to_owned()) {
-            tracing::warn!(target: LOG_TARGET,
+            tracing::warn!(
                 namespace,
                 "ignoring what looks like another operator, because it has no known RBAC permission to change EtcdMembers"
             );
@@ -425,8 +422,7 @@ impl<F: FnMut(&OtherOperators)> Detector<F> {
                     return Err(failure);
                 }
                 if *refusals == REFUSALS {
-                    tracing::warn!(target: LOG_TARGET,
-                        %failure,
+                    tracing::warn!(%failure,
                         "the operator's RBAC role lacks a permission, so it may miss operators in other namespaces or report some that \
                          do no harm. Apply the ClusterRole of this release"
                     );

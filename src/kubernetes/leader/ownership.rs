@@ -14,9 +14,6 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::ownership";
-
 /// Reads the wall clock. Tests replace it.
 pub(crate) type WallClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
@@ -158,7 +155,7 @@ impl Shared {
         let term = tenure.term;
         drop(tenure);
         if new {
-            tracing::info!(target: LOG_TARGET, lease = self.name, term, "this process holds the Lease");
+            tracing::info!(lease = self.name, term, "this process holds the Lease");
             self.state.send_replace(LeaseState::Owner { term });
         }
     }
@@ -167,7 +164,7 @@ impl Shared {
     pub(crate) fn end(&self, why: &'static str) -> bool {
         let held = self.tenure().until.take().is_some();
         if held {
-            tracing::warn!(target: LOG_TARGET, lease = self.name, why, "this process no longer holds the Lease");
+            tracing::warn!(lease = self.name, why, "this process no longer holds the Lease");
             self.state.send_replace(LeaseState::Lost { why });
         }
         held
@@ -178,7 +175,7 @@ impl Shared {
             let next = LeaseState::Waiting { holder };
             let changed = *state != next;
             if changed {
-                tracing::info!(target: LOG_TARGET, lease = self.name, standing = ?next, "another process holds the Lease");
+                tracing::info!(lease = self.name, standing = ?next, "another process holds the Lease");
                 *state = next;
             }
             changed

@@ -21,9 +21,6 @@ use crate::{
     client::{WATCH_SECONDS, decode::LARGEST_PAGE},
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::secrets::watch";
-
 /// Namespace, name and resourceVersion of a Secret.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct SecretVersion {
@@ -116,7 +113,7 @@ pub(super) async fn run(shared: Weak<Shared>, api: Api<SecretVersion>, scope: Op
             Ok(Event::Apply(secret)) => shared.record_version(&key_of(&secret), secret.resource_version()),
             Ok(Event::Delete(secret)) => shared.record_version(&key_of(&secret), None),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, scope, %error, "cannot watch the metadata of Secrets. Trying again");
+                tracing::warn!(scope, %error, "cannot watch the metadata of Secrets. Trying again");
                 drop(shared);
                 tokio::time::sleep(retry_delay(&mut backoff, &error)).await;
             }

@@ -15,9 +15,6 @@ use crate::{
     convert::time::to_api,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::per_object::report";
-
 /// What the statuses of all kinds have in common.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -88,7 +85,7 @@ impl<'a> Reporter<'a> {
             let cluster = object.namespace().zip(object.cluster_name().map(str::to_owned));
             self.context.stores.set_refusal(self.uid, cluster.map(|cluster| (cluster, message)));
         } else if let Err(failure) = self.write(object, &CommonStatus::of(object), Some(&message)).await {
-            tracing::debug!(target: LOG_TARGET, %failure, "cannot report a refused write");
+            tracing::debug!(%failure, "cannot report a refused write");
         }
     }
 

@@ -28,9 +28,6 @@ use crate::{
     resources,
 };
 
-// Released: users filter by it.
-const LOG_TARGET: &str = "etcd_operator_kubernetes::schedules::verification";
-
 /// Maximum bytes of a recorded message. A webhook's refusal can have any length.
 const LONGEST_MESSAGE: usize = 2_048;
 
@@ -116,7 +113,7 @@ impl ScheduleReconciler {
                         json!({"lastVerified": record(result), "failedVerification": null}),
                     )
                     .await?;
-                tracing::info!(target: LOG_TARGET, namespace = schedule.namespace(), schedule = schedule.name_any(), "{message}");
+                tracing::info!(namespace = schedule.namespace(), schedule = schedule.name_any(), "{message}");
                 self.0.events.publish(schedule, Reason::SnapshotVerified, message);
                 return Ok(Requeue::Now);
             }
