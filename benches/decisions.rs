@@ -132,7 +132,6 @@ fn facts(n: u64) -> MemberFacts {
         running: false,
         outdated: false,
         matches_spec: false,
-        probe_reads_database: false,
         gated: false,
         awaits_injected: None,
         jwt_key: None,

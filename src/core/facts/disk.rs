@@ -31,8 +31,6 @@ pub const WAL_FILE: u64 = 64 * MIB;
 
 /// Bytes a second at which a slow disk or network copies a database.
 pub const COPY_RATE: u64 = 5_000_000;
-/// For how many seconds the liveness probe in Pods of earlier releases may fail.
-const PROBE_SECONDS: u64 = 120;
 
 /// The flags with which a Pod differs from its member's spec, so that etcd fits the volume.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -137,9 +135,4 @@ pub fn no_room_to_defragment(volume: u64, wal: u64, file: u64, copy: u64) -> Opt
             (needed.div_ceil(MIB) * 10).div_ceil(9),
         )
     })
-}
-
-/// Whether a liveness probe that reads the database may kill a member that defragments this many bytes in use.
-pub fn defragmentation_outlasts_probe(in_use: u64) -> bool {
-    in_use / COPY_RATE >= PROBE_SECONDS
 }

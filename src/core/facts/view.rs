@@ -388,8 +388,6 @@ pub struct PodView {
     pub matches_spec: bool,
     /// Whether a former EtcdMember created the Pod, from a spec that differs from the current one.
     pub outdated: bool,
-    /// Whether its liveness probe reads the database, which a defragmentation locks.
-    pub probe_reads_database: bool,
     /// The kubelet's restart count of the container.
     pub restarts: u32,
     /// Whether this is a recovery Pod: etcd runs once, with `--force-new-cluster`, and listens on loopback only.

@@ -26,7 +26,6 @@ use crate::{
         },
         membership::pause,
         recovery::quorum_loss,
-        rollout::liveness,
     },
 };
 
@@ -544,9 +543,6 @@ fn waits(s: &ClusterSituation) -> Option<(Reason, String)> {
     }
     if let Some(halt) = halt_reason(s) {
         return Some(halt);
-    }
-    if s.voters().any(|m| liveness::wants_restart(s, m)) {
-        return Some((Reason::RollingUpdate, changes(Reason::RollingUpdate)));
     }
     match cluster::next(s) {
         // Reported below, with a name.

@@ -319,7 +319,6 @@ fn step(case: &StatusInput<'_>) -> String {
             let why = match m.member.permit.as_ref().map(|permit| permit.reason) {
                 Some(Reason::ClientRemoved) => "to close the connections of a removed client",
                 Some(Reason::RestartRequested) => "as the annotation restarted-at asks",
-                Some(Reason::Defragmenting) => "with a liveness probe that allows a long defragmentation",
                 Some(Reason::CertificatesChanged) => "with other certificates",
                 Some(Reason::VoterMoves) => "to leave a node that it shares with another voter",
                 _ => "with the changed spec",

@@ -121,7 +121,7 @@ pub enum Command {
         /// The cluster.
         #[command(flatten)]
         arg: ClusterArg,
-        /// Defragment even if a volume may fill up, or a liveness probe may kill a member
+        /// Defragment even if a volume may fill up
         #[arg(long)]
         force: bool,
     },

@@ -8,11 +8,10 @@ use std::time::Duration;
 use etcd_operator_access::by_name;
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions, names,
-    pods::probe_reads_database,
 };
 use etcd_operator_core::{disk, etcd::EtcdFailure};
 use etcd_operator_etcd::EtcdReads as _;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
 use super::{ClusterArg, Failure, Kubernetes, Screen, Selection, qualified_name};
@@ -56,7 +55,7 @@ pub(super) async fn run(
         let voters = all_voters(&selection).await?;
         let Some(voter) = voters.iter().find(|v| v.name == member) else { continue };
         if !force {
-            check_survives(kubernetes, &selection, voter).await?;
+            check_room(kubernetes, &selection, voter).await?;
         }
         if voter.leads
             && let Some(transferee) = voters.iter().filter(|v| !v.leads).max_by_key(|v| v.raft_index)
@@ -75,21 +74,15 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Refuses if the defragmentation may end the member's process.
-async fn check_survives(
-    kubernetes: &Kubernetes,
-    selection: &Selection,
-    voter: &Voter,
-) -> Result<(), Failure> {
+/// Refuses if the defragmentation may fill the member's volume.
+async fn check_room(kubernetes: &Kubernetes, selection: &Selection, voter: &Voter) -> Result<(), Failure> {
     let name = &voter.name;
     let Some(member) = selection.members.iter().find(|m| m.name_any() == *name) else { return Ok(()) };
     let (namespace, claim) = (member.namespace().unwrap_or_default(), names::pvc(name));
-    let (pods, claims) =
-        (kubernetes.api::<Pod>(&namespace), kubernetes.api::<PersistentVolumeClaim>(&namespace));
+    let claims = kubernetes.api::<PersistentVolumeClaim>(&namespace);
     // The command needs no right to read PVCs.
     let pvc = request(format!("reading PVC {namespace}/{claim}"), by_name::get(&claims, &claim)).await.ok();
-    let pod = request(format!("reading Pod {namespace}/{name}"), by_name::get(&pods, name)).await?;
-    match danger(member, &pod, pvc.as_ref(), voter.db_size, voter.in_use) {
+    match explain_no_room(member, pvc.as_ref(), voter.db_size, voter.in_use) {
         None => Ok(()),
         Some(why) => Err(Failure::refused(format!(
             "{name} and the remaining members were not defragmented: {why}. To take the risk, add --force"
@@ -97,10 +90,9 @@ async fn check_survives(
     }
 }
 
-/// What may end a member whose database `file` has these bytes `in_use`. Without a PVC, the size in its spec counts.
-fn danger(
+/// Why the volume cannot hold a copy of the bytes `in_use` beside the database `file`. Without a PVC, the size in the spec counts.
+fn explain_no_room(
     member: &EtcdMember,
-    pod: &Pod,
     pvc: Option<&PersistentVolumeClaim>,
     file: u64,
     in_use: u64,
@@ -111,18 +103,7 @@ fn danger(
     let volume = bytes(capacity.unwrap_or(&storage.size)).and_then(|volume| u64::try_from(volume).ok());
     let size = bytes(&member.spec.storage.size).and_then(|size| u64::try_from(size).ok());
     let wal = EtcdOptions::wal_bytes(member.spec.options.as_ref(), size.unwrap_or(u64::MAX));
-    // Most disks are fast enough, so only a member that has been killed before is spared.
-    let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let is_killed = containers.any(|c| {
-        c.last_state.iter().flat_map(|last| &last.terminated).any(|end| {
-            end.exit_code == 137 && end.reason.as_deref() != Some("OOMKilled") && c.name == names::CONTAINER
-        })
-    }) && disk::defragmentation_outlasts_probe(in_use)
-        && pod.spec.iter().flat_map(|spec| &spec.containers).any(probe_reads_database);
-    let probe = "the liveness probe of its Pod kills a defragmentation after two minutes. Run kubectl etcd restart first";
-    volume
-        .and_then(|volume| disk::no_room_to_defragment(volume, wal, file, in_use))
-        .or_else(|| is_killed.then(|| probe.to_owned()))
+    disk::no_room_to_defragment(volume?, wal, file, in_use)
 }
 
 /// Refuses while the operator changes the members. The operator keeps trying after the progress deadline.
@@ -193,22 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn a_small_volume_and_an_old_probe_are_dangers() {
+    fn a_volume_without_room_for_the_copy_is_refused() {
         let member = healthy().members.remove(0);
         let large: PersistentVolumeClaim =
             from_value(json!({"metadata": {}, "status": {"capacity": {"storage": "8Gi"}}})).unwrap();
-        let check = |path: &str, pvc: Option<&PersistentVolumeClaim>, mib: u64| {
-            let etcd = json!({"name": "etcd", "livenessProbe": {"httpGet": {"path": path, "port": 2381}}});
-            let status = json!({"containerStatuses": [{"name": "etcd", "lastState": {"terminated": {"exitCode": 137}}}]});
-            let pod: Pod =
-                from_value(json!({"metadata": {}, "spec": {"containers": [etcd]}, "status": status}))
-                    .unwrap();
-            danger(&member, &pod, pvc, mib * disk::MIB, mib * disk::MIB)
-        };
-        assert_eq!(check("/livez", None, 200), None);
-        assert!(check("/livez", None, 400).unwrap().contains("1024 MiB has no room"));
-        assert_eq!(check("/livez", Some(&large), 400), None);
-        assert!(check("/livez", Some(&large), 600).unwrap().contains("liveness probe"));
-        assert_eq!(check("/livez?exclude=serializable_read", Some(&large), 600), None);
+        let check = |pvc, mib: u64| explain_no_room(&member, pvc, mib * disk::MIB, mib * disk::MIB);
+        assert_eq!(check(None, 200), None);
+        assert!(check(None, 400).unwrap().contains("1024 MiB has no room"));
+        assert_eq!(check(Some(&large), 400), None);
     }
 }

@@ -6,8 +6,7 @@ use std::fmt::Debug;
 
 use etcd_operator_api::{
     EtcdCluster, EtcdDefrag, EtcdDefragPolicy, EtcdMember, EtcdPrefixRestore, EtcdSnapshot,
-    EtcdSnapshotSchedule, SnapshotPhase, labels, names,
-    pods::{is_ready, probe_reads_database},
+    EtcdSnapshotSchedule, SnapshotPhase, labels, names, pods::is_ready,
 };
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -162,11 +161,10 @@ impl Watched for PersistentVolumeClaim {
 
 impl Watched for Pod {
     fn prune(&mut self) {
-        // Keeps only what messages name, the location of etcd's data, its quota, and an outdated liveness probe.
+        // Keeps only what messages name, the location of etcd's data, and its quota.
         let named = |containers: Vec<Container>| {
             let kept = containers.into_iter().filter(|c| names::is_own_container(&c.name));
             kept.map(|c| {
-                let is_outdated = probe_reads_database(&c);
                 let args = c
                     .args
                     .into_iter()
@@ -176,7 +174,6 @@ impl Watched for Pod {
                 Container {
                     name: c.name,
                     image: c.image,
-                    liveness_probe: c.liveness_probe.filter(|_| is_outdated),
                     volume_mounts: c.volume_mounts.filter(|_| !args.is_empty()),
                     args: (!args.is_empty()).then_some(args),
                     ..Default::default()
@@ -239,16 +236,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn a_pod_keeps_a_liveness_probe_only_if_that_reads_the_database() {
-        for (path, kept) in [("/livez", true), ("/livez?exclude=serializable_read", false)] {
-            let etcd = json!({"name": "etcd", "livenessProbe": {"httpGet": {"path": path, "port": 2381}}});
-            let mut pod: Pod = serde_json::from_value(json!({"spec": {"containers": [etcd]}})).unwrap();
-            pod.prune();
-            assert_eq!(pod.spec.unwrap().containers[0].liveness_probe.is_some(), kept);
-        }
-    }
 
     #[test]
     fn a_pod_keeps_the_node_and_the_zone_by_which_its_neighbours_are_known() {

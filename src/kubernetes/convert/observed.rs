@@ -350,11 +350,6 @@ pub fn pod(object: &Pod, owner: &EtcdMember) -> PodView {
         },
         outdated: as_specified == Some(false),
         matches_spec: adoption::matches_spec(object, owner),
-        probe_reads_database: object
-            .spec
-            .iter()
-            .flat_map(|spec| &spec.containers)
-            .any(pods::probe_reads_database),
         restarts: restarts.map_or(0, |count| u32::try_from(count).unwrap_or_default()),
         running: container.is_some_and(is_running),
         trouble: injected.or(of_ours),

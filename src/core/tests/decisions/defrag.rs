@@ -370,41 +370,6 @@ fn without_a_list_nobody_is_taken_for_done() {
 }
 
 #[test]
-fn a_pod_whose_probe_would_kill_a_long_defragmentation_is_replaced_for_it_and_for_nothing_else() {
-    let (mut s, memory, view) = (three(), DefragMemory::default(), view(vec![defrag("a")]));
-    steps::pod_of(&mut s.members[1]).probe_reads_database = true;
-    steps::fill(&mut s, 1_000);
-    for m in &mut s.members {
-        steps::pvc_of(m).capacity = Some(8 * GIB);
-        let Probe::Answered { status, .. } = &mut m.probe else { panic!() };
-        status.db_size = 2 * GIB;
-    }
-    let restarted = |s: &mut ClusterSituation, first: Option<&DefragView>| {
-        s.to_defragment = pending(first, s);
-        steps::next(s)
-    };
-    assert_eq!(restarted(&mut s, None), None, "an upgrade of the operator restarts nothing");
-
-    let mut full = s.clone();
-    steps::raise(&mut full, "NOSPACE");
-    steps::stop(&mut full, 2, None);
-    assert_eq!(restarted(&mut full, None), None, "the first attempt against the alarm waits for nothing");
-    steps::pod_of(&mut full.members[1]).restarts = 1;
-    assert_eq!(restarted(&mut full, None), Some(1));
-
-    full.cluster.is_rolling_update = false;
-    assert_eq!(restarted(&mut full, None), Some(1), "OnDelete does not hold back the cure");
-    steps::pod_of(&mut full.members[1]).outdated = true;
-    assert_eq!(restarted(&mut full, None), None, "the next Pod would have another spec");
-
-    s.cluster.is_rolling_update = false;
-    assert_eq!(restarted(&mut s, view.defrags.first()), Some(1));
-    assert_eq!(said(&view, &s), (Phase::Pending, Reason::RollingUpdate));
-    steps::fill(&mut s, 500);
-    assert_eq!((steps::next(&s), asked(&view, &s, &memory)), (None, Some("m1".into())));
-}
-
-#[test]
 fn scattered_pages_are_defragmented_before_the_alarm_and_the_leader_goes_last() {
     let (mut s, mut memory) = (three(), DefragMemory::default());
     assert_eq!(relief(&s, &memory), None);

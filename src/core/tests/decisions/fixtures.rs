@@ -147,7 +147,6 @@ pub(crate) fn pod(n: u64) -> PodView {
         running: false,
         outdated: false,
         matches_spec: false,
-        probe_reads_database: false,
         gated: false,
         awaits_injected: None,
         jwt_key: None,

@@ -263,7 +263,6 @@ impl Server {
                     running: false,
                     outdated: false,
                     matches_spec: false,
-                    probe_reads_database: false,
                     gated: false,
                     awaits_injected: None,
                     jwt_key: None,

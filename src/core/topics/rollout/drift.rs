@@ -119,11 +119,7 @@ pub(crate) fn is_under_way(s: &ClusterSituation) -> bool {
 pub(super) fn changes_spec(reason: Reason) -> bool {
     !matches!(
         reason,
-        Reason::VolumeGrows
-            | Reason::RestartRequested
-            | Reason::ClientRemoved
-            | Reason::Defragmenting
-            | Reason::VoterMoves
+        Reason::VolumeGrows | Reason::RestartRequested | Reason::ClientRemoved | Reason::VoterMoves
     )
 }
 

@@ -43,10 +43,7 @@ pub(super) struct Update<'a> {
 impl Update<'_> {
     /// Whether the member keeps its spec, even one that differs from the target.
     pub(super) fn only_restarts(&self) -> bool {
-        matches!(
-            self.reason,
-            Reason::RestartRequested | Reason::ClientRemoved | Reason::Defragmenting | Reason::VoterMoves
-        )
+        matches!(self.reason, Reason::RestartRequested | Reason::ClientRemoved | Reason::VoterMoves)
     }
 
     /// Whether the member's Pod gets other settings.

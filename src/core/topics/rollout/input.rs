@@ -3,7 +3,7 @@
 use super::{
     drift,
     holds::{self, Hold, Update, Urgency},
-    liveness, metadata, pod_budget,
+    metadata, pod_budget,
     policy::{self, Member, Phase, Revision, Rollout, State},
     volume_expansion,
 };
@@ -208,16 +208,7 @@ fn reason(s: &ClusterSituation, m: &MemberFacts) -> Option<Reason> {
     let only_restarts = |why: &Reason| matches!(why, Reason::RestartRequested | Reason::ClientRemoved);
     let due = due.filter(|why| !only_restarts(why) || can_restart(m) || !is_down(s, m));
     let due = due.or(for_metadata.then_some(Reason::SpecChanged));
-    if is_down(s, m) {
-        return due.or_else(|| has_outgrown_tmpfs(s, m));
-    }
-    // A defragmentation does not wait for the window, as a changed spec does.
-    let defragments = liveness::wants_restart(s, m).then_some(Reason::Defragmenting);
-    if s.is_outside_window() && due.is_some_and(drift::needs_window) {
-        defragments.or(due)
-    } else {
-        due.or(defragments)
-    }
+    if is_down(s, m) { due.or_else(|| has_outgrown_tmpfs(s, m)) } else { due }
 }
 
 /// A requested restart would lose data in memory, so it waits until the member can be replaced.

@@ -9,7 +9,6 @@ pub mod downgrade;
 pub(crate) mod drift;
 mod holds;
 mod input;
-pub(crate) mod liveness;
 pub mod log_padding;
 mod metadata;
 pub(crate) mod pause;
