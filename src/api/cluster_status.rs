@@ -186,18 +186,6 @@ pub struct LastGoodStatus {
     #[schemars(schema_with = "crate::schema::any_object")]
     pub spec: ObservedClusterSpec,
 
-    /// Deprecated: no longer written.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failing_members: Vec<String>,
-
-    /// Deprecated: no longer written.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub not_starting_members: Vec<String>,
-
-    /// Deprecated: no longer written.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lost_quorum: bool,
-
     /// The links that are broken with this template too. They cause no rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken_links: Vec<BrokenLinkStatus>,
@@ -249,10 +237,6 @@ pub struct RollbackStatus {
 
     /// How it failed.
     pub message: String,
-
-    /// Deprecated: no longer written.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_cure: bool,
 }
 
 /// A voter that cannot connect to another voter.

@@ -2,7 +2,7 @@
 //! looked up in the others. Each doc comment is the reason's help text in `docs/reasons.md`. Its second paragraph is the remedy
 //! that `kubectl etcd doctor` prints, with the real names in place of `<cluster>`, `<member>` and `<schedule>`.
 //!
-//! A reason's name is part of the API: users alert on it. Add, never rename.
+//! A reason's name is part of the API: users alert on it. A change needs an upgrade step in the changelog.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,8 +29,7 @@ macro_rules! reasons {
                 matches!(self.severity(), Severity::Warning)
             }
 
-            /// Whether only the Go operator or an earlier build reports it. The name stays taken, so that it never means
-            /// anything else.
+            /// Whether only the Go operator reports it. A cluster that is taken over may still have it in a condition.
             #[must_use]
             pub const fn is_reserved(self) -> bool {
                 matches!(self.severity(), Severity::Reserved)
@@ -201,28 +200,6 @@ reasons! {
 
     // Invalid or risky specs.
 
-    /// An earlier build did not support this kind. This build supports every kind.
-    Reserved KindNotSupportedYet,
-    /// The spec used a field that an earlier build did not support. This build supports every field.
-    Reserved FieldNotSupportedYet,
-    /// An earlier build replaced a learner that made no progress.
-    Reserved LearnerStalled,
-    /// Defined by an earlier build, and never reported.
-    Reserved ClusterAdopted,
-    /// Defined by an earlier build, and never reported.
-    Reserved MemberReplaced,
-    /// Defined by an earlier build, and never reported.
-    Reserved MembersHealthy,
-    /// Defined by an earlier build, and never reported.
-    Reserved PodReplaced,
-    /// Defined by an earlier build, and never reported.
-    Reserved PodStarting,
-    /// Defined by an earlier build, and never reported.
-    Reserved ScalingUp,
-    /// Defined by an earlier build, and never reported.
-    Reserved VolumeDeleted,
-    /// Defined by an earlier build, and never reported.
-    Reserved VolumePending,
     /// The spec is refused. It contradicts itself or asks for something impossible. The operator does not apply the spec, but
     /// still recreates missing Pods.
     ///

@@ -30,7 +30,6 @@ use crate::{
         observed::cluster_state,
         snapshot::status,
         time::to_api,
-        was_refused,
     },
     resources::{self, BuildError},
 };
@@ -144,8 +143,7 @@ impl ControllerContext {
         let cluster = self.stores.get::<EtcdCluster>(&namespace, snapshot.cluster());
         let phase = snapshot.current_status().and_then(|status| status.phase);
         SnapshotView {
-            ended: matches!(phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed))
-                || snapshot.current_status().is_some_and(|status| was_refused(&status.conditions)),
+            ended: matches!(phase, Some(SnapshotPhase::Complete | SnapshotPhase::Failed)),
             cluster: cluster.as_deref().map_or(ClusterState::Absent, cluster_state),
             pod: pod.map(|pod| agent(pod, cluster.as_deref())),
             image_known: self.image.is_some(),

@@ -11,7 +11,7 @@ use etcd_operator_core::{
 use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Time};
 use kube::ResourceExt;
 
-use crate::convert::{set_ready, was_refused};
+use crate::convert::set_ready;
 
 /// The default of `quotaUsageAbove`, unless the rule sets `freeSpaceAbove`.
 const QUOTA_USAGE: u64 = 80;
@@ -20,7 +20,6 @@ const QUOTA_USAGE: u64 = 80;
 pub(crate) fn has_ended(defrag: &EtcdDefrag) -> bool {
     let Some(status) = &defrag.status else { return false };
     matches!(status.phase, Some(DefragPhase::Complete | DefragPhase::Failed))
-        || was_refused(&status.conditions)
 }
 
 /// Core's view of an EtcdDefrag.

@@ -33,13 +33,6 @@ mod voter_move;
 pub(crate) mod x509;
 
 use etcd_operator_api::{Reason, conditions, readiness::Readiness};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-
-/// Whether an earlier operator version marked the object as unsupported. Users do not expect work on it to start now.
-pub(crate) fn was_refused(conditions: &[Condition]) -> bool {
-    let ready = conditions::find(conditions, conditions::READY);
-    ready.is_some_and(|ready| ready.reason == "KindNotSupportedYet")
-}
 
 /// Sets the Ready condition, and the conditions that follow from it. `failed` means that the object has failed for good.
 pub(crate) fn set_ready(status: Readiness<'_>, ready: bool, failed: bool, reason: Reason, message: &str) {

@@ -95,11 +95,7 @@ pub(super) fn write(object: &EtcdCluster, record: &ClusterRecord, status: &mut E
                 restarted_at: rollback.restart.clone(),
                 member: rollback.member.to_string(),
                 message: rollback.why.clone(),
-                may_cure: false,
             }),
-            failing_members: Vec::new(),
-            not_starting_members: Vec::new(),
-            lost_quorum: false,
         })
     });
     status.derived_quota_bytes = record.derived.quota.map(signed);
@@ -381,14 +377,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_of_the_previous_release_has_no_retry_and_loses_its_deprecated_fields() {
+    fn a_stored_rollback_without_a_retry_opens_and_loses_its_unknown_fields() {
         let cluster = settled(old_spec());
         let spec = status(&cluster)["observed"].clone();
         let kept = json!({"spec": spec, "rollback": {"generation": 7, "member": "db-a", "message": "why"}});
         let cluster = edited(&cluster, &json!({"status": {"lastGood": kept}}));
-        let deprecated = json!({"failingMembers": ["db-b"], "notStartingMembers": ["db-b"], "lostQuorum": true,
+        let unknown = json!({"failingMembers": ["db-b"], "notStartingMembers": ["db-b"], "lostQuorum": true,
             "rollback": {"mayCure": true}});
-        let cluster = edited(&cluster, &json!({"status": {"lastGood": deprecated}}));
+        let cluster = edited(&cluster, &json!({"status": {"lastGood": unknown}}));
         let record = observed::cluster_record(&cluster);
         assert!(record.last_good.as_ref().unwrap().retry.is_none());
         assert_eq!(status(&written(&cluster, &record))["lastGood"], kept);

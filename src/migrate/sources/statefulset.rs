@@ -15,7 +15,7 @@ use crate::{args::Overrides, etcd_flags::flags};
 pub(crate) const RELEASE: &str = "meta.helm.sh/release-name";
 
 /// The recipes for the charts that ship an etcd.
-const CHARTS: &str = "docs/migration-charts.md";
+const CHARTS: &str = "docs/migration.md";
 
 fn template(observed: &Observed) -> Pod {
     let spec = observed.statefulset.as_ref().and_then(|set| set.spec.as_ref());

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// Whether the argument names a folder. A directory that exists wins over a cluster of its name, as in earlier releases.
+/// Whether the argument names a folder. A directory that exists wins over a cluster of its name.
 pub(super) fn is_folder(text: &str, FolderArgs { of, store, store_ca }: &FolderArgs) -> bool {
     let has_options =
         of.is_some() || store.endpoint.is_some() || store.region.is_some() || store_ca.is_some();

@@ -58,14 +58,6 @@ fn without_a_rule_a_mostly_empty_file_is_reclaimed_at_every_quota() {
     }
 }
 
-#[test]
-fn one_that_an_earlier_build_has_refused_does_not_begin_with_an_upgrade() {
-    let refused = json!({"conditions": [{"type": "Ready", "status": "False", "reason": "KindNotSupportedYet",
-        "message": "", "lastTransitionTime": "2024-01-01T00:00:00Z"}]});
-    assert!(has_ended(&defrag(json!({"clusterRef": {"name": "db"}}), refused)));
-    assert!(!has_ended(&defrag(json!({"clusterRef": {"name": "db"}}), json!({"conditions": []}))));
-}
-
 fn time(second: i64) -> Time {
     Time(Timestamp::from_second(second).unwrap())
 }
