@@ -479,6 +479,9 @@ fn every_step_of_ci_is_in_the_table_that_says_how_to_repeat_it() {
             continue;
         };
         let fixed = step.bytes().all(|b| b.is_ascii_lowercase() || b == b'-');
-        assert!(!fixed || table.contains(&format!("| {step} |")), "docs/contributing/development.md lacks {step}");
+        assert!(
+            !fixed || table.contains(&format!("| {step} |")),
+            "docs/contributing/development.md lacks {step}"
+        );
     }
 }

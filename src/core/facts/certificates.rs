@@ -309,7 +309,7 @@ pub struct TlsView {
     pub peers_by_address: bool,
     /// The CRL of the client port. None if the operator signs no certificates there, and knows of none that it has signed.
     pub crl: Option<Box<CrlView>>,
-    /// Whether members make their own certificates for the peer port, as in some clusters of earlier operators.
+    /// Whether members make their own certificates for the peer port, as in some migrated clusters.
     pub peer_auto: bool,
     /// The annotation `clients-use`: whether all clients use plaintext or TLS, according to the user.
     pub clients_use: Option<Stage>,

@@ -51,7 +51,7 @@ pub struct DefragQueue {
 }
 
 /// The members that the `first` EtcdDefrag has yet to defragment. Under NOSPACE only the next member, once its container has
-/// restarted: most disks are fast enough for a first attempt in any Pod.
+/// restarted: the defragmentation may have exceeded its memory limit, so that only a Pod with the new spec can end the alarm.
 pub fn pending(first: Option<&DefragView>, s: &ClusterSituation) -> Vec<MemberName> {
     if s.has_alarm(Alarm::NoSpace) {
         let Some(NospaceStep::Defragment(m)) = nospace::remedy(s) else { return Vec::new() };

@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(presented(&found), text(&a));
         assert!(found.ca.contains(old.pem().trim()) && found.ca.contains(new.pem().trim()));
         assert_eq!(presented(&dial(&b, Some(&own), std::slice::from_ref(&b))), text(&own));
-        // A member of an earlier operator reads the Secret of the spec, which has another CA by now.
+        // A member of the Go operator reads the Secret of the spec, which has another CA by now.
         assert_eq!(presented(&dial(&own, Some(&own), std::slice::from_ref(&a))), text(&a));
         // The Secret with the operator's certificate is not named any more, and the Pod still asks for one.
         assert_eq!(presented(&dial(&a, None, std::slice::from_ref(&a))), text(&a));

@@ -499,7 +499,7 @@ fn is_like(a: &Certificates, b: &Certificates, now: Time) -> bool {
 
 /// Whether a member that has moved to `step` and a member that has not accept each other.
 fn keeps_peers(s: &ClusterSituation, view: &PortView, copy: &Certificates, step: &Certificates) -> bool {
-    // A member of an earlier operator mounts the spec's Secret directly. It presents the new certificate, but trusts the CAs
+    // A member of the Go operator mounts the spec's Secret directly. It presents the new certificate, but trusts the CAs
     // from its start.
     let Source::Usable(source) = &view.source else { return false };
     let direct = Certificates { trusts: copy.trusts.clone(), ..source.clone() };

@@ -45,7 +45,7 @@ fn present(s: &ClusterSituation, port: Port) -> Option<Stage> {
     if recorded.has_certificates() || former(s, port).is_some() {
         return Some(recorded);
     }
-    // An earlier operator records nothing about TLS. If members differ, those that agree with the spec count.
+    // The Go operator records nothing about TLS. If members differ, those that agree with the spec count.
     let asked = s.cluster.tls.port(port).is_some();
     Some(s.members.iter().map(of).min_by_key(|stage| stage.has_certificates() != asked).unwrap_or(recorded))
 }
