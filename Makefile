@@ -64,7 +64,7 @@ lint: ## Run rustfmt, clippy and, where installed, shellcheck, go vet, actionlin
 	@hack/test lint
 
 docs: crds ## Regenerate the reference pages, manifests and simulation stories
-	UPDATE_DOCS=1 cargo test --quiet --locked -p etcd-operator --test plain -- catalogue:: docs:: texts::
+	UPDATE_DOCS=1 cargo test --quiet --locked -p etcd-operator --test plain -- catalogue:: docs::
 	UPDATE_DOCS=1 cargo test --quiet --locked -p etcd-operator-core --test simulation the_stories
 
 crds: ## Regenerate deploy/crds and deploy/examples from the Rust types, and copy them into the chart

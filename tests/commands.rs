@@ -66,7 +66,9 @@ fn pages() -> Vec<PathBuf> {
         let entries = fs::read_dir(root().join(directory)).expect("the directory can be listed");
         entries.map(|entry| entry.expect("the directory can be listed").path()).collect::<Vec<_>>()
     };
-    let all = [files(""), files("docs"), files("docs/adr"), files("tests/testbed")].concat();
+    let all =
+        [files(""), files("docs"), files("docs/adr"), files("docs/contributing"), files("tests/testbed")]
+            .concat();
     all.into_iter().filter(|path| path.extension().is_some_and(|e| e == "md")).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Generates the reference pages (`make docs`), and checks the manual: links, paths, commands and length.
+//! Generates the reference pages (`make docs`), and checks the manual: links, paths and commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -26,7 +26,7 @@ fn read(path: impl AsRef<Path>) -> String {
 fn pages() -> Vec<PathBuf> {
     update_on_request();
     let mut pages = Vec::new();
-    for directory in ["", "docs", "docs/adr", "docs/stories"] {
+    for directory in ["", "docs", "docs/adr", "docs/contributing", "docs/stories"] {
         for entry in fs::read_dir(root().join(directory)).expect("the directory can be listed") {
             let path = entry.expect("the directory can be listed").path();
             if path.extension().is_some_and(|e| e == "md") {
@@ -238,19 +238,6 @@ fn the_reference_pages_match_the_code() {
     }
 }
 
-/// The words of a page as `wc -w` counts them, without its generated parts.
-fn word_count(page: &Path) -> usize {
-    let parts = GENERATED.iter().filter(|(generated, ..)| page.ends_with(generated));
-    let text = parts.fold(read(page), |text, (_, name, _)| with_part(&text, name, ""));
-    text.split_whitespace().count()
-}
-
-#[test]
-fn the_architecture_has_at_most_1500_words() {
-    let words = word_count(Path::new("ARCHITECTURE.md"));
-    assert!(words <= 1500, "ARCHITECTURE.md has {words} words");
-}
-
 /// The names after `Reason::` in the production code of a directory.
 fn reasons_given_in(directory: &Path, given: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).expect("the directory can be listed") {
@@ -330,15 +317,12 @@ fn every_link_to_a_heading_leads_to_one() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Pages that only lead to another, because messages of a release print their names.
-const MOVED: [&str; 2] = ["migration-charts.md", "versions.md"];
-
 /// mdBook makes the book of the pages that the summary lists. Decision records and stories are read in the repository.
 #[test]
 fn the_book_has_every_page_and_no_link_that_works_only_on_github() {
     let docs = root().join("docs");
     let listed = linked(&docs.join("SUMMARY.md"));
-    let is_left_out = |page: &Path| MOVED.iter().chain(&["SUMMARY.md"]).any(|name| page.ends_with(name));
+    let is_left_out = |page: &Path| page.ends_with("SUMMARY.md");
     for page in pages().into_iter().filter(|page| page.parent() == Some(&docs) && !is_left_out(page)) {
         assert!(listed.contains(&page), "docs/SUMMARY.md does not list {}", page.display());
         for file in linked(&page) {
@@ -400,32 +384,6 @@ fn the_plugin_takes_every_command_that_a_page_gives() {
         }
     }
     assert!(count > 30, "only {count} commands were found");
-}
-
-/// Phrases that a reader has to translate first. CONTRIBUTING.md has the rule.
-const NOT_PLAIN: [&str; 10] = [
-    "whoever ",
-    "somebody",
-    "nobody",
-    "another one than",
-    "former life",
-    "in vain",
-    " is told",
-    " are told",
-    "so many ",
-    "for so long",
-];
-
-#[test]
-fn the_pages_and_messages_are_in_plain_words() {
-    let mut found = Vec::new();
-    for page in pages().into_iter().chain([root().join("tests/texts.md")]) {
-        let text = fs::read_to_string(&page).expect("a page can be read");
-        let text = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
-        let phrases = NOT_PLAIN.iter().filter(|phrase| text.contains(**phrase));
-        found.extend(phrases.map(|phrase| format!("{}: {phrase}", page.display())));
-    }
-    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]

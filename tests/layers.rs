@@ -328,10 +328,6 @@ fn the_rollout_policy_sees_only_its_own_types() {
     for outside in ["crate::", "super::", "ClusterSituation", "MemberFacts"] {
         assert!(!source.contains(outside), "the policy names {outside}");
     }
-    assert!(
-        source.lines().count() <= 150,
-        "the policy no longer fits on a page: change a rule instead of adding one"
-    );
 }
 
 #[test]

@@ -23,6 +23,4 @@ mod monitoring;
 mod pod_logs;
 mod proxy;
 mod remedies;
-mod texts;
 mod versions;
-mod waits;

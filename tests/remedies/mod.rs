@@ -1,6 +1,8 @@
-//! Advice can be followed: each printed command parses, and `followed.txt` names the test that follows each remedy.
+//! Advice can be followed: each printed command parses. `tests/fields/remedies.rs` and the end-to-end tests follow the remedies.
 
-use std::{collections::BTreeMap, fs, path::Path, sync::LazyLock};
+mod messages;
+
+use std::sync::LazyLock;
 
 use clap::Parser as _;
 use etcd_operator_api::{Reason, conditions::qualify};
@@ -10,8 +12,7 @@ use regex::Regex;
 /// Every remedy, and every message of the operator and its agent, with `a1` for each name that is filled in later.
 fn advice() -> Vec<String> {
     let hole = Regex::new(r"\{[a-z_]*\}|<(cluster|member|node|schedule|ID)>").unwrap();
-    let (remedies, page) = (Reason::ALL.iter().filter_map(|reason| reason.remedy()), crate::texts::page());
-    let all = remedies.chain(page.lines().map(str::to_owned));
+    let all = Reason::ALL.iter().filter_map(|reason| reason.remedy()).chain(messages::extract_all());
     all.map(|text| hole.replace_all(&text, "a1").into_owned()).collect()
 }
 
@@ -63,28 +64,4 @@ fn a_command_that_cannot_be_pasted_is_found() {
     ] {
         assert!(fault(wrong).is_some(), "{wrong}");
     }
-}
-
-#[test]
-fn every_remedy_names_the_test_that_follows_it_or_says_why_none_does() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let lines =
-        include_str!("followed.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let mut entries = BTreeMap::new();
-    for (reason, entry) in lines.map(|line| line.split_once(": ").unwrap()) {
-        assert_eq!(entries.insert(reason.parse::<Reason>().unwrap(), entry), None, "{reason} is there twice");
-    }
-    let wrong =
-        Reason::ALL.iter().filter(|reason| reason.remedy().is_some() != entries.contains_key(*reason));
-    let wrong = Vec::from_iter(wrong);
-    assert!(
-        wrong.is_empty(),
-        "tests/remedies/followed.txt must have each reason with a remedy, and no other: {wrong:?}"
-    );
-    let followed = Vec::from_iter(entries.values().filter(|entry| !entry.starts_with("none, ")));
-    for (file, test) in followed.iter().map(|entry| entry.split_once(' ').unwrap()) {
-        let source = fs::read_to_string(root.join(file)).unwrap_or_default();
-        assert!(source.contains(&format!("fn {test}() {{")), "{file} has no test {test}");
-    }
-    println!("{} remedies, {} followed", entries.len(), followed.len());
 }

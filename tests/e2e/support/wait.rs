@@ -1,5 +1,5 @@
 //! Assertions on Kubernetes objects. The operator promises no order between its writes to different objects, so a test waits
-//! for each object that it asserts on. `tests/waits.rs` fails a test that reads one once instead.
+//! for each object that it asserts on.
 
 use std::fmt::Debug;
 use std::time::Duration;

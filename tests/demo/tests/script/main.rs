@@ -1,11 +1,9 @@
-//! `hack/demo` and `tests/testbed/prerequisites` on a user's machine. Scripts answer in place of the programs that would change
+//! `hack/demo` with a user's own kubectl context. Scripts answer in place of the programs that would change
 //! the machine or a cluster, and note each call. `tests/e2e/on_testbed/serial/demo.rs` has the real thing.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod current;
-mod packages;
-mod testbed;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -14,15 +12,7 @@ use std::process::{Command, Stdio};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Runs the command with `$AS` set. Only notes a command for another user.
-const SUDO: &str = r#"
-while [[ $1 == -* ]]; do
-  case $1 in -u) exit ;; -p) shift ;; esac
-  shift
-done
-AS=root exec "$@""#;
-
-/// A Linux machine with an ordinary user who may use sudo. It has no Rust.
+/// A Linux machine with an ordinary user. It has no Rust.
 struct Machine {
     directory: PathBuf,
     settings: Vec<(&'static str, String)>,
@@ -43,13 +33,12 @@ impl Machine {
         Self { directory, settings: Vec::new() }
             .stub("id", "echo 1000")
             .stub("uname", "case $1 in -s) echo Linux ;; *) echo Linux x86_64 ;; esac")
-            .stub("sudo", SUDO)
             .stub("demo", "")
     }
 
     fn stub(self, program: &str, script: &str) -> Self {
         let file = self.directory.join(program);
-        let note = format!(r#"echo "${{AS:+$AS: }}{program} $*" >>"$NOTES""#);
+        let note = format!(r#"echo "{program} $*" >>"$NOTES""#);
         fs::write(&file, format!("#!/bin/bash\n{note}\n{script}\n")).unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
         self
@@ -96,10 +85,10 @@ impl Machine {
         said
     }
 
-    /// The calls of a stub, in order. Those through sudo begin with `root: `.
+    /// The calls of a stub, in order.
     fn calls(&self, program: &str) -> Vec<String> {
         let notes = fs::read_to_string(self.directory.join("notes")).unwrap();
-        let is_its = |call: &&str| call.trim_start_matches("root: ").split(' ').next() == Some(program);
+        let is_its = |call: &&str| call.split(' ').next() == Some(program);
         notes.lines().filter(is_its).map(str::to_owned).collect()
     }
 }

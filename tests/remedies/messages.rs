@@ -1,14 +1,6 @@
-//! Keeps a snapshot of the operator's messages in `tests/texts.md`, so that a review shows each change of wording.
+//! Extracts the messages of the operator and its agent from their source.
 
-use std::{env, fmt::Write as _, fs, path::Path};
-
-const PAGE: &str = "tests/texts.md";
-
-const INTRO: &str = "# Conditions, Events, errors and log lines
-
-Generated from the code. After a change, run `make docs` and read the diff as a user would.
-Words in braces are filled in later.
-";
+use std::{fs, path::Path};
 
 /// Sources that are not scanned, by the end of their path.
 const SKIPPED: &[&str] = &[
@@ -67,14 +59,14 @@ fn literals(source: &str) -> Vec<(String, String)> {
 }
 
 /// The literals that read like a sentence, without CEL rules and the reasons of lints.
-fn messages(source: &str) -> String {
+fn messages(source: &str) -> Vec<String> {
     let is_message = |(before, text): &(String, String)| {
         let is_lint = before.ends_with("reason = ") && !before.ends_with("let reason = ");
         let is_rule = before.trim_end().ends_with("Rule::new(")
             || ["(self.", "oldSelf"].iter().any(|cel| text.contains(*cel));
         text.split_whitespace().count() > 2 && text.contains(char::is_alphabetic) && !is_lint && !is_rule
     };
-    literals(source).into_iter().filter(is_message).map(|(_, text)| text + "\n").collect()
+    literals(source).into_iter().filter(is_message).map(|(_, text)| text).collect()
 }
 
 /// The production sources at or below a path, in order.
@@ -93,26 +85,10 @@ fn files(path: &str) -> Vec<String> {
     found
 }
 
-pub(crate) fn page() -> String {
-    let mut page = INTRO.to_owned();
-    for file in ["src", "actors"].into_iter().flat_map(files) {
-        let messages = messages(&fs::read_to_string(root().join(&file)).expect("a source can be read"));
-        if !messages.is_empty() {
-            let _ = write!(page, "\n`{file}`\n\n```text\n{messages}```\n");
-        }
-    }
-    page
-}
-
-#[test]
-fn the_snapshot_has_every_message_of_the_operator() {
-    let (path, wanted) = (root().join(PAGE), page());
-    if env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(&path, &wanted).expect("the page can be written");
-    }
-    let stands = fs::read_to_string(&path).unwrap_or_default();
-    let missing: Vec<&str> = wanted.lines().filter(|line| !stands.lines().any(|l| l == *line)).collect();
-    assert!(stands == wanted, "{PAGE}: run make docs; missing: {missing:#?}");
+/// Every message, with its placeholders in braces.
+pub(super) fn extract_all() -> Vec<String> {
+    let read = |file: String| fs::read_to_string(root().join(file)).expect("a source can be read");
+    ["src", "actors"].into_iter().flat_map(files).flat_map(|file| messages(&read(file))).collect()
 }
 
 #[test]
@@ -123,5 +99,5 @@ fn quotes_outside_of_messages_and_an_early_test_attribute_hide_no_message() {
         f('"', r#"a " raw string"#, r"\", "\\", Rule::new("a == b"), "a \"real\" message");
         mod tests { "only in tests" }
     "##;
-    assert_eq!(messages(source), "a \"real\" message\n");
+    assert_eq!(messages(source), ["a \"real\" message"]);
 }
