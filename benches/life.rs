@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::support::client::Writer;
+use crate::support::members::{SETTLE, leader, replaced};
 use crate::support::process::load;
 use crate::support::report::{Table, Unit, list, median};
 use crate::support::{Clusters, Stage, VERSION, number, say};
@@ -18,13 +19,10 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams};
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// Clusters that are left alone.
 const FLEET: u32 = 12;
-
-/// etcd takes no change before every voter has been connected for 5 s; who has just grown waits for that.
-pub(crate) const SETTLE: Duration = Duration::from_secs(10);
 
 pub(crate) async fn bench() -> Result<Table> {
     let mut table = Table::default();
@@ -113,20 +111,6 @@ async fn through_life(stage: &Stage, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// How long after `since` the member of this name is gone and the cluster has three voters again.
-pub(crate) async fn replaced(
-    clusters: &Clusters,
-    cluster: &str,
-    victim: &str,
-    since: Instant,
-) -> Result<Duration> {
-    let gone =
-        |member: Option<&EtcdMember>| member.is_none().then_some(()).ok_or_else(|| "it is there".to_owned());
-    let what = "the member that lost its data is gone";
-    object(clusters.api::<EtcdMember>(), victim, what, Duration::from_secs(120), gone).await?;
-    clusters.ready(cluster, 3, since).await
-}
-
 /// How long three members in memory are not three after one Pod was deleted.
 async fn lose_memory(clusters: &Clusters) -> Result<Duration> {
     let mut spec = EtcdClusterSpec::new(VERSION);
@@ -158,24 +142,6 @@ async fn without_leader(stage: &Stage, clusters: &Clusters) -> Result<Duration> 
         return Err(Error::new(format!("{leader} still leads, and was to leave")));
     }
     Ok(took)
-}
-
-/// The name of the member that leads, by its own word.
-pub(crate) async fn leader(stage: &Stage, clusters: &Clusters, cluster: &str) -> Result<String> {
-    let selector = format!("{}={cluster},{}={}", labels::CLUSTER, labels::ROLE, labels::ROLE_VOTER);
-    let pods = clusters.api::<Pod>().list(&ListParams::default().labels(&selector)).await;
-    for pod in pods.context("listing the voters' Pods")?.items {
-        let address = pod.status.as_ref().and_then(|s| s.pod_ip.clone()).unwrap_or_default();
-        let asked = ["--write-out=json", "endpoint", "status"];
-        let text = stage.testbed.etcdctl(VERSION, &[&format!("http://{address}:2379")], &asked).await;
-        let Ok(text) = text else { continue };
-        let said: Value = serde_json::from_str(&text).context("reading what etcdctl printed")?;
-        let status = &said[0]["Status"];
-        if !status["leader"].is_null() && status["leader"] == status["header"]["member_id"] {
-            return Ok(pod.name_any());
-        }
-    }
-    Err(Error::new(format!("no voter of {cluster} leads")))
 }
 
 async fn rest(stage: &Stage, table: &mut Table) -> Result<()> {

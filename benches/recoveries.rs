@@ -12,7 +12,7 @@ use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 
 use crate::data::{create, save};
-use crate::life::{SETTLE, leader, replaced};
+use crate::support::members::{SETTLE, leader, replaced};
 use crate::support::report::{Table, list, median};
 use crate::support::{Clusters, LIMIT, Stage, data_dir, number};
 

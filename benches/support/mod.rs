@@ -5,6 +5,7 @@
 #![allow(unreachable_pub, reason = "the modules are private to one program")]
 
 pub mod client;
+pub mod members;
 pub mod outages;
 pub mod process;
 pub mod report;
