@@ -14,7 +14,7 @@ causes:
   lost-objects: [outage, lost-volume, MemberWithoutOwner, LastMemberKept, FormerCluster, AllMembersLost, ObjectRefused]
   failing-backup: [SnapshotRetried, SnapshotSkipped, StaleBackup, BackupFailing, BackupLagging]
 
-# A test has the entries of every beginning of its name.
+# A test has the entries of every beginning of its name. The module `smoke` is no part of the name.
 tests:
   # True of the testbed's nodes, of the tests' smallest specs, and of the oldest etcd.
   "": [SingleFailureDomain, VersionHasKnownBug]
@@ -154,8 +154,8 @@ tests:
   serial::retain::retained_volumes_and_secrets_outlive_the_crds_while_the_operator_is_down: [lost-objects]
   "shards::": [outage]
   "slow::": [member-down]
-  slow::a_bootstrap_that_failed: [BootstrapFailed, ImagePullFailed]
-  slow::a_migrated: [PeersUnverified, CertificateLacksName, QuotaExceedsStorage, WalExceedsStorage]
+  slow::idle::a_bootstrap_that_failed: [BootstrapFailed, ImagePullFailed]
+  slow::migrations::a_migrated: [PeersUnverified, CertificateLacksName, QuotaExceedsStorage, WalExceedsStorage]
   "slow::catalogue::": [outage, crash, failing-backup, PeerUnreachable, PodUnschedulable, ObjectRefused]
   slow::catalogue::auth_enabled_by_hand: [AuthRequiredNotConfigured]
   slow::catalogue::backup_schedule_invalid: [InvalidSpec]
@@ -219,7 +219,7 @@ tests:
   slow::rotation::a_snapshot_connects_while_the_members_do_not_trust_the_new_client_ca: [FormerCATrusted]
   slow::rotation::every_credential_is_rotated_under_load_and_the_backup_stays_exact: [BackupLagging, FormerCATrusted, JwtKeyNotInForce, PasswordsUnencrypted, ServerCAChanges, UsersLeftBehind]
   slow::snapshot_verification::a_damaged_snapshot_fails_its_sample_restore_and_the_last_good_one_stays_until_another_passes: [VerificationFailed, BackupFailing]
-  slow::the_doctor_does_not_take_what_has_lost_its_label_for_gone: [ServiceBroken]
+  slow::commands::the_doctor_does_not_take_what_has_lost_its_label_for_gone: [ServiceBroken]
   slow::tls_transition::an_edit_with_which_five_members_refuse_each_other_never_reaches_the_leader: [PeerUnreachable, RolledBack]
   slow::tls_transition::client_tls_is_turned_off_while_clients_move: [PeersUnverified, TlsChangeHeldBack]
   slow::tls_transition::client_tls_is_turned_on_while_clients_move: [PeersUnverified]
@@ -230,7 +230,7 @@ tests:
   slow::tls_transition::peer_tls_with_a_name_that_does_not_resolve_is_taken_back: [PeerUnreachable, RolledBack]
   slow::users::a_deleted_client_service_returns_open_and_authentication_still_waits_for_the_users: [UserPasswordUnusable]
   slow::users::users_of_the_spec_get_and_lose_access_and_no_member_restarts: [UserPasswordUnusable]
-  slow::what_the_go_operator_left_half_done_is_finished_and_nothing_else_changes: [lost-objects, QuotaExceedsStorage, WalExceedsStorage]
+  slow::migrations::what_the_go_operator_left_half_done_is_finished_and_nothing_else_changes: [lost-objects, QuotaExceedsStorage, WalExceedsStorage]
   "status::": [member-down]
   status::a_pod_that_a_policy_refuses_is_told_in_its_words_and_made_as_soon_as_it_may: [ObjectRefused]
   status::slow::a_cluster_of_which_nobody_runs_says_so_while_its_pods_are_refused: [outage, ImagePullFailed, ObjectRefused]

@@ -252,21 +252,6 @@ fn edit(fields: &[&Field], seed: u64, is_complete: bool) {
     assert!(counts.contains_key("edits compared"), "nothing was compared");
 }
 
-#[test]
-fn a_sample_of_fields_is_edited() {
-    let (seed, all) = (seed(), fields());
-    edit(&all.choose_multiple(&mut StdRng::seed_from_u64(seed), SAMPLE).collect::<Vec<_>>(), seed, false);
-}
-
-#[test]
-#[ignore = "takes minutes: make test-slow runs it"]
-fn every_field_is_edited() {
-    let (seed, fields) = (seed(), fields());
-    // Another seed selects other starts and failures, which may not need every allowance.
-    let is_complete = seed == DEFAULT_SEED && fields.len() == all_fields().len();
-    edit(&Vec::from_iter(&fields), seed, is_complete);
-}
-
 /// Every start has the smallest derived count, so no generated edit of a volume lowers it.
 #[test]
 fn the_snapshot_count_falls_with_the_size_of_the_volumes() {
@@ -301,22 +286,6 @@ fn secrets_are_retained_although_their_new_label_is_refused() {
 }
 
 #[test]
-fn every_field_has_a_valid_value_and_can_be_edited_unless_it_is_listed_as_immutable() {
-    let mut wrong = Vec::new();
-    for field in fields() {
-        let is_editable = CASES.starts.values().any(|start| !edits_of(&field, start).is_empty());
-        let is_valid =
-            |start| field.values.iter().any(|value| is_accepted(&field, &field.set(start, value), None));
-        if !is_editable && !CASES.starts.values().any(is_valid) {
-            wrong.push(format!("{}: add a valid value to cases.yaml", field.name));
-        } else if is_editable == any_matches(&CASES.immutable, &field.name) {
-            wrong.push(format!("{}: editable is {is_editable}, and cases.yaml disagrees", field.name));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-#[test]
 fn each_pattern_of_edits_names_a_field() {
     let allowances = CASES.refused.values().chain(CASES.intended.iter().map(|case| &case.edits)).flatten();
     let patterns = allowances.map(|it| &it.pattern).chain(&CASES.immutable).chain(&CASES.from_every_start);
@@ -331,5 +300,44 @@ fn the_manual_explains_each_intended_difference() {
     for case in &CASES.intended {
         let page = std::fs::read_to_string(&case.page).unwrap();
         assert!(page.contains(&case.says), "{} does not say: {}", case.page, case.says);
+    }
+}
+
+mod exhaustive {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes: make test-slow runs it"]
+    fn every_field_is_edited() {
+        let (seed, fields) = (seed(), fields());
+        // Another seed selects other starts and failures, which may not need every allowance.
+        let is_complete = seed == DEFAULT_SEED && fields.len() == all_fields().len();
+        edit(&Vec::from_iter(&fields), seed, is_complete);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_sample_of_fields_is_edited() {
+        let (seed, all) = (seed(), fields());
+        edit(&all.choose_multiple(&mut StdRng::seed_from_u64(seed), SAMPLE).collect::<Vec<_>>(), seed, false);
+    }
+
+    #[test]
+    fn every_field_has_a_valid_value_and_can_be_edited_unless_it_is_listed_as_immutable() {
+        let mut wrong = Vec::new();
+        for field in fields() {
+            let is_editable = CASES.starts.values().any(|start| !edits_of(&field, start).is_empty());
+            let is_valid =
+                |start| field.values.iter().any(|value| is_accepted(&field, &field.set(start, value), None));
+            if !is_editable && !CASES.starts.values().any(is_valid) {
+                wrong.push(format!("{}: add a valid value to cases.yaml", field.name));
+            } else if is_editable == any_matches(&CASES.immutable, &field.name) {
+                wrong.push(format!("{}: editable is {is_editable}, and cases.yaml disagrees", field.name));
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
     }
 }

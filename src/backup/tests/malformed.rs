@@ -23,14 +23,18 @@ fn the_seeds_reach_the_end_of_an_export() {
     }
 }
 
-proptest! {
-    #[test]
-    fn no_segment_or_entry_causes_a_panic(input in changed(SEGMENT)) {
-        folders::segment(&input);
-    }
+mod slow {
+    use super::*;
 
-    #[test]
-    fn no_database_causes_a_panic(input in changed(SNAPSHOT)) {
-        folders::snapshot(&input);
+    proptest! {
+        #[test]
+        fn no_segment_or_entry_causes_a_panic(input in changed(SEGMENT)) {
+            folders::segment(&input);
+        }
+
+        #[test]
+        fn no_database_causes_a_panic(input in changed(SNAPSHOT)) {
+            folders::snapshot(&input);
+        }
     }
 }

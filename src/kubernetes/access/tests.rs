@@ -130,28 +130,6 @@ async fn flood() {
     assert!(names().any(full));
 }
 
-#[test]
-#[allow(clippy::print_stdout, reason = "the peak is for a person to read")]
-fn a_namespace_of_ten_times_the_usual_size_fits_into_the_memory_limit() {
-    const CHILD: &str = "FLOOD_UNDER_A_LIMIT";
-    if std::env::var_os(CHILD).is_some() {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-        runtime.unwrap().block_on(flood());
-        let status = std::fs::read_to_string("/proc/self/status").unwrap();
-        return println!("{}", status.lines().find(|line| line.starts_with("VmHWM")).unwrap());
-    }
-    let output = Command::new("sh")
-        .args(["-c", &format!(r#"ulimit -c 0 && ulimit -d {} && exec "$@""#, LIMIT >> 10), "sh"])
-        .arg(std::env::current_exe().unwrap())
-        .args(["access::tests::a_namespace_of_ten_times", "--nocapture"])
-        .env(CHILD, "1")
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("VmHWM"), "{}: {said}", output.status);
-    println!("{said}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_full_namespace_is_told_so_and_is_read_again_when_it_has_room() {
     let api = FakeApi::default();
@@ -195,4 +173,30 @@ async fn a_full_namespace_is_told_so_and_is_read_again_when_it_has_room() {
     sleep(Duration::from_secs(9)).await;
     assert_eq!(kept("full"), 20);
     assert!(matches!(secrets.get("full", "s"), SecretState::Present(_)));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::print_stdout, reason = "the peak is for a person to read")]
+    fn a_namespace_of_ten_times_the_usual_size_fits_into_the_memory_limit() {
+        const CHILD: &str = "FLOOD_UNDER_A_LIMIT";
+        if std::env::var_os(CHILD).is_some() {
+            let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+            runtime.unwrap().block_on(flood());
+            let status = std::fs::read_to_string("/proc/self/status").unwrap();
+            return println!("{}", status.lines().find(|line| line.starts_with("VmHWM")).unwrap());
+        }
+        let output = Command::new("sh")
+            .args(["-c", &format!(r#"ulimit -c 0 && ulimit -d {} && exec "$@""#, LIMIT >> 10), "sh"])
+            .arg(std::env::current_exe().unwrap())
+            .args(["access::tests::a_namespace_of_ten_times", "--nocapture"])
+            .env(CHILD, "1")
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && said.contains("VmHWM"), "{}: {said}", output.status);
+        println!("{said}");
+    }
 }

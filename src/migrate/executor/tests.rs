@@ -221,39 +221,6 @@ fn change(api: &FakeApi, path: &str, change: impl FnOnce(&mut Value)) {
 const MIGRATED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/migrated.yaml");
 
 #[tokio::test(start_paused = true)]
-async fn wherever_it_is_ended_the_next_run_comes_to_the_same_objects() {
-    let uninterrupted = server(&objects());
-    migrate(&uninterrupted, false).await.unwrap();
-    members_are_safe(&uninterrupted, "at the end");
-    let wanted = state(&uninterrupted);
-    let written =
-        serde_yaml_ng::to_string(&json!({"apiVersion": "v1", "kind": "List", "items": wanted})).unwrap();
-    let written = format!(
-        "# Generated from src/migrate/fixtures by the tests of src/migrate. Set UPDATE_DOCS=1 to renew it.\n{written}"
-    );
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(MIGRATED, &written).unwrap();
-    }
-    assert!(std::fs::read_to_string(MIGRATED).unwrap_or_default() == written, "{MIGRATED} is stale");
-
-    for fault in [Fault::LoseReply, Fault::Hang] {
-        let mut writes = 0;
-        loop {
-            let api = server(&objects());
-            if !interrupted_at(&api, writes + 1, fault, false).await {
-                break;
-            }
-            writes += 1;
-            members_are_safe(&api, &format!("after write {writes}, {fault:?}"));
-            migrate(&api, false).await.unwrap();
-            members_are_safe(&api, "after the second run");
-            same(&state(&api), &wanted, &format!("ended at write {writes}, {fault:?}"));
-        }
-        assert!(writes > 20, "only {writes} writes");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_migration_can_be_taken_back_until_the_statefulset_is_deleted() {
     let before = state(&server(&objects()));
     let (mut writes, mut taken_back) = (0, 0);
@@ -508,5 +475,42 @@ fn what_is_not_as_before_is_named() {
         ["cluster ID", "other members", "revision", "PVC data-db-0 is gone", "Pod db-1 was replaced"]
     {
         assert!(differences.contains(message), "{message}: {differences}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn wherever_it_is_ended_the_next_run_comes_to_the_same_objects() {
+        let uninterrupted = server(&objects());
+        migrate(&uninterrupted, false).await.unwrap();
+        members_are_safe(&uninterrupted, "at the end");
+        let wanted = state(&uninterrupted);
+        let written =
+            serde_yaml_ng::to_string(&json!({"apiVersion": "v1", "kind": "List", "items": wanted})).unwrap();
+        let written = format!(
+            "# Generated from src/migrate/fixtures by the tests of src/migrate. Set UPDATE_DOCS=1 to renew it.\n{written}"
+        );
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            std::fs::write(MIGRATED, &written).unwrap();
+        }
+        assert!(std::fs::read_to_string(MIGRATED).unwrap_or_default() == written, "{MIGRATED} is stale");
+
+        for fault in [Fault::LoseReply, Fault::Hang] {
+            let mut writes = 0;
+            loop {
+                let api = server(&objects());
+                if !interrupted_at(&api, writes + 1, fault, false).await {
+                    break;
+                }
+                writes += 1;
+                members_are_safe(&api, &format!("after write {writes}, {fault:?}"));
+                migrate(&api, false).await.unwrap();
+                members_are_safe(&api, "after the second run");
+                same(&state(&api), &wanted, &format!("ended at write {writes}, {fault:?}"));
+            }
+            assert!(writes > 20, "only {writes} writes");
+        }
     }
 }

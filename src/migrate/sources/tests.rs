@@ -112,31 +112,6 @@ fn all_is_selected(api: &FakeApi, when: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wherever_it_is_ended_no_service_loses_a_member_and_the_next_run_comes_to_the_same_objects() {
-    for source in [BITNAMI, PLAIN] {
-        let uninterrupted = server(&source.objects());
-        source.migrate(&uninterrupted, false).await.unwrap();
-        let mut wanted = state(&uninterrupted);
-        for (kind, name) in [("Pod", "db-2"), ("PersistentVolumeClaim", "data-db-2"), ("Service", "db")] {
-            assert_eq!(
-                of(&mut wanted, kind, name)["metadata"]["labels"][labels::MANAGED_BY],
-                "etcd-operator"
-            );
-        }
-        for write in 1.. {
-            let (api, when) = (server(&source.objects()), format!("after write {write}"));
-            if !interrupted_in(&api, write, Fault::LoseReply, source.migrate(&api, false)).await {
-                assert!(write > 20, "only {write} writes");
-                break;
-            }
-            all_is_selected(&api, &when);
-            source.migrate(&api, false).await.unwrap();
-            same(&state(&api), &wanted, &when);
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn members_that_lose_their_pods_beyond_the_point_of_no_return_keep_their_names_and_their_data() {
     for (source, service, directory) in [(BITNAMI, "db-headless", Some("data")), (PLAIN, "db", None)] {
         let api = server(&source.objects());
@@ -377,4 +352,33 @@ async fn the_refusals_of_kamaji_etcd_name_their_cause() {
     assert!(refusals.len() == 1 && refusals[0].contains("projected volume"), "{refusals:?}");
     let refusal = super::statefulset::check_root(&observed, RootAuth::NoPassword, &overrides).unwrap();
     assert!(refusal.contains("create root again with a password"), "{refusal}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn wherever_it_is_ended_no_service_loses_a_member_and_the_next_run_comes_to_the_same_objects() {
+        for source in [BITNAMI, PLAIN] {
+            let uninterrupted = server(&source.objects());
+            source.migrate(&uninterrupted, false).await.unwrap();
+            let mut wanted = state(&uninterrupted);
+            for (kind, name) in [("Pod", "db-2"), ("PersistentVolumeClaim", "data-db-2"), ("Service", "db")] {
+                assert_eq!(
+                    of(&mut wanted, kind, name)["metadata"]["labels"][labels::MANAGED_BY],
+                    "etcd-operator"
+                );
+            }
+            for write in 1.. {
+                let (api, when) = (server(&source.objects()), format!("after write {write}"));
+                if !interrupted_in(&api, write, Fault::LoseReply, source.migrate(&api, false)).await {
+                    assert!(write > 20, "only {write} writes");
+                    break;
+                }
+                all_is_selected(&api, &when);
+                source.migrate(&api, false).await.unwrap();
+                same(&state(&api), &wanted, &when);
+            }
+        }
+    }
 }

@@ -92,70 +92,79 @@ async fn a_generated_password_outlives_its_secret_and_gives_way_to_a_named_one()
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_behind_it() {
-    tls::on();
-    let mut scene = Scene::without_operator("auth").await;
-    scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
-    // Without a password the first member serves, and the client Service does not lead to it.
-    scene.start(&[IDENTITY]).await;
-    let open = "etcd runs without authentication";
-    wait_condition_within(
-        &scene,
-        "db",
-        [conditions::AVAILABLE, "False", "AuthCredentialsUnusable", open],
-        LIMIT,
-    )
-    .await;
-    eventually("a voter behind the headless Service", LIMIT, async || {
-        let voters = ListParams::default().labels(&labels::as_text(&labels::voter_selector("db")));
-        let voters = scene.api::<Pod>().list(&voters).await.unwrap();
-        let ready = behind(&scene, "db").await?;
-        if voters.iter().any(|pod| ready.contains(&pod.name_any())) { Ok(()) } else { Err("none".to_owned()) }
-    })
-    .await
-    .unwrap();
-    assert_eq!(behind(&scene, "db-client").await.unwrap().len(), 0);
-    scene.stop().await;
-    wish(&scene, FIRST).await;
-    // After the user, the role, the grant and the switch. A later life makes the user anew, which is two changes.
-    let steps = [1, 3, 3, 4].map(|nth| format!("change-auth:after@{nth}"));
-    run(&mut scene, &steps, "db", 3).await;
-    wait_status(&scene, "db", "authentication is on", LIMIT, |status| status.auth_enabled).await;
-    takes(&scene, FIRST, SECOND).await;
+mod smoke {
+    use super::*;
 
-    let pods = History::<Pod>::start(scene.api()).await;
-    wish(&scene, SECOND).await;
-    takes(&scene, SECOND, FIRST).await;
-    scene.stop().await;
-    scene.start(&[]).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(pods.objects(), 3, "a password restarts no member");
+    #[tokio::test]
+    async fn a_password_is_set_and_changed_with_no_restart_and_members_are_replaced_behind_it() {
+        tls::on();
+        let mut scene = Scene::without_operator("auth").await;
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
+        // Without a password the first member serves, and the client Service does not lead to it.
+        scene.start(&[IDENTITY]).await;
+        let open = "etcd runs without authentication";
+        wait_condition_within(
+            &scene,
+            "db",
+            [conditions::AVAILABLE, "False", "AuthCredentialsUnusable", open],
+            LIMIT,
+        )
+        .await;
+        eventually("a voter behind the headless Service", LIMIT, async || {
+            let voters = ListParams::default().labels(&labels::as_text(&labels::voter_selector("db")));
+            let voters = scene.api::<Pod>().list(&voters).await.unwrap();
+            let ready = behind(&scene, "db").await?;
+            if voters.iter().any(|pod| ready.contains(&pod.name_any())) {
+                Ok(())
+            } else {
+                Err("none".to_owned())
+            }
+        })
+        .await
+        .unwrap();
+        assert_eq!(behind(&scene, "db-client").await.unwrap().len(), 0);
+        scene.stop().await;
+        wish(&scene, FIRST).await;
+        // After the user, the role, the grant and the switch. A later life makes the user anew, which is two changes.
+        let steps = [1, 3, 3, 4].map(|nth| format!("change-auth:after@{nth}"));
+        run(&mut scene, &steps, "db", 3).await;
+        wait_status(&scene, "db", "authentication is on", LIMIT, |status| status.auth_enabled).await;
+        takes(&scene, FIRST, SECOND).await;
 
-    let members = History::<EtcdMember>::start(scene.api()).await;
-    let lost = scene.members().await[0].name_any();
-    let mut others = Vec::new();
-    for name in identities(&scene).await.into_keys().filter(|name| *name != lost) {
-        others.push((name.clone(), pod(&scene, &name).await));
+        let pods = History::<Pod>::start(scene.api()).await;
+        wish(&scene, SECOND).await;
+        takes(&scene, SECOND, FIRST).await;
+        scene.stop().await;
+        scene.start(&[]).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(pods.objects(), 3, "a password restarts no member");
+
+        let members = History::<EtcdMember>::start(scene.api()).await;
+        let lost = scene.members().await[0].name_any();
+        let mut others = Vec::new();
+        for name in identities(&scene).await.into_keys().filter(|name| *name != lost) {
+            others.push((name.clone(), pod(&scene, &name).await));
+        }
+        data_dir::wipe(&lost);
+        gone(&scene, &lost).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        // Only the replacement shows that the restarted operator has reconciled.
+        for (name, uid) in others {
+            assert_eq!(pod(&scene, &name).await, uid, "the restarted operator keeps the Pod of {name}");
+        }
+
+        scene.api::<Secret>().delete("db-root", &DeleteParams::default()).await.unwrap();
+        let missing = "Secret db-root does not exist";
+        wait_condition(&scene, "db", [conditions::DEGRADED, "True", "AuthCredentialsUnusable", missing])
+            .await;
+        takes(&scene, SECOND, FIRST).await;
+
+        // Now it is in no Secret, and the operator alone still knows it.
+        scene.api::<Secret>().delete("db-root-password-copy", &DeleteParams::default()).await.unwrap();
+        wish(&scene, FIRST).await;
+        takes(&scene, FIRST, SECOND).await;
+        assert_eq!(members.objects(), 4, "a new member that knows no token is not replaced for it");
+        nowhere_to_be_read(&scene, &[FIRST, SECOND]).await;
+        scene.finish().await;
     }
-    data_dir::wipe(&lost);
-    gone(&scene, &lost).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    // Only the replacement shows that the restarted operator has reconciled.
-    for (name, uid) in others {
-        assert_eq!(pod(&scene, &name).await, uid, "the restarted operator keeps the Pod of {name}");
-    }
-
-    scene.api::<Secret>().delete("db-root", &DeleteParams::default()).await.unwrap();
-    let missing = "Secret db-root does not exist";
-    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "AuthCredentialsUnusable", missing]).await;
-    takes(&scene, SECOND, FIRST).await;
-
-    // Now it is in no Secret, and the operator alone still knows it.
-    scene.api::<Secret>().delete("db-root-password-copy", &DeleteParams::default()).await.unwrap();
-    wish(&scene, FIRST).await;
-    takes(&scene, FIRST, SECOND).await;
-    assert_eq!(members.objects(), 4, "a new member that knows no token is not replaced for it");
-    nowhere_to_be_read(&scene, &[FIRST, SECOND]).await;
-    scene.finish().await;
 }

@@ -40,61 +40,6 @@ async fn etcdctl(scene: &Scene, secret: &Secret, address: &str, words: &[&str]) 
 }
 
 #[tokio::test]
-async fn a_client_writes_with_its_secret_under_an_added_address_while_authentication_is_turned_on() {
-    let scene = Scene::new("clients").await;
-    let cluster = spec::cluster_with("db", 1, |spec| {
-        spec.tls = from_value(json!({"client": {"selfSigned": {}}})).unwrap();
-        spec.clients = from_value(json!([{"name": "orders"}])).unwrap();
-    });
-    scene.create(&cluster).await;
-    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    let has_type = |wanted: &'static str| move |service: &Service| json!(service.spec)["type"] == wanted;
-    let service = scene.already("db-client", "a Ready cluster has its Service", has_type("ClusterIP")).await;
-    let address = service.spec.unwrap().cluster_ip.unwrap();
-    scene
-        .edit("db", json!({"spec": {"clientService": {"type": "NodePort", "ipAddresses": [address]}}}))
-        .await;
-    wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
-    scene.already("db-client", "Ready waits for the Service", has_type("NodePort")).await;
-    eventually("the address in the certificate", LIMIT, async || put(&scene, &address, "/other").await)
-        .await
-        .unwrap();
-
-    auth::wish(&scene, "r00t-passw0rd").await;
-    let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"},
-        "users": [{"name": "orders", "roles": ["own"]}],
-        "roles": [{"name": "own", "permissions": [{"prefix": "/orders/", "access": "readwrite"}]}]});
-    scene.edit("db", json!({"spec": {"auth": auth}})).await;
-    eventually("authentication", LIMIT, async || {
-        let cluster = scene.get("db").await;
-        // etcd refuses a write that it accepted just before the switch and applies after it.
-        if let Err(why) = put(&scene, &address, "/orders/1").await {
-            assert!(why.contains("permission denied"), "{why}");
-        }
-        if cluster.status_or_default().auth_enabled { Ok(()) } else { Err(message(&cluster)) }
-    })
-    .await
-    .unwrap();
-    put(&scene, &address, "/orders/2").await.unwrap();
-    assert!(put(&scene, &address, "/other").await.unwrap_err().contains("permission denied"));
-
-    assert_eq!(pods.objects(), 1, "no member has restarted");
-    scene.edit("db", json!({"spec": {"clients": [{"name": "stranger"}], "clientService": null}})).await;
-    wait_condition_within(
-        &scene,
-        "db",
-        [CLIENTS_READY, "False", "ClientSecretIncomplete", "auth.users"],
-        LIMIT,
-    )
-    .await;
-    scene.wait_gone::<Secret>(SECRET).await;
-    scene.wait("db-client", "the end of the NodePort", has_type("ClusterIP")).await;
-    auth::nowhere_to_be_read(&scene, &["r00t-passw0rd"]).await;
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn peers_have_tls_unasked_and_a_removed_client_is_refused_before_any_member_restarts() {
     let scene = Scene::new("clients-removed").await;
     let cluster = spec::cluster_with("db", 3, |spec| {
@@ -230,4 +175,64 @@ async fn root_logs_in_to_a_plain_member_only_once_the_spec_allows_that() {
     )
     .await;
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_writes_with_its_secret_under_an_added_address_while_authentication_is_turned_on() {
+        let scene = Scene::new("clients").await;
+        let cluster = spec::cluster_with("db", 1, |spec| {
+            spec.tls = from_value(json!({"client": {"selfSigned": {}}})).unwrap();
+            spec.clients = from_value(json!([{"name": "orders"}])).unwrap();
+        });
+        scene.create(&cluster).await;
+        wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        let has_type = |wanted: &'static str| move |service: &Service| json!(service.spec)["type"] == wanted;
+        let service =
+            scene.already("db-client", "a Ready cluster has its Service", has_type("ClusterIP")).await;
+        let address = service.spec.unwrap().cluster_ip.unwrap();
+        scene
+            .edit("db", json!({"spec": {"clientService": {"type": "NodePort", "ipAddresses": [address]}}}))
+            .await;
+        wait_condition_within(&scene, "db", [READY, "True", "QuorumHealthy", ""], LIMIT).await;
+        scene.already("db-client", "Ready waits for the Service", has_type("NodePort")).await;
+        eventually("the address in the certificate", LIMIT, async || put(&scene, &address, "/other").await)
+            .await
+            .unwrap();
+
+        auth::wish(&scene, "r00t-passw0rd").await;
+        let auth = json!({"enabled": true, "rootCredentialsSecretRef": {"name": "db-root"},
+        "users": [{"name": "orders", "roles": ["own"]}],
+        "roles": [{"name": "own", "permissions": [{"prefix": "/orders/", "access": "readwrite"}]}]});
+        scene.edit("db", json!({"spec": {"auth": auth}})).await;
+        eventually("authentication", LIMIT, async || {
+            let cluster = scene.get("db").await;
+            // etcd refuses a write that it accepted just before the switch and applies after it.
+            if let Err(why) = put(&scene, &address, "/orders/1").await {
+                assert!(why.contains("permission denied"), "{why}");
+            }
+            if cluster.status_or_default().auth_enabled { Ok(()) } else { Err(message(&cluster)) }
+        })
+        .await
+        .unwrap();
+        put(&scene, &address, "/orders/2").await.unwrap();
+        assert!(put(&scene, &address, "/other").await.unwrap_err().contains("permission denied"));
+
+        assert_eq!(pods.objects(), 1, "no member has restarted");
+        scene.edit("db", json!({"spec": {"clients": [{"name": "stranger"}], "clientService": null}})).await;
+        wait_condition_within(
+            &scene,
+            "db",
+            [CLIENTS_READY, "False", "ClientSecretIncomplete", "auth.users"],
+            LIMIT,
+        )
+        .await;
+        scene.wait_gone::<Secret>(SECRET).await;
+        scene.wait("db-client", "the end of the NodePort", has_type("ClusterIP")).await;
+        auth::nowhere_to_be_read(&scene, &["r00t-passw0rd"]).await;
+        scene.finish().await;
+    }
 }

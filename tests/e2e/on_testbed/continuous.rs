@@ -110,68 +110,74 @@ pub(crate) fn restored(name: &str, source: Value) -> EtcdCluster {
     serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
 }
 
-#[tokio::test]
-async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_empty() {
-    // What works with certificates works without.
-    tls::on();
-    let mut scene = Scene::without_operator("continuous").await;
-    let store = snapshots::prepare(&scene).await;
-    scene.start(&[snapshots::IMAGE]).await;
-    // The same manifest serves before and after a disaster.
-    scene.create(&restored("db", source(&store, "prod", json!({"latest": true, "allowEmpty": true})))).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    back_up(&scene, &store).await;
+mod smoke {
+    use super::*;
 
-    put(&scene, "kept").await;
-    let (before, time) = (keys(&scene, "db").await, moment().await);
-    etcd::ask(&scene, "db", &["del", "kept"]).await.unwrap();
-    let last = put(&scene, "later").await;
+    #[tokio::test]
+    async fn one_command_backs_up_every_write_and_a_new_cluster_starts_at_a_time_or_empty() {
+        // What works with certificates works without.
+        tls::on();
+        let mut scene = Scene::without_operator("continuous").await;
+        let store = snapshots::prepare(&scene).await;
+        scene.start(&[snapshots::IMAGE]).await;
+        // The same manifest serves before and after a disaster.
+        scene
+            .create(&restored("db", source(&store, "prod", json!({"latest": true, "allowEmpty": true}))))
+            .await;
+        converged(&scene, "db", 1, LIMIT).await;
+        back_up(&scene, &store).await;
 
-    // The next snapshot gets a sample restore through the segments, and a recorder that is replaced leaves no gap.
-    let api = scene.api::<EtcdSnapshotSchedule>();
-    let edit = json!({"spec": {"verify": {}, "continuous": {"intervalSeconds": 1},
+        put(&scene, "kept").await;
+        let (before, time) = (keys(&scene, "db").await, moment().await);
+        etcd::ask(&scene, "db", &["del", "kept"]).await.unwrap();
+        let last = put(&scene, "later").await;
+
+        // The next snapshot gets a sample restore through the segments, and a recorder that is replaced leaves no gap.
+        let api = scene.api::<EtcdSnapshotSchedule>();
+        let edit = json!({"spec": {"verify": {}, "continuous": {"intervalSeconds": 1},
         "destination": {"encryption": {"secretRef": {"name": "age"}}}}});
-    api.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
-    windows(&scene, &store, &last).await;
-    snapshot_now(&scene).await;
+        api.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
+        windows(&scene, &store, &last).await;
+        snapshot_now(&scene).await;
 
-    scene.create(&restored("copy", source(&store, "prod", json!({"time": time})))).await;
-    converged(&scene, "copy", 1, LIMIT).await;
-    assert_eq!(keys(&scene, "copy").await, before);
-    let says = |event: &Event| event.note.as_ref().is_some_and(|note| note.starts_with("revision 2 ("));
-    scene.wait_all("an Event says what was restored", |all| all.iter().any(says)).await;
-    let snapshots = scene.wait_all("a second snapshot", |all: &[EtcdSnapshot]| all.len() > 1).await;
-    let [first, second] = &snapshots[..] else { panic!("{snapshots:?}") };
-    assert!(first.annotations().contains_key(labels::UNSCHEDULED));
-    status(&scene, "the second snapshot is verified", |status| {
-        assert_eq!(status.failed_verification, None);
-        status.last_verified.as_ref().is_some_and(|verified| verified.name == second.name_any())
-    })
-    .await;
+        scene.create(&restored("copy", source(&store, "prod", json!({"time": time})))).await;
+        converged(&scene, "copy", 1, LIMIT).await;
+        assert_eq!(keys(&scene, "copy").await, before);
+        let says = |event: &Event| event.note.as_ref().is_some_and(|note| note.starts_with("revision 2 ("));
+        scene.wait_all("an Event says what was restored", |all| all.iter().any(says)).await;
+        let snapshots = scene.wait_all("a second snapshot", |all: &[EtcdSnapshot]| all.len() > 1).await;
+        let [first, second] = &snapshots[..] else { panic!("{snapshots:?}") };
+        assert!(first.annotations().contains_key(labels::UNSCHEDULED));
+        status(&scene, "the second snapshot is verified", |status| {
+            assert_eq!(status.failed_verification, None);
+            status.last_verified.as_ref().is_some_and(|verified| verified.name == second.name_any())
+        })
+        .await;
 
-    let (scratch, folder) = (tempfile::tempdir().unwrap(), store.file("prod").display().to_string());
-    let (file, key) = (
-        scratch.path().join("out.db"),
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/age/old.txt"),
-    );
-    run(&scene, &format!("backup export {folder} {} --at 3 -i {key}", file.display())).await;
-    run(&scene, &format!("snapshot status {}", file.display())).await;
-    assert_eq!(
-        run(&scene, &format!("backup list {folder}")).await.matches("/db").count(),
-        3,
-        "two snapshots, one window"
-    );
+        let (scratch, folder) = (tempfile::tempdir().unwrap(), store.file("prod").display().to_string());
+        let (file, key) = (
+            scratch.path().join("out.db"),
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/age/old.txt"),
+        );
+        run(&scene, &format!("backup export {folder} {} --at 3 -i {key}", file.display())).await;
+        run(&scene, &format!("snapshot status {}", file.display())).await;
+        assert_eq!(
+            run(&scene, &format!("backup list {folder}")).await.matches("/db").count(),
+            3,
+            "two snapshots, one window"
+        );
 
-    api.patch("db", &PatchParams::default(), &Patch::Merge(json!({"spec": {"continuous": null}})))
+        api.patch("db", &PatchParams::default(), &Patch::Merge(json!({"spec": {"continuous": null}})))
+            .await
+            .unwrap();
+        eventually("only the two members are left", LIMIT, async || {
+            let pods: Vec<String> = scene.pods().await.iter().map(|pod| pod.name_any()).collect();
+            if pods.len() == 2 { Ok(()) } else { Err(pods.join(" ")) }
+        })
         .await
         .unwrap();
-    eventually("only the two members are left", LIMIT, async || {
-        let pods: Vec<String> = scene.pods().await.iter().map(|pod| pod.name_any()).collect();
-        if pods.len() == 2 { Ok(()) } else { Err(pods.join(" ")) }
-    })
-    .await
-    .unwrap();
-    scene.finish().await;
+        scene.finish().await;
+    }
 }
 
 mod slow {

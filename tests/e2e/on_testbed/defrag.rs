@@ -78,53 +78,6 @@ async fn complete(scene: &Scene, name: &str, rule: Value) -> EtcdDefragStatus {
 }
 
 #[tokio::test]
-async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_is_given_back_leader_last() {
-    let scene = Scene::new("defrag").await;
-    let options = serde_json::from_value(json!({"quotaBackendBytes": QUOTA})).unwrap();
-    scene.create(&spec::cluster_with("db", 3, |spec| spec.options = Some(options))).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let before = uids(&scene.pods().await);
-
-    assert!(fill(&scene, 100).await < 100);
-    wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"]).await;
-    wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "NoSpaceAlarm", "delete keys"]).await;
-    etcd::ask(&scene, "db", &["del", "--prefix", "key"]).await.unwrap();
-    eventually("etcd takes writes again", LIMIT, async || {
-        etcd::ask(&scene, "db", &["put", "again", "1"]).await.map(drop)
-    })
-    .await
-    .unwrap();
-    let alarms = etcd::ask(&scene, "db", &["alarm", "list"]).await.unwrap();
-    assert_eq!(alarms["alarms"].as_array().map_or(0, Vec::len), 0, "{alarms}");
-    converged(&scene, "db", 3, LIMIT).await;
-
-    // Enough to give back 1Mi. A file can take twice what it holds.
-    etcd::ask(&scene, "db", &["put", "key", "1"]).await.unwrap();
-    empty(&scene).await;
-    complete(&scene, "all", json!({"all": true})).await;
-    assert_eq!(fill(&scene, 13).await, 13);
-    empty(&scene).await;
-    counted_below(&scene, 1 << 18).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let status = complete(&scene, "by-hand", json!({"freeSpaceAbove": "1Mi"})).await;
-    assert_eq!((status.defragmented, status.members.len()), (3, 3), "{status:?}");
-    let mut ended = BTreeMap::new();
-    for member in &status.members {
-        assert_eq!(member.outcome, Some(DefragOutcome::Defragmented), "{member:?}");
-        assert!(member.db_size_after < member.db_size_before.map(|size| size / 2), "{member:?}");
-        assert_eq!(member.role == Some(MemberRole::Leader), member.name == leader, "{member:?}");
-        ended.insert(member.name.clone(), member.finished_at.clone());
-    }
-    assert_eq!(ended.get(&leader), ended.values().max(), "{ended:?}");
-    // Nothing is left to give back.
-    let again = complete(&scene, "again", json!({"freeSpaceAbove": "1Mi"})).await;
-    assert_eq!(again.defragmented, 0, "{again:?}");
-    assert!(again.members.iter().all(|m| m.outcome == Some(DefragOutcome::Skipped)), "{again:?}");
-    scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn a_cluster_full_of_history_cures_itself_without_a_retention_and_then_takes_every_rewrite() {
     let scene = Scene::new("history").await;
     let options = serde_json::from_value(json!({"autoCompactionRetention": "0"})).unwrap();
@@ -224,4 +177,56 @@ async fn a_policy_defragments_the_clusters_that_it_chooses_and_no_others() {
     // The default size has a quota that it holds.
     assert!(now.iter().all(|pod| json!(pod.spec).to_string().contains("--quota-backend-bytes=213909504")));
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_cluster_takes_writes_again_once_keys_are_deleted_and_free_space_is_given_back_leader_last()
+     {
+        let scene = Scene::new("defrag").await;
+        let options = serde_json::from_value(json!({"quotaBackendBytes": QUOTA})).unwrap();
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.options = Some(options))).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let before = uids(&scene.pods().await);
+
+        assert!(fill(&scene, 100).await < 100);
+        wait_condition(&scene, "db", [conditions::DEGRADED, "True", "NoSpaceAlarm", "quota of 4 MiB"]).await;
+        wait_condition(&scene, "db", [conditions::AVAILABLE, "False", "NoSpaceAlarm", "delete keys"]).await;
+        etcd::ask(&scene, "db", &["del", "--prefix", "key"]).await.unwrap();
+        eventually("etcd takes writes again", LIMIT, async || {
+            etcd::ask(&scene, "db", &["put", "again", "1"]).await.map(drop)
+        })
+        .await
+        .unwrap();
+        let alarms = etcd::ask(&scene, "db", &["alarm", "list"]).await.unwrap();
+        assert_eq!(alarms["alarms"].as_array().map_or(0, Vec::len), 0, "{alarms}");
+        converged(&scene, "db", 3, LIMIT).await;
+
+        // Enough to give back 1Mi. A file can take twice what it holds.
+        etcd::ask(&scene, "db", &["put", "key", "1"]).await.unwrap();
+        empty(&scene).await;
+        complete(&scene, "all", json!({"all": true})).await;
+        assert_eq!(fill(&scene, 13).await, 13);
+        empty(&scene).await;
+        counted_below(&scene, 1 << 18).await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let status = complete(&scene, "by-hand", json!({"freeSpaceAbove": "1Mi"})).await;
+        assert_eq!((status.defragmented, status.members.len()), (3, 3), "{status:?}");
+        let mut ended = BTreeMap::new();
+        for member in &status.members {
+            assert_eq!(member.outcome, Some(DefragOutcome::Defragmented), "{member:?}");
+            assert!(member.db_size_after < member.db_size_before.map(|size| size / 2), "{member:?}");
+            assert_eq!(member.role == Some(MemberRole::Leader), member.name == leader, "{member:?}");
+            ended.insert(member.name.clone(), member.finished_at.clone());
+        }
+        assert_eq!(ended.get(&leader), ended.values().max(), "{ended:?}");
+        // Nothing is left to give back.
+        let again = complete(&scene, "again", json!({"freeSpaceAbove": "1Mi"})).await;
+        assert_eq!(again.defragmented, 0, "{again:?}");
+        assert!(again.members.iter().all(|m| m.outcome == Some(DefragOutcome::Skipped)), "{again:?}");
+        scene.already_all("no member was restarted or replaced", |pods| uids(pods) == before).await;
+        scene.finish().await;
+    }
 }

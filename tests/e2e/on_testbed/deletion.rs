@@ -9,26 +9,32 @@ use kube::api::DeleteParams;
 use crate::support::converged::converged;
 use crate::support::{LIMIT, Scene, membership_log};
 
-#[tokio::test]
-async fn a_namespace_deleted_with_a_cluster_in_it_ends_and_nothing_is_made_in_it_again_and_again() {
-    let mut scene = Scene::without_operator("end").await;
-    // The Lease outlives the namespace, as that of an operator for many namespaces does.
-    let elsewhere = Namespace::fresh(&scene.testbed, "lease").await.unwrap();
-    scene.lease_in(&elsewhere);
-    scene.expect_refusals();
-    scene.start(&[]).await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let namespaces = Api::<KubeNamespace>::all(scene.testbed.client());
-    let name = scene.namespace.name().to_owned();
-    namespaces.delete(&name, &DeleteParams::default()).await.unwrap();
-    eventually("the namespace gone", LIMIT, async || namespace_gone(&namespaces, &name).await).await.unwrap();
-    // Pods and Services may go before the EtcdCluster does. Each of the three members and the supervisor tries again
-    // after pauses that double from 0.25 s to 60 s: nine times in two minutes.
-    let refused = scene.requests().filter(|r| r.code == 403 && r.resource != "events");
-    assert!(refused.total() <= 4 * 9, "refused in a namespace that ends: {:?}", refused.counts());
-    scene.finish().await;
-    elsewhere.finish().await.unwrap();
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_namespace_deleted_with_a_cluster_in_it_ends_and_nothing_is_made_in_it_again_and_again() {
+        let mut scene = Scene::without_operator("end").await;
+        // The Lease outlives the namespace, as that of an operator for many namespaces does.
+        let elsewhere = Namespace::fresh(&scene.testbed, "lease").await.unwrap();
+        scene.lease_in(&elsewhere);
+        scene.expect_refusals();
+        scene.start(&[]).await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let namespaces = Api::<KubeNamespace>::all(scene.testbed.client());
+        let name = scene.namespace.name().to_owned();
+        namespaces.delete(&name, &DeleteParams::default()).await.unwrap();
+        eventually("the namespace gone", LIMIT, async || namespace_gone(&namespaces, &name).await)
+            .await
+            .unwrap();
+        // Pods and Services may go before the EtcdCluster does. Each of the three members and the supervisor tries again
+        // after pauses that double from 0.25 s to 60 s: nine times in two minutes.
+        let refused = scene.requests().filter(|r| r.code == 403 && r.resource != "events");
+        assert!(refused.total() <= 4 * 9, "refused in a namespace that ends: {:?}", refused.counts());
+        scene.finish().await;
+        elsewhere.finish().await.unwrap();
+    }
 }
 
 mod slow {

@@ -173,59 +173,6 @@ async fn a_namespace_that_velero_restores_is_adopted_with_tls_and_auth() {
 }
 
 #[tokio::test]
-async fn orphaned_members_and_restored_pods_are_adopted_without_a_restart() {
-    let site = Site::new("orphan", false, Some(WhenDeleted::Delete)).await;
-    let scene = &site.scene;
-    let (pods, writer) = (History::<Pod>::start(scene.api()).await, Writer::start(scene, "db").await);
-    site.delete(&DeleteParams::orphan()).await;
-    site.survives("--cascade=orphan", site.apply()).await;
-    writer.finish(scene).await;
-    assert_eq!(pods.objects(), 3, "a Pod was restarted");
-    let kept_it = |pod: &Pod| {
-        pods.of(&pod.name_any()).iter().all(|seen| seen.object.labels().contains_key(labels::ROLE))
-    };
-    scene.already_all::<Pod>("no Pod has ever lost its label", |all| all.iter().all(kept_it)).await;
-
-    let backup = Backup::take_and_lose(scene).await;
-    backup.restore(scene, &["PersistentVolumeClaim", "Pod"], false).await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    site.survives("PVCs and Pods", site.apply()).await;
-    assert_eq!(pods.objects(), 3, "a Pod was restarted, or another cluster formed");
-
-    // The worst way to delete EtcdMembers.
-    let volumes: Vec<_> = site.pvcs().await.iter().map(|pvc| pvc.uid()).collect();
-    let deleted = async {
-        let (api, members) = (scene.api::<EtcdMember>(), scene.members().await);
-        for member in &members {
-            api.delete(&member.name_any(), &DeleteParams::foreground()).await.unwrap();
-            let release = Patch::Merge(json!({"metadata": {"finalizers": null}}));
-            api.patch(&member.name_any(), &PatchParams::default(), &release).await.unwrap();
-        }
-        let back = async || {
-            let now = scene.members().await;
-            let new = now.iter().filter(|m| members.iter().all(|old| old.uid() != m.uid())).count();
-            if new >= 3 { Ok(()) } else { Err(format!("{new} new EtcdMembers")) }
-        };
-        eventually("the EtcdMembers are back", LIMIT, back).await.unwrap();
-    };
-    site.survives("EtcdMembers deleted by force", deleted).await;
-    assert_eq!(site.pvcs().await.iter().map(|pvc| pvc.uid()).collect::<Vec<_>>(), volumes);
-
-    site.delete(&DeleteParams::orphan()).await;
-    scene
-        .api::<EtcdMember>()
-        .delete_collection(&DeleteParams::default(), &ListParams::default())
-        .await
-        .unwrap();
-    site.has([0, 0, 3]).await;
-    site.survives("orphaned EtcdMembers deleted", site.apply()).await;
-
-    site.delete(&DeleteParams::default()).await;
-    site.has([0, 0, 0]).await;
-    site.finish().await;
-}
-
-#[tokio::test]
 async fn a_cluster_that_is_deleted_and_applied_again_has_its_data() {
     let mut site = Site::new("again", true, None).await;
     let ids =
@@ -249,6 +196,63 @@ async fn a_cluster_that_is_deleted_and_applied_again_has_its_data() {
     site.survives("deleted while paused", async {}).await;
     assert_eq!(ids(identities(&site.scene).await), before);
     site.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn orphaned_members_and_restored_pods_are_adopted_without_a_restart() {
+        let site = Site::new("orphan", false, Some(WhenDeleted::Delete)).await;
+        let scene = &site.scene;
+        let (pods, writer) = (History::<Pod>::start(scene.api()).await, Writer::start(scene, "db").await);
+        site.delete(&DeleteParams::orphan()).await;
+        site.survives("--cascade=orphan", site.apply()).await;
+        writer.finish(scene).await;
+        assert_eq!(pods.objects(), 3, "a Pod was restarted");
+        let kept_it = |pod: &Pod| {
+            pods.of(&pod.name_any()).iter().all(|seen| seen.object.labels().contains_key(labels::ROLE))
+        };
+        scene.already_all::<Pod>("no Pod has ever lost its label", |all| all.iter().all(kept_it)).await;
+
+        let backup = Backup::take_and_lose(scene).await;
+        backup.restore(scene, &["PersistentVolumeClaim", "Pod"], false).await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        site.survives("PVCs and Pods", site.apply()).await;
+        assert_eq!(pods.objects(), 3, "a Pod was restarted, or another cluster formed");
+
+        // The worst way to delete EtcdMembers.
+        let volumes: Vec<_> = site.pvcs().await.iter().map(|pvc| pvc.uid()).collect();
+        let deleted = async {
+            let (api, members) = (scene.api::<EtcdMember>(), scene.members().await);
+            for member in &members {
+                api.delete(&member.name_any(), &DeleteParams::foreground()).await.unwrap();
+                let release = Patch::Merge(json!({"metadata": {"finalizers": null}}));
+                api.patch(&member.name_any(), &PatchParams::default(), &release).await.unwrap();
+            }
+            let back = async || {
+                let now = scene.members().await;
+                let new = now.iter().filter(|m| members.iter().all(|old| old.uid() != m.uid())).count();
+                if new >= 3 { Ok(()) } else { Err(format!("{new} new EtcdMembers")) }
+            };
+            eventually("the EtcdMembers are back", LIMIT, back).await.unwrap();
+        };
+        site.survives("EtcdMembers deleted by force", deleted).await;
+        assert_eq!(site.pvcs().await.iter().map(|pvc| pvc.uid()).collect::<Vec<_>>(), volumes);
+
+        site.delete(&DeleteParams::orphan()).await;
+        scene
+            .api::<EtcdMember>()
+            .delete_collection(&DeleteParams::default(), &ListParams::default())
+            .await
+            .unwrap();
+        site.has([0, 0, 3]).await;
+        site.survives("orphaned EtcdMembers deleted", site.apply()).await;
+
+        site.delete(&DeleteParams::default()).await;
+        site.has([0, 0, 0]).await;
+        site.finish().await;
+    }
 }
 
 mod slow {

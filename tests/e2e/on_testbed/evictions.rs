@@ -42,27 +42,6 @@ pub(crate) async fn counted(scene: &Scene, floor: i32, expected: i32, allowed: i
 }
 
 #[tokio::test]
-async fn the_disruption_controller_counts_three_voters_and_lets_one_go_also_after_an_edit() {
-    let scene = Scene::new("budget").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    counted(&scene, 2, 3, 1).await;
-    wait_condition(&scene, "db", [conditions::DISRUPTIONS_ALLOWED, "True", "BudgetLeavesQuorum", ""]).await;
-    let edit = json!({"spec": {"minAvailable": null, "maxUnavailable": 3, "unhealthyPodEvictionPolicy": "AlwaysAllow"}});
-    let budgets = scene.api::<PodDisruptionBudget>();
-    budgets.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
-    counted(&scene, 2, 3, 1).await;
-    let is_repaired = |budget: &PodDisruptionBudget| {
-        budget
-            .spec
-            .as_ref()
-            .is_some_and(|s| s.max_unavailable.is_none() && s.unhealthy_pod_eviction_policy.is_none())
-    };
-    scene.wait("db", "the added fields are removed", is_repaired).await;
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn the_only_member_is_not_evicted_and_the_condition_says_what_to_do() {
     let scene = Scene::new("single").await;
     scene.cluster("db", 1).await;
@@ -116,6 +95,32 @@ where
 {
     let states = history.of(name);
     states.iter().find(|s| is(&s.object)).unwrap_or_else(|| panic!("{name} was never so")).version()
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_disruption_controller_counts_three_voters_and_lets_one_go_also_after_an_edit() {
+        let scene = Scene::new("budget").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        counted(&scene, 2, 3, 1).await;
+        wait_condition(&scene, "db", [conditions::DISRUPTIONS_ALLOWED, "True", "BudgetLeavesQuorum", ""])
+            .await;
+        let edit = json!({"spec": {"minAvailable": null, "maxUnavailable": 3, "unhealthyPodEvictionPolicy": "AlwaysAllow"}});
+        let budgets = scene.api::<PodDisruptionBudget>();
+        budgets.patch("db", &PatchParams::default(), &Patch::Merge(edit)).await.unwrap();
+        counted(&scene, 2, 3, 1).await;
+        let is_repaired = |budget: &PodDisruptionBudget| {
+            budget
+                .spec
+                .as_ref()
+                .is_some_and(|s| s.max_unavailable.is_none() && s.unhealthy_pod_eviction_policy.is_none())
+        };
+        scene.wait("db", "the added fields are removed", is_repaired).await;
+        scene.finish().await;
+    }
 }
 
 mod slow {

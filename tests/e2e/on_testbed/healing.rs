@@ -66,11 +66,6 @@ async fn a_member_whose_data_directory_was_emptied_is_replaced_the_first_one_as_
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn a_member_whose_log_is_damaged_is_replaced_and_its_words_are_passed_on() {
-    one_damaged(&spec::version()).await;
-}
-
 async fn one_damaged(version: &str) {
     let scene = Scene::new("crc").await;
     scene.create(&spec::cluster_with("db", 3, |spec| spec.version = version.to_owned())).await;
@@ -98,6 +93,15 @@ pub(crate) async fn back(scene: &Scene, member: &str, restarts: i32) {
         container.is_some_and(|container| container.restart_count == restarts && container.ready)
     };
     scene.wait_within(member, &format!("{member} back after {restarts} ends"), LIMIT, is_back).await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_member_whose_log_is_damaged_is_replaced_and_its_words_are_passed_on() {
+        one_damaged(&spec::version()).await;
+    }
 }
 
 mod slow {

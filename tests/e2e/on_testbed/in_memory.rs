@@ -24,46 +24,54 @@ fn in_memory(replicas: i32) -> EtcdCluster {
     })
 }
 
-#[tokio::test]
-async fn a_member_in_memory_survives_its_process_and_is_replaced_when_its_pod_is_gone() {
-    let scene = Scene::new("mem").await;
-    scene.create(&in_memory(3)).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    scene.already_count([3, 3, 0, 2]).await;
-    for pod in scene.pods().await {
-        let volumes = pod.spec.unwrap().volumes.unwrap();
-        let data =
-            volumes.into_iter().find(|v| v.name == "data").and_then(|v| v.empty_dir).expect("an emptyDir");
-        assert_eq!(data.medium.as_deref(), Some("Memory"));
-        assert_eq!(data.size_limit, Some(Quantity("256Mi".to_owned())));
-    }
-    let writer = Writer::start(&scene, "db").await;
-    let before = identities(&scene).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let same = pod(&scene, &leader).await;
-    frozen::kill(std::slice::from_ref(&leader));
-    back(&scene, &leader, 1).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!((pod(&scene, &leader).await, identities(&scene).await), (same, before.clone()));
+mod smoke {
+    use super::*;
 
-    // A follower, and then the one that leads.
-    for leads in [false, true] {
+    #[tokio::test]
+    async fn a_member_in_memory_survives_its_process_and_is_replaced_when_its_pod_is_gone() {
+        let scene = Scene::new("mem").await;
+        scene.create(&in_memory(3)).await;
+        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        scene.already_count([3, 3, 0, 2]).await;
+        for pod in scene.pods().await {
+            let volumes = pod.spec.unwrap().volumes.unwrap();
+            let data = volumes
+                .into_iter()
+                .find(|v| v.name == "data")
+                .and_then(|v| v.empty_dir)
+                .expect("an emptyDir");
+            assert_eq!(data.medium.as_deref(), Some("Memory"));
+            assert_eq!(data.size_limit, Some(Quantity("256Mi".to_owned())));
+        }
+        let writer = Writer::start(&scene, "db").await;
+        let before = identities(&scene).await;
         let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-        let victim = identities(&scene).await.into_keys().find(|name| (*name == leader) == leads).unwrap();
-        let start = Instant::now();
-        scene.api::<Pod>().delete(&victim, &DeleteParams::default()).await.unwrap();
-        gone(&scene, &victim).await;
-        let after = converged(&scene, "db", 3, REPLACED).await;
-        println!("a member whose memory is gone was replaced in {:?} (leader: {leads})", start.elapsed());
-        assert_eq!(after.status_or_default().cluster_id, id);
+        let same = pod(&scene, &leader).await;
+        frozen::kill(std::slice::from_ref(&leader));
+        back(&scene, &leader, 1).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!((pod(&scene, &leader).await, identities(&scene).await), (same, before.clone()));
+
+        // A follower, and then the one that leads.
+        for leads in [false, true] {
+            let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+            let victim =
+                identities(&scene).await.into_keys().find(|name| (*name == leader) == leads).unwrap();
+            let start = Instant::now();
+            scene.api::<Pod>().delete(&victim, &DeleteParams::default()).await.unwrap();
+            gone(&scene, &victim).await;
+            let after = converged(&scene, "db", 3, REPLACED).await;
+            println!("a member whose memory is gone was replaced in {:?} (leader: {leads})", start.elapsed());
+            assert_eq!(after.status_or_default().cluster_id, id);
+        }
+        let ids = identities(&scene).await;
+        assert_eq!(ids.keys().filter(|name| before.contains_key(*name)).count(), 1, "{before:?}, {ids:?}");
+        scene.already_count([3, 3, 0, 2]).await;
+        writer.finish(&scene).await;
+        let counts = membership_log::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
+        scene.finish().await;
     }
-    let ids = identities(&scene).await;
-    assert_eq!(ids.keys().filter(|name| before.contains_key(*name)).count(), 1, "{before:?}, {ids:?}");
-    scene.already_count([3, 3, 0, 2]).await;
-    writer.finish(&scene).await;
-    let counts = membership_log::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts["member-remove"]), (4, 2), "{counts:?}");
-    scene.finish().await;
 }
 
 mod slow {

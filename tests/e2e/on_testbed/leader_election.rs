@@ -86,19 +86,6 @@ fn writes(log: &str) -> usize {
     log.lines().filter(|l| l.contains("\"etcd_operator::membership\"")).count()
 }
 
-#[tokio::test]
-async fn an_operator_that_ends_when_asked_hands_its_lease_over_at_once() {
-    let mut scene = Scene::without_operator("hand").await;
-    scene.start(&[FIRST]).await;
-    held_by(&scene, FIRST.1, TAKEOVER).await;
-    let second = scene.another(&[SECOND]);
-    let first = scene.operator.replace(second).unwrap();
-    assert!(first.stop().await.unwrap().success());
-    scene.already(LEASE, "the Lease is not left to expire", |lease| holder(lease) != Some(FIRST.1)).await;
-    held_by(&scene, SECOND.1, TAKEOVER).await;
-    scene.finish().await;
-}
-
 // It stands still from the moment at which it sends a change until its successor has done all there was to do.
 #[tokio::test]
 async fn an_operator_that_wakes_after_its_lease_ran_out_in_the_middle_of_a_change_does_nothing_and_ends() {
@@ -145,6 +132,23 @@ async fn an_operator_cut_off_from_the_api_server_stops_in_time_and_its_successor
 
     held_by(&scene, SECOND.1, TAKEOVER).await;
     whole(scene, writer).await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_operator_that_ends_when_asked_hands_its_lease_over_at_once() {
+        let mut scene = Scene::without_operator("hand").await;
+        scene.start(&[FIRST]).await;
+        held_by(&scene, FIRST.1, TAKEOVER).await;
+        let second = scene.another(&[SECOND]);
+        let first = scene.operator.replace(second).unwrap();
+        assert!(first.stop().await.unwrap().success());
+        scene.already(LEASE, "the Lease is not left to expire", |lease| holder(lease) != Some(FIRST.1)).await;
+        held_by(&scene, SECOND.1, TAKEOVER).await;
+        scene.finish().await;
+    }
 }
 
 mod slow {

@@ -24,44 +24,6 @@ async fn keys(scene: &Scene, cluster: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_does_not_arrive() {
-    let mut scene = Scene::without_operator("looks").await;
-    scene.load_operator_image().await;
-    scene.start(&[snapshots::IMAGE]).await;
-    let (pods, clusters) = (History::<Pod>::start(scene.api()).await, scene.history().await);
-    scene.cluster("db", 3).await;
-    assert!(run(&scene, "wait db").await.ends_with("is ready: 3 of 3 updated\n"));
-    run(&scene, "restart db").await;
-    let rollout = run(&scene, "wait db").await;
-    assert!(rollout.contains("2 of 3 updated") && !rollout.contains("cannot"), "{rollout}");
-    let waits = |pod: &Pod| json!(pod.status)["initContainerStatuses"][1]["state"]["running"].is_object();
-    assert!(pods.first(waits).is_some(), "no Pod has waited in {}", names::WAIT_CONTAINER);
-    let error = pods
-        .first(|pod| ["Error", "BackOff"].iter().any(|word| json!(pod.status).to_string().contains(word)));
-    assert_eq!(error.map(|seen| json!(seen.object.status)), None);
-    let problem = clusters.first(|cluster| cluster.status_or_default().problem.is_some());
-    assert_eq!(problem.map(|seen| message(&seen.object)), None);
-    // A busy machine fails probes and mounts, and its scheduler may see a Pod before the PVC.
-    let is_harmless = |event: &Event| {
-        event.type_.as_deref() != Some("Warning")
-            || matches!(event.reason.as_deref(), Some("Unhealthy" | "FailedMount"))
-            || event.note.as_ref().is_some_and(|note| {
-                note.contains("persistentvolumeclaim \"data-db-") && note.contains("\" not found")
-            })
-    };
-    let events = scene.already_all::<Event>("there are Events", |all| !all.is_empty()).await;
-    let warnings = events.into_iter().filter(|event| !is_harmless(event));
-    assert_eq!(Vec::from_iter(warnings.filter_map(|event| event.note)), [""; 0]);
-
-    scene.edit("db", json!({"spec": {"resources": {"requests": {"memory": "512m"}}}})).await;
-    assert!(fails(&scene, "wait db").await.contains("Did you mean 512Mi?"));
-    let shown = sh(&scene, &format!("kubectl -n {} get etcdcluster db", scene.namespace.name())).await;
-    assert!(shown.ends_with("InvalidSpec\n") && shown.contains("RUNNING"), "{shown}");
-    assert!(run(&scene, "status db").await.contains("0 of 3 updated. InvalidSpec"));
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn a_deleted_cluster_comes_back_from_its_snapshot_with_its_protection() {
     let mut scene = Scene::without_operator("protected").await;
     let store = snapshots::prepare(&scene).await;
@@ -106,6 +68,49 @@ async fn a_deleted_cluster_comes_back_from_its_snapshot_with_its_protection() {
         |open: &EtcdCluster| json!(open.status).to_string().contains("is from a cluster with TLS");
     scene.wait_within("open", "the restore is refused", LIMIT, is_refused).await;
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_healthy_change_shows_no_error_and_the_wait_fails_for_an_edit_that_does_not_arrive() {
+        let mut scene = Scene::without_operator("looks").await;
+        scene.load_operator_image().await;
+        scene.start(&[snapshots::IMAGE]).await;
+        let (pods, clusters) = (History::<Pod>::start(scene.api()).await, scene.history().await);
+        scene.cluster("db", 3).await;
+        assert!(run(&scene, "wait db").await.ends_with("is ready: 3 of 3 updated\n"));
+        run(&scene, "restart db").await;
+        let rollout = run(&scene, "wait db").await;
+        assert!(rollout.contains("2 of 3 updated") && !rollout.contains("cannot"), "{rollout}");
+        let waits = |pod: &Pod| json!(pod.status)["initContainerStatuses"][1]["state"]["running"].is_object();
+        assert!(pods.first(waits).is_some(), "no Pod has waited in {}", names::WAIT_CONTAINER);
+        let error = pods.first(|pod| {
+            ["Error", "BackOff"].iter().any(|word| json!(pod.status).to_string().contains(word))
+        });
+        assert_eq!(error.map(|seen| json!(seen.object.status)), None);
+        let problem = clusters.first(|cluster| cluster.status_or_default().problem.is_some());
+        assert_eq!(problem.map(|seen| message(&seen.object)), None);
+        // A busy machine fails probes and mounts, and its scheduler may see a Pod before the PVC.
+        let is_harmless = |event: &Event| {
+            event.type_.as_deref() != Some("Warning")
+                || matches!(event.reason.as_deref(), Some("Unhealthy" | "FailedMount"))
+                || event.note.as_ref().is_some_and(|note| {
+                    note.contains("persistentvolumeclaim \"data-db-") && note.contains("\" not found")
+                })
+        };
+        let events = scene.already_all::<Event>("there are Events", |all| !all.is_empty()).await;
+        let warnings = events.into_iter().filter(|event| !is_harmless(event));
+        assert_eq!(Vec::from_iter(warnings.filter_map(|event| event.note)), [""; 0]);
+
+        scene.edit("db", json!({"spec": {"resources": {"requests": {"memory": "512m"}}}})).await;
+        assert!(fails(&scene, "wait db").await.contains("Did you mean 512Mi?"));
+        let shown = sh(&scene, &format!("kubectl -n {} get etcdcluster db", scene.namespace.name())).await;
+        assert!(shown.ends_with("InvalidSpec\n") && shown.contains("RUNNING"), "{shown}");
+        assert!(run(&scene, "status db").await.contains("0 of 3 updated. InvalidSpec"));
+        scene.finish().await;
+    }
 }
 
 mod slow {

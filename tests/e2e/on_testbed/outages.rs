@@ -44,26 +44,6 @@ pub(crate) async fn followers(scene: &Scene) -> Vec<Pod> {
 }
 
 #[tokio::test]
-async fn a_quota_below_the_data_is_held_back_with_both_numbers_and_writes_go_on() {
-    let scene = Scene::new("low-quota").await;
-    scene.cluster("db", 3).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(bulk::fill(&scene, "db", 40).await, 40);
-    let (writer, roll) = (Writer::start(&scene, "db").await, Rollout::watch(&scene).await);
-    scene.edit("db", json!({"spec": {"options": {"quotaBackendBytes": 16 << 20}}})).await;
-    let refused = [conditions::PROGRESSING, "False", "QuotaChangeRefused", "a quota of 16 MiB"];
-    wait_condition(&scene, "db", refused).await;
-    tokio::time::sleep(AT_ONCE).await;
-    let text = wait_condition(&scene, "db", refused).await;
-    let size = text.split_once(" takes ").and_then(|(_, rest)| rest.split(' ').next()?.parse::<u32>().ok());
-    assert!(size.is_some_and(|mib| (38..60).contains(&mib)), "{text}");
-    assert_eq!((roll.made(), roll.restarted()), (0, vec![]));
-    writable(&scene).await;
-    writer.finish(&scene).await;
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn a_higher_limit_reaches_a_member_when_all_are_out_of_memory() {
     let scene = Scene::new("oom").await;
     scene.cluster("db", 3).await;
@@ -247,4 +227,29 @@ async fn a_dead_link_between_followers_is_named_and_keeps_the_leader_from_being_
     println!("the report ended after {:?}", start.elapsed());
     writer.finish(&scene).await;
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_quota_below_the_data_is_held_back_with_both_numbers_and_writes_go_on() {
+        let scene = Scene::new("low-quota").await;
+        scene.cluster("db", 3).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(bulk::fill(&scene, "db", 40).await, 40);
+        let (writer, roll) = (Writer::start(&scene, "db").await, Rollout::watch(&scene).await);
+        scene.edit("db", json!({"spec": {"options": {"quotaBackendBytes": 16 << 20}}})).await;
+        let refused = [conditions::PROGRESSING, "False", "QuotaChangeRefused", "a quota of 16 MiB"];
+        wait_condition(&scene, "db", refused).await;
+        tokio::time::sleep(AT_ONCE).await;
+        let text = wait_condition(&scene, "db", refused).await;
+        let size =
+            text.split_once(" takes ").and_then(|(_, rest)| rest.split(' ').next()?.parse::<u32>().ok());
+        assert!(size.is_some_and(|mib| (38..60).contains(&mib)), "{text}");
+        assert_eq!((roll.made(), roll.restarted()), (0, vec![]));
+        writable(&scene).await;
+        writer.finish(&scene).await;
+        scene.finish().await;
+    }
 }

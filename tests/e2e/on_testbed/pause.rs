@@ -124,41 +124,45 @@ async fn a_cluster_that_loses_one_of_three_volumes_while_paused_has_every_key_an
     scene.finish().await;
 }
 
-// A change of mind while a member is on its way in, and another one while everybody sleeps.
-#[tokio::test]
-async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwhile() {
-    let scene = Scene::new("half").await;
-    scene.cluster("db", 1).await;
-    let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
-    let writer = Writer::start(&scene, "db").await;
-    scene.scale("db", 3).await;
-    members(&scene, 3).await;
-    scene.scale("db", 0).await;
-    let voters = paused(&scene).await;
-    let resources = json!({"requests": {"cpu": "70m", "memory": "96Mi"}});
-    scene.edit("db", json!({"spec": {"resources": resources}})).await;
-    let has_them = |member: &EtcdMember| json!(member.spec.resources)["requests"]["cpu"] == "70m";
-    for name in voters.keys() {
-        scene.wait_within(name, "the sleeper has the new resources", LIMIT, has_them).await;
-    }
-    assert_eq!(paused(&scene).await, voters);
-    let pods = History::<Pod>::start(scene.api()).await;
-    scene.scale("db", 3).await;
-    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
-    has_kept(&scene, &voters).await;
-    assert_eq!(pods.objects(), 3, "each was started once");
-    for pod in scene.pods().await {
-        let requests = pod.spec.unwrap().containers[0].resources.clone().unwrap().requests.unwrap();
-        assert_eq!(requests["cpu"].0, "70m");
-    }
-    writer.finish(&scene).await;
-    membership_log::check(&scene, &[]);
-    scene.finish().await;
-}
-
 /// Pods' UIDs by member.
 async fn pod_uids(scene: &Scene) -> BTreeMap<String, Option<String>> {
     scene.pods().await.into_iter().map(|p| (p.name_any(), p.uid())).collect()
+}
+
+mod smoke {
+    use super::*;
+
+    // A change of mind while a member is on its way in, and another one while everybody sleeps.
+    #[tokio::test]
+    async fn a_growth_that_is_paused_is_taken_up_with_the_resources_asked_for_meanwhile() {
+        let scene = Scene::new("half").await;
+        scene.cluster("db", 1).await;
+        let id = converged(&scene, "db", 1, LIMIT).await.status_or_default().cluster_id;
+        let writer = Writer::start(&scene, "db").await;
+        scene.scale("db", 3).await;
+        members(&scene, 3).await;
+        scene.scale("db", 0).await;
+        let voters = paused(&scene).await;
+        let resources = json!({"requests": {"cpu": "70m", "memory": "96Mi"}});
+        scene.edit("db", json!({"spec": {"resources": resources}})).await;
+        let has_them = |member: &EtcdMember| json!(member.spec.resources)["requests"]["cpu"] == "70m";
+        for name in voters.keys() {
+            scene.wait_within(name, "the sleeper has the new resources", LIMIT, has_them).await;
+        }
+        assert_eq!(paused(&scene).await, voters);
+        let pods = History::<Pod>::start(scene.api()).await;
+        scene.scale("db", 3).await;
+        assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
+        has_kept(&scene, &voters).await;
+        assert_eq!(pods.objects(), 3, "each was started once");
+        for pod in scene.pods().await {
+            let requests = pod.spec.unwrap().containers[0].resources.clone().unwrap().requests.unwrap();
+            assert_eq!(requests["cpu"].0, "70m");
+        }
+        writer.finish(&scene).await;
+        membership_log::check(&scene, &[]);
+        scene.finish().await;
+    }
 }
 
 mod slow {

@@ -53,13 +53,6 @@ fn tools(scene: &Scene) -> (PathBuf, PathBuf) {
     (file, scene.testbed.etcd_tool("etcdctl", VERSION).unwrap())
 }
 
-#[tokio::test]
-async fn every_command_of_the_plugins_page_works() {
-    let scene = Scene::new("plugin").await;
-    scene.cluster("db", 3).await;
-    every_command(scene).await;
-}
-
 /// The same behind TLS.
 pub(crate) async fn every_command_with_tls(mutual: bool, password: bool) {
     tls::on();
@@ -143,6 +136,17 @@ pub(crate) async fn doctor_after_edits() {
     assert_eq!(code.unwrap(), 3);
     scene.start(&[]).await;
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_command_of_the_plugins_page_works() {
+        let scene = Scene::new("plugin").await;
+        scene.cluster("db", 3).await;
+        every_command(scene).await;
+    }
 }
 
 mod slow {

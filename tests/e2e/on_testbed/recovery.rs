@@ -100,11 +100,6 @@ async fn ids(scene: &Scene, names: &[String]) -> Vec<String> {
     names.iter().filter_map(|name| all[name][1].clone()).collect()
 }
 
-#[tokio::test]
-async fn a_cluster_of_3_6_comes_back_from_the_member_that_is_named_and_grows_again() {
-    comes_back("3.6.16").await;
-}
-
 async fn comes_back(version: &str) {
     let (mut scene, name) = (Scene::without_operator("recover").await, "db");
     let _store = snapshots::prepare(&scene).await;
@@ -228,6 +223,15 @@ async fn a_recovery_outlives_an_operator_that_dies_at_each_of_its_steps() {
     let strangers: Vec<&str> = strangers.iter().map(String::as_str).collect();
     membership_log::check(&scene, &strangers);
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_of_3_6_comes_back_from_the_member_that_is_named_and_grows_again() {
+        comes_back("3.6.16").await;
+    }
 }
 
 mod slow {

@@ -37,31 +37,6 @@ async fn requests(scene: &Scene) -> BTreeMap<String, String> {
     scene.pods().await.into_iter().filter_map(of).collect()
 }
 
-#[tokio::test]
-async fn changed_resources_reach_every_member_one_by_one_and_the_leader_last() {
-    let scene = Scene::new("roll").await;
-    scene.cluster("db", 3).await;
-    let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let members = identities(&scene).await;
-    let writer = Writer::start(&scene, "db").await;
-    let roll = Rollout::watch(&scene).await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let start = Instant::now();
-    scene.edit("db", cpu("70m")).await;
-    assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
-    let took = start.elapsed();
-    roll.check(&leader);
-    assert_eq!(identities(&scene).await, members);
-    assert!(requests(&scene).await.values().all(|cpu| cpu == "70m"), "{:?}", requests(&scene).await);
-    let evictions = scene.requests().filter(|r| r.resource.contains("eviction"));
-    assert!(evictions.total() >= 3, "they were asked to go: {:?}", scene.requests().counts());
-    let gap = writer.finish(&scene).await;
-    println!("a roll of three took {took:?}, the longest time without a write was {gap:?}");
-    let counts = membership_log::check(&scene, &[]);
-    assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
-    scene.finish().await;
-}
-
 /// Every object of the cluster `db` that has labels and annotations from its spec.
 async fn all_metadata(scene: &Scene) -> Vec<ObjectMeta> {
     let all = ListParams::default();
@@ -196,6 +171,35 @@ async fn what_an_admission_policy_does_to_pods_is_no_reason_to_restart_them() {
     assert_eq!(roll.made(), 1);
     drop(limits);
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn changed_resources_reach_every_member_one_by_one_and_the_leader_last() {
+        let scene = Scene::new("roll").await;
+        scene.cluster("db", 3).await;
+        let id = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let members = identities(&scene).await;
+        let writer = Writer::start(&scene, "db").await;
+        let roll = Rollout::watch(&scene).await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let start = Instant::now();
+        scene.edit("db", cpu("70m")).await;
+        assert_eq!(converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id, id);
+        let took = start.elapsed();
+        roll.check(&leader);
+        assert_eq!(identities(&scene).await, members);
+        assert!(requests(&scene).await.values().all(|cpu| cpu == "70m"), "{:?}", requests(&scene).await);
+        let evictions = scene.requests().filter(|r| r.resource.contains("eviction"));
+        assert!(evictions.total() >= 3, "they were asked to go: {:?}", scene.requests().counts());
+        let gap = writer.finish(&scene).await;
+        println!("a roll of three took {took:?}, the longest time without a write was {gap:?}");
+        let counts = membership_log::check(&scene, &[]);
+        assert_eq!((counts["member-add"], counts.get("member-remove")), (2, None), "{counts:?}");
+        scene.finish().await;
+    }
 }
 
 mod slow {

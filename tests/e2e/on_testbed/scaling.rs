@@ -77,28 +77,6 @@ async fn a_cluster_grows_to_five_and_shrinks_to_one_and_nothing_that_was_written
     scene.finish().await;
 }
 
-// Who leads is sent away; somebody else leads before it goes.
-#[tokio::test]
-async fn a_leader_that_is_to_leave_hands_over_first() {
-    let scene = Scene::new("lead").await;
-    scene.cluster("db", 2).await;
-    converged(&scene, "db", 2, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
-    let id = scene.api::<EtcdMember>().get(&leader).await.unwrap().status.unwrap().member_id.unwrap();
-    scene.api::<EtcdMember>().delete(&leader, &DeleteParams::default()).await.unwrap();
-    gone(&scene, &leader).await;
-    converged(&scene, "db", 2, LIMIT).await;
-    writer.finish(&scene).await;
-    membership_log::check(&scene, &[]);
-    let sent = membership_log::sent_so_far(&scene);
-    let at = |change: &str| sent.iter().position(|(sent, _)| sent == change);
-    let removed = sent.iter().position(|(change, of)| change == "member-remove" && *of == id);
-    assert!(at("move-leader").is_some() && at("move-leader") < removed, "{sent:?}");
-    assert!(at("member-promote") < removed, "its replacement votes before it goes: {sent:?}");
-    scene.finish().await;
-}
-
 // There are three nodes and one member for each.
 #[tokio::test]
 async fn a_size_that_no_node_can_take_is_corrected_without_a_word_to_the_voters() {
@@ -173,4 +151,30 @@ async fn a_leader_cut_off_from_its_peers_during_a_join_delays_it_and_comes_back(
     let now = identities(&scene).await;
     assert!(before.iter().all(|(name, who)| now.get(name) == Some(who)), "{before:?}, then {now:?}");
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    // Who leads is sent away; somebody else leads before it goes.
+    #[tokio::test]
+    async fn a_leader_that_is_to_leave_hands_over_first() {
+        let scene = Scene::new("lead").await;
+        scene.cluster("db", 2).await;
+        converged(&scene, "db", 2, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let (leader, _) = etcd::leader(&scene, "db").await.unwrap();
+        let id = scene.api::<EtcdMember>().get(&leader).await.unwrap().status.unwrap().member_id.unwrap();
+        scene.api::<EtcdMember>().delete(&leader, &DeleteParams::default()).await.unwrap();
+        gone(&scene, &leader).await;
+        converged(&scene, "db", 2, LIMIT).await;
+        writer.finish(&scene).await;
+        membership_log::check(&scene, &[]);
+        let sent = membership_log::sent_so_far(&scene);
+        let at = |change: &str| sent.iter().position(|(sent, _)| sent == change);
+        let removed = sent.iter().position(|(change, of)| change == "member-remove" && *of == id);
+        assert!(at("move-leader").is_some() && at("move-leader") < removed, "{sent:?}");
+        assert!(at("member-promote") < removed, "its replacement votes before it goes: {sent:?}");
+        scene.finish().await;
+    }
 }

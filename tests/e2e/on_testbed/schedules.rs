@@ -33,48 +33,53 @@ async fn snapshots(scene: &Scene) -> Vec<String> {
     all.items.iter().map(|snapshot| snapshot.name_any()).collect()
 }
 
-#[tokio::test]
-async fn a_missed_time_is_one_snapshot_and_the_one_that_is_not_kept_goes_with_its_file() {
-    let mut scene = Scene::without_operator("schedules").await;
-    scene.load_operator_image().await;
-    scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
-    let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
-    let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
-    let create = PostParams::default();
-    let secret: Value = json!({"metadata": {"name": "s3"}, "stringData": {
-        "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
-    scene.api::<Secret>().create(&create, &serde_json::from_value(secret).unwrap()).await.unwrap();
-    scene.cluster("db", 1).await;
-    converged(&scene, "db", 1, LIMIT).await;
+mod smoke {
+    use super::*;
 
-    let schedule = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdSnapshotSchedule",
+    #[tokio::test]
+    async fn a_missed_time_is_one_snapshot_and_the_one_that_is_not_kept_goes_with_its_file() {
+        let mut scene = Scene::without_operator("schedules").await;
+        scene.load_operator_image().await;
+        scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
+        let folder = scene.testbed.folder(scene.namespace.name()).unwrap();
+        let store = ObjectStore::start(HERE.into(), &folder, None).await.unwrap();
+        let create = PostParams::default();
+        let secret: Value = json!({"metadata": {"name": "s3"}, "stringData": {
+        "AWS_ACCESS_KEY_ID": ObjectStore::KEY, "AWS_SECRET_ACCESS_KEY": ObjectStore::SECRET}});
+        scene.api::<Secret>().create(&create, &serde_json::from_value(secret).unwrap()).await.unwrap();
+        scene.cluster("db", 1).await;
+        converged(&scene, "db", 1, LIMIT).await;
+
+        let schedule = json!({"apiVersion": "etcd-operator.cozystack.io/v1alpha2", "kind": "EtcdSnapshotSchedule",
         "metadata": {"name": "yearly"},
         "spec": {"clusterRef": {"name": "db"}, "schedule": "0 0 1 1 *", "retention": {"keepLast": 1},
             "destination": {"s3": {"endpoint": store.endpoint(), "bucket": ObjectStore::BUCKET, "key": "prod",
                 "credentialsSecretRef": {"name": "s3"}, "forcePathStyle": true}}}});
-    let api = scene.api::<EtcdSnapshotSchedule>();
-    api.create(&create, &serde_json::from_value(schedule).unwrap()).await.unwrap();
-    let first = missed(&scene, None).await;
-    assert!(first.name.ends_with("0101-0000") && first.size_bytes > Some(0), "{first:?}");
-    assert_eq!(first.uri, Some(format!("s3://{}/prod/{}.db", ObjectStore::BUCKET, first.name)));
-    let is_alone = |all: &[EtcdSnapshot]| matches!(all, [one] if one.name_any() == first.name);
-    scene.already_all("one, however many years were missed", is_alone).await;
+        let api = scene.api::<EtcdSnapshotSchedule>();
+        api.create(&create, &serde_json::from_value(schedule).unwrap()).await.unwrap();
+        let first = missed(&scene, None).await;
+        assert!(first.name.ends_with("0101-0000") && first.size_bytes > Some(0), "{first:?}");
+        assert_eq!(first.uri, Some(format!("s3://{}/prod/{}.db", ObjectStore::BUCKET, first.name)));
+        let is_alone = |all: &[EtcdSnapshot]| matches!(all, [one] if one.name_any() == first.name);
+        scene.already_all("one, however many years were missed", is_alone).await;
 
-    let other = Patch::Merge(json!({"spec": {"schedule": "0 0 2 1 *"}}));
-    api.patch("yearly", &PatchParams::default(), &other).await.unwrap();
-    let second = missed(&scene, Some(&first.name)).await;
-    let file = |snapshot: &StoredSnapshot| store.file(&format!("prod/{}.db", snapshot.name));
-    eventually("only the second snapshot is left, and no Pod of either", LIMIT, async || {
-        let (left, pods) = (snapshots(&scene).await, scene.api::<Pod>().list(&ListParams::default()).await);
-        let pods = pods.unwrap().items.len();
-        if left == [second.name.clone()] && pods == 1 {
-            Ok(())
-        } else {
-            Err(format!("{left:?}, {pods} Pods"))
-        }
-    })
-    .await
-    .unwrap();
-    assert!(file(&second).exists() && !file(&first).exists());
-    scene.finish().await;
+        let other = Patch::Merge(json!({"spec": {"schedule": "0 0 2 1 *"}}));
+        api.patch("yearly", &PatchParams::default(), &other).await.unwrap();
+        let second = missed(&scene, Some(&first.name)).await;
+        let file = |snapshot: &StoredSnapshot| store.file(&format!("prod/{}.db", snapshot.name));
+        eventually("only the second snapshot is left, and no Pod of either", LIMIT, async || {
+            let (left, pods) =
+                (snapshots(&scene).await, scene.api::<Pod>().list(&ListParams::default()).await);
+            let pods = pods.unwrap().items.len();
+            if left == [second.name.clone()] && pods == 1 {
+                Ok(())
+            } else {
+                Err(format!("{left:?}, {pods} Pods"))
+            }
+        })
+        .await
+        .unwrap();
+        assert!(file(&second).exists() && !file(&first).exists());
+        scene.finish().await;
+    }
 }

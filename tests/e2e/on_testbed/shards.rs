@@ -54,62 +54,66 @@ async fn label_is_corrected<K: Kind>(scene: &Scene, cluster: &str, wrong: Option
     eventually("the shard label is corrected", LIMIT, is_back).await.unwrap();
 }
 
-#[tokio::test]
-async fn two_of_three_replicas_die_in_the_middle_of_changes_and_the_third_finishes_each_once() {
-    let mut scene = Scene::without_operator("shards").await;
-    scene.start(&[SHARDS, SELECTOR]).await;
-    // The first replica keeps shard 0.
-    let shards = Shards::new(NonZeroU32::new(3).unwrap());
-    let names = [1, 2].map(|shard| {
-        (0..1_000)
-            .map(|n| format!("db{n}"))
-            .find(|name| shards.of(scene.namespace.name(), name) == shard)
-            .unwrap()
-    });
-    scene.cluster("unlabelled", 1).await;
-    for name in &names {
-        scene.cluster(name, 1).await;
-        scene.edit(name, json!({"metadata": {"labels": {"team": "a"}}})).await;
-    }
-    for name in &names {
-        converged(&scene, name, 1, LIMIT).await;
-    }
-    let writer = Writer::start(&scene, &names[0]).await;
+mod smoke {
+    use super::*;
 
-    let mut doomed = ["member-add:after", "member-promote:after"]
-        .map(|point| scene.another(&[SHARDS, SELECTOR, ("ETCD_OPERATOR_FAILPOINTS", point)]));
-    for replica in &doomed {
-        let works = async || {
-            let log = replica.log().unwrap();
-            if log.contains("The operator starts its work") { Ok(()) } else { Err(log) }
-        };
-        eventually("a new replica gets a shard", LIMIT, works).await.unwrap();
-    }
-    for (name, wrong, right) in [(&names[0], None, "1-of-3"), (&names[1], Some("0-of-3"), "2-of-3")] {
-        label_is_corrected::<EtcdMember>(&scene, name, wrong, right).await;
-        label_is_corrected::<Pod>(&scene, name, wrong, right).await;
-        label_is_corrected::<PersistentVolumeClaim>(&scene, name, wrong, right).await;
-        label_is_corrected::<Service>(&scene, name, wrong, right).await;
-        label_is_corrected::<PodDisruptionBudget>(&scene, name, wrong, right).await;
-    }
-    for name in &names {
-        scene.scale(name, 2).await;
-    }
-    for replica in &mut doomed {
-        assert!(!replica.wait(LIMIT).await.unwrap().success());
-    }
-    let changed: BTreeSet<String> = doomed.iter().flat_map(changed_by).collect();
-    assert_eq!(changed, names.iter().cloned().collect());
+    #[tokio::test]
+    async fn two_of_three_replicas_die_in_the_middle_of_changes_and_the_third_finishes_each_once() {
+        let mut scene = Scene::without_operator("shards").await;
+        scene.start(&[SHARDS, SELECTOR]).await;
+        // The first replica keeps shard 0.
+        let shards = Shards::new(NonZeroU32::new(3).unwrap());
+        let names = [1, 2].map(|shard| {
+            (0..1_000)
+                .map(|n| format!("db{n}"))
+                .find(|name| shards.of(scene.namespace.name(), name) == shard)
+                .unwrap()
+        });
+        scene.cluster("unlabelled", 1).await;
+        for name in &names {
+            scene.cluster(name, 1).await;
+            scene.edit(name, json!({"metadata": {"labels": {"team": "a"}}})).await;
+        }
+        for name in &names {
+            converged(&scene, name, 1, LIMIT).await;
+        }
+        let writer = Writer::start(&scene, &names[0]).await;
 
-    for name in &names {
-        converged(&scene, name, 2, LIMIT).await;
-        let counts = membership_log::check_cluster(&scene, name, &[]).unwrap();
-        assert_eq!((counts["member-add"], counts["member-promote"]), (1, 1), "{name}");
+        let mut doomed = ["member-add:after", "member-promote:after"]
+            .map(|point| scene.another(&[SHARDS, SELECTOR, ("ETCD_OPERATOR_FAILPOINTS", point)]));
+        for replica in &doomed {
+            let works = async || {
+                let log = replica.log().unwrap();
+                if log.contains("The operator starts its work") { Ok(()) } else { Err(log) }
+            };
+            eventually("a new replica gets a shard", LIMIT, works).await.unwrap();
+        }
+        for (name, wrong, right) in [(&names[0], None, "1-of-3"), (&names[1], Some("0-of-3"), "2-of-3")] {
+            label_is_corrected::<EtcdMember>(&scene, name, wrong, right).await;
+            label_is_corrected::<Pod>(&scene, name, wrong, right).await;
+            label_is_corrected::<PersistentVolumeClaim>(&scene, name, wrong, right).await;
+            label_is_corrected::<Service>(&scene, name, wrong, right).await;
+            label_is_corrected::<PodDisruptionBudget>(&scene, name, wrong, right).await;
+        }
+        for name in &names {
+            scene.scale(name, 2).await;
+        }
+        for replica in &mut doomed {
+            assert!(!replica.wait(LIMIT).await.unwrap().success());
+        }
+        let changed: BTreeSet<String> = doomed.iter().flat_map(changed_by).collect();
+        assert_eq!(changed, names.iter().cloned().collect());
+
+        for name in &names {
+            converged(&scene, name, 2, LIMIT).await;
+            let counts = membership_log::check_cluster(&scene, name, &[]).unwrap();
+            assert_eq!((counts["member-add"], counts["member-promote"]), (1, 1), "{name}");
+        }
+        writer.finish(&scene).await;
+        scene.already_count([4; 4]).await;
+        let is_ignored = |cluster: &EtcdCluster| cluster.status_or_default().conditions.is_empty();
+        scene.already("unlabelled", "a cluster outside the selector has no status", is_ignored).await;
+        scene.stop().await;
+        scene.finish().await;
     }
-    writer.finish(&scene).await;
-    scene.already_count([4; 4]).await;
-    let is_ignored = |cluster: &EtcdCluster| cluster.status_or_default().conditions.is_empty();
-    scene.already("unlabelled", "a cluster outside the selector has no status", is_ignored).await;
-    scene.stop().await;
-    scene.finish().await;
 }

@@ -200,11 +200,6 @@ pub(crate) async fn settled(scene: &Scene, name: &str, n: i32) {
     .unwrap();
 }
 
-#[tokio::test]
-async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_resume() {
-    Box::pin(taken_over(QUIET)).await;
-}
-
 async fn taken_over(quiet: Duration) {
     let mut scene = Scene::without_operator("go").await;
     for objects in [go_operator::running(), go_operator::edited(), go_operator::paused()] {
@@ -247,6 +242,15 @@ async fn taken_over(quiet: Duration) {
     .await
     .unwrap();
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn clusters_of_the_go_operator_go_on_without_a_restart_and_then_grow_and_resume() {
+        Box::pin(taken_over(QUIET)).await;
+    }
 }
 
 mod slow {

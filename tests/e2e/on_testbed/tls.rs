@@ -110,40 +110,6 @@ async fn a_ca_rotation_by_hand_ends_with_clients_of_the_old_ca_refused() {
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn the_operator_signs_certificates_itself_and_renews_them_under_a_client() {
-    let mut scene = Scene::without_operator("signed").await;
-    // They begin five minutes ago, so two thirds of their life are over after 100 seconds.
-    scene.start(&[("ETCD_OPERATOR_SELF_SIGNED_LIFETIME", "5m")]).await;
-    let mut cluster = spec::cluster("db", 3);
-    let signed = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
-    cluster.spec.tls = serde_json::from_value(signed).unwrap();
-    scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
-    tls::signed(&scene, "db").await;
-    let first = Some(tls::read(&scene, "db-peer-signed").await.0.certificate);
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-
-    let pods = History::<Pod>::start(scene.api()).await;
-    eventually("a renewed certificate on every member", LIMIT, async || {
-        let now = value(&scene, "db-peer-signed", "tls.crt").await;
-        for member in scene.members().await {
-            let copy = member.spec.tls.clone().and_then(|tls| tls.peer_secret_ref).map(|secret| secret.name);
-            let has = value(&scene, &copy.unwrap_or_default(), "tls.crt").await;
-            if now == first || has != now {
-                return Err(format!("{} has the first one", member.name_any()));
-            }
-        }
-        Ok(())
-    })
-    .await
-    .unwrap();
-    assert_eq!(pods.objects(), 3, "a renewed certificate restarts no member");
-    writer.finish(&scene).await;
-    membership_log::check(&scene, &[]);
-    scene.finish().await;
-}
-
 // All other kinds of certificates are in `tests/e2e/servers/etcd/certificate_table.rs`.
 #[tokio::test]
 async fn a_cluster_forms_with_p_521_for_clients_and_one_self_signed_certificate_for_peers() {
@@ -173,4 +139,43 @@ async fn a_cluster_forms_with_p_521_for_clients_and_one_self_signed_certificate_
     let are_ready = |cluster: &EtcdCluster| cluster.status_or_default().ready_members == 3;
     scene.wait_within("db", "three ready members", LIMIT, are_ready).await;
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_operator_signs_certificates_itself_and_renews_them_under_a_client() {
+        let mut scene = Scene::without_operator("signed").await;
+        // They begin five minutes ago, so two thirds of their life are over after 100 seconds.
+        scene.start(&[("ETCD_OPERATOR_SELF_SIGNED_LIFETIME", "5m")]).await;
+        let mut cluster = spec::cluster("db", 3);
+        let signed = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
+        cluster.spec.tls = serde_json::from_value(signed).unwrap();
+        scene.api::<EtcdCluster>().create(&PostParams::default(), &cluster).await.unwrap();
+        tls::signed(&scene, "db").await;
+        let first = Some(tls::read(&scene, "db-peer-signed").await.0.certificate);
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+
+        let pods = History::<Pod>::start(scene.api()).await;
+        eventually("a renewed certificate on every member", LIMIT, async || {
+            let now = value(&scene, "db-peer-signed", "tls.crt").await;
+            for member in scene.members().await {
+                let copy =
+                    member.spec.tls.clone().and_then(|tls| tls.peer_secret_ref).map(|secret| secret.name);
+                let has = value(&scene, &copy.unwrap_or_default(), "tls.crt").await;
+                if now == first || has != now {
+                    return Err(format!("{} has the first one", member.name_any()));
+                }
+            }
+            Ok(())
+        })
+        .await
+        .unwrap();
+        assert_eq!(pods.objects(), 3, "a renewed certificate restarts no member");
+        writer.finish(&scene).await;
+        membership_log::check(&scene, &[]);
+        scene.finish().await;
+    }
 }

@@ -119,44 +119,48 @@ async fn a_confirmed_downgrade_outlives_its_operator_and_the_replacement_of_a_me
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn no_member_gets_a_new_version_before_the_snapshot_is_stored_whatever_keeps_that_waiting() {
-    let mut scene = Scene::without_operator("saved").await;
-    scene.load_operator_image().await;
-    scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
-    scene.create(&spec::to_upgrade("db", 1, VERSION)).await;
-    converged(&scene, "db", 1, LIMIT).await;
-    let before = running(&scene).await;
+mod smoke {
+    use super::*;
 
-    let place = json!({"destination": {"pvc": {"claimName": "snapshots"}}});
-    let spec = json!({"version": "3.7.3", "replicas": 3, "updateStrategy": {"snapshotBefore": place}});
-    scene.edit("db", json!({ "spec": spec })).await;
-    // The volume is missing.
-    wait_condition(&scene, "db", [conditions::PROGRESSING, "False", "UpgradeHeldBack", "snapshotBefore"])
-        .await;
-    eventually("the cluster grows all the same", LIMIT, async || {
-        let now = running(&scene).await;
-        let same = now.values().all(|version| before.values().all(|before| version == before));
-        if now.len() == 3 && same { Ok(()) } else { Err(format!("{now:?}")) }
-    })
-    .await
-    .unwrap();
+    #[tokio::test]
+    async fn no_member_gets_a_new_version_before_the_snapshot_is_stored_whatever_keeps_that_waiting() {
+        let mut scene = Scene::without_operator("saved").await;
+        scene.load_operator_image().await;
+        scene.start(&[("OPERATOR_IMAGE", "etcd-operator:dev")]).await;
+        scene.create(&spec::to_upgrade("db", 1, VERSION)).await;
+        converged(&scene, "db", 1, LIMIT).await;
+        let before = running(&scene).await;
 
-    let volume = json!({"metadata": {"name": "snapshots"}, "spec": {"accessModes": ["ReadWriteOnce"],
+        let place = json!({"destination": {"pvc": {"claimName": "snapshots"}}});
+        let spec = json!({"version": "3.7.3", "replicas": 3, "updateStrategy": {"snapshotBefore": place}});
+        scene.edit("db", json!({ "spec": spec })).await;
+        // The volume is missing.
+        wait_condition(&scene, "db", [conditions::PROGRESSING, "False", "UpgradeHeldBack", "snapshotBefore"])
+            .await;
+        eventually("the cluster grows all the same", LIMIT, async || {
+            let now = running(&scene).await;
+            let same = now.values().all(|version| before.values().all(|before| version == before));
+            if now.len() == 3 && same { Ok(()) } else { Err(format!("{now:?}")) }
+        })
+        .await
+        .unwrap();
+
+        let volume = json!({"metadata": {"name": "snapshots"}, "spec": {"accessModes": ["ReadWriteOnce"],
         "storageClassName": "testbed-net", "resources": {"requests": {"storage": "1Gi"}}}});
-    let volume = serde_json::from_value(volume).unwrap();
-    scene.api::<PersistentVolumeClaim>().create(&PostParams::default(), &volume).await.unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.3")));
-    let mut all = scene.already_all("one snapshot", |all: &[EtcdSnapshot]| all.len() == 1).await;
-    let status = all.remove(0).status.unwrap();
-    assert_eq!(status.phase, Some(SnapshotPhase::Complete));
-    assert_eq!(
-        Some(&status.artifact.unwrap().etcd_version),
-        before.values().next(),
-        "it is of the old version"
-    );
-    scene.finish().await;
+        let volume = serde_json::from_value(volume).unwrap();
+        scene.api::<PersistentVolumeClaim>().create(&PostParams::default(), &volume).await.unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        assert!(running(&scene).await.values().all(|version| version.as_deref() == Some("3.7.3")));
+        let mut all = scene.already_all("one snapshot", |all: &[EtcdSnapshot]| all.len() == 1).await;
+        let status = all.remove(0).status.unwrap();
+        assert_eq!(status.phase, Some(SnapshotPhase::Complete));
+        assert_eq!(
+            Some(&status.artifact.unwrap().etcd_version),
+            before.values().next(),
+            "it is of the old version"
+        );
+        scene.finish().await;
+    }
 }
 
 mod slow {

@@ -38,46 +38,6 @@ async fn sizes(scene: &Scene) -> BTreeMap<String, (String, String)> {
     all.items.into_iter().map(of).collect()
 }
 
-// A class that can grow, as most network disks do, without a restart.
-#[tokio::test]
-async fn volumes_grow_one_at_a_time_and_nobody_is_restarted() {
-    let scene = Scene::new("grow").await;
-    let cluster =
-        spec::cluster_with("db", 3, |spec| spec.storage.storage_class_name = Some("testbed-net".to_owned()));
-    scene.create(&cluster).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let writer = Writer::start(&scene, "db").await;
-    let roll = Rollout::watch(&scene).await;
-    let volumes = History::<PersistentVolumeClaim>::start(scene.api()).await;
-    scene.edit("db", size("2Gi")).await;
-    let two = ("2Gi".to_owned(), "2Gi".to_owned());
-    eventually("volumes of 2Gi", LIMIT, async || {
-        let now = sizes(&scene).await;
-        if now.len() == 3 && now.values().all(|size| *size == two) { Ok(()) } else { Err(format!("{now:?}")) }
-    })
-    .await
-    .unwrap();
-    converged(&scene, "db", 3, LIMIT).await;
-    let has_size = |m: &EtcdMember| m.spec.storage.size == Quantity("2Gi".to_owned());
-    scene.already_all("every member has the size", |all| all.iter().all(has_size)).await;
-    assert_eq!(roll.made(), 0);
-    // Who was asked to grow and has not yet, over time.
-    let mut growing = BTreeSet::new();
-    for seen in volumes.all() {
-        let spec = seen.object.spec.clone().and_then(|s| s.resources?.requests);
-        let status = seen.object.status.clone().and_then(|s| s.capacity);
-        if spec == status {
-            growing.remove(&seen.object.name_any())
-        } else {
-            growing.insert(seen.object.name_any())
-        };
-        assert!(growing.len() <= 1, "more than one at a time: {growing:?}");
-    }
-    writer.finish(&scene).await;
-    membership_log::check(&scene, &[]);
-    scene.finish().await;
-}
-
 #[tokio::test]
 async fn members_move_to_smaller_volumes_of_another_class_and_wrong_edits_cost_none() {
     let scene = Scene::new("class").await;
@@ -153,6 +113,55 @@ async fn a_member_keeps_its_quota_through_a_shrink_that_is_reverted() {
         assert_eq!(EtcdOptions::quota(state.object.spec.options.as_ref()), 665 << 20);
     }
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    // A class that can grow, as most network disks do, without a restart.
+    #[tokio::test]
+    async fn volumes_grow_one_at_a_time_and_nobody_is_restarted() {
+        let scene = Scene::new("grow").await;
+        let cluster = spec::cluster_with("db", 3, |spec| {
+            spec.storage.storage_class_name = Some("testbed-net".to_owned())
+        });
+        scene.create(&cluster).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let writer = Writer::start(&scene, "db").await;
+        let roll = Rollout::watch(&scene).await;
+        let volumes = History::<PersistentVolumeClaim>::start(scene.api()).await;
+        scene.edit("db", size("2Gi")).await;
+        let two = ("2Gi".to_owned(), "2Gi".to_owned());
+        eventually("volumes of 2Gi", LIMIT, async || {
+            let now = sizes(&scene).await;
+            if now.len() == 3 && now.values().all(|size| *size == two) {
+                Ok(())
+            } else {
+                Err(format!("{now:?}"))
+            }
+        })
+        .await
+        .unwrap();
+        converged(&scene, "db", 3, LIMIT).await;
+        let has_size = |m: &EtcdMember| m.spec.storage.size == Quantity("2Gi".to_owned());
+        scene.already_all("every member has the size", |all| all.iter().all(has_size)).await;
+        assert_eq!(roll.made(), 0);
+        // Who was asked to grow and has not yet, over time.
+        let mut growing = BTreeSet::new();
+        for seen in volumes.all() {
+            let spec = seen.object.spec.clone().and_then(|s| s.resources?.requests);
+            let status = seen.object.status.clone().and_then(|s| s.capacity);
+            if spec == status {
+                growing.remove(&seen.object.name_any())
+            } else {
+                growing.insert(seen.object.name_any())
+            };
+            assert!(growing.len() <= 1, "more than one at a time: {growing:?}");
+        }
+        writer.finish(&scene).await;
+        membership_log::check(&scene, &[]);
+        scene.finish().await;
+    }
 }
 
 mod slow {

@@ -53,6 +53,7 @@ impl Declarations {
 
     /// The reasons that this test may raise.
     pub fn of(&self, test: &str) -> BTreeSet<&str> {
+        let test = test.replace("::smoke::", "::");
         let own = self.tests.iter().filter(|(prefix, _)| test.starts_with(*prefix));
         let (mut open, mut reasons) = (Vec::from_iter(own.flat_map(|(_, words)| words)), BTreeSet::new());
         while let Some(word) = open.pop() {

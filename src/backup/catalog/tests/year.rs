@@ -206,75 +206,80 @@ impl World {
     }
 }
 
-#[tokio::test]
-async fn at_any_moment_of_a_year_a_restore_is_exact_or_refused_with_the_true_cause() {
-    let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    eprintln!("SEED={seed}");
-    let (mut rng, folder) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
-    let (recovery, drill) = (rng.random_range(DAY..YEAR / 2), rng.random_range(YEAR - KEPT..YEAR - 30 * DAY));
-    let moments = Vec::from_iter((0..100).map(|_| rng.random_range(1..YEAR)));
-    // S3 leaves small objects out by default.
-    let share = if rng.random() { 1.0 } else { 0.3 };
-    let (bucket, drill) = (Arc::new(Bucket::over(folder.path()).await), drill..drill + 20 * DAY);
-    let mut world = World {
-        rng,
-        folder: folder.path().into(),
-        bucket,
-        past: vec![],
-        snapshots: vec![],
-        drill: drill.clone(),
-    };
-    let header = Header {
-        cluster: "ns/db".into(),
-        cluster_id: ClusterId(1).to_string(),
-        last: 1,
-        ..Header::default()
-    };
-    let mut production = Cluster { keys: Keys::new(), header };
-    let (mut copy, mut outcomes) = (production.clone(), BTreeMap::<&str, u32>::new());
-    for tick in 0..YEAR {
-        if tick == recovery {
-            // It loses writes, and uses their revisions again.
-            production = world.past[tick - 9].0.clone();
-            production.header.recovery = 1;
-        }
-        let (gap, away) = (
-            tick == 0 || tick == recovery || world.rng.random_ratio(1, 3_000),
-            world.rng.random_ratio(1, 10),
-        );
-        world.record(&mut production, tick, gap, away).await;
-        world.past.push((production.clone(), away));
-        if gap || tick % (7 * DAY) == 0 {
-            world.save(&production, tick, &format!("{tick}.db")).await;
-            world.snapshots.push(tick);
-            world.expire(tick).await;
-        }
-        if tick == drill.start {
-            copy = production.clone();
-            copy.header.cluster_id = ClusterId(2).to_string();
-            world.record(&mut copy, tick, true, false).await;
-            world.save(&copy, tick, "drill.db").await;
-        } else if (drill.start..=drill.end).contains(&tick) {
-            world.record(&mut copy, tick, false, false).await;
-        }
-        if tick >= ARCHIVED && world.rng.random_bool(share) {
-            world.archive(tick - ARCHIVED, true);
-        }
-        for _ in moments.iter().filter(|moment| **moment == tick) {
-            let target = world.rng.random_range(tick.saturating_sub(KEPT + 30 * DAY)..tick);
-            world
-                .check(target)
-                .await
-                .into_iter()
-                .for_each(|outcome| *outcomes.entry(outcome).or_default() += 1);
-            match world.restore(Target::Latest, "").await {
-                Err(why) if (drill.start..=drill.end).contains(&tick) => {
-                    assert!(why.contains("may have run at the same time"), "{why}")
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn at_any_moment_of_a_year_a_restore_is_exact_or_refused_with_the_true_cause() {
+        let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+        eprintln!("SEED={seed}");
+        let (mut rng, folder) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+        let (recovery, drill) =
+            (rng.random_range(DAY..YEAR / 2), rng.random_range(YEAR - KEPT..YEAR - 30 * DAY));
+        let moments = Vec::from_iter((0..100).map(|_| rng.random_range(1..YEAR)));
+        // S3 leaves small objects out by default.
+        let share = if rng.random() { 1.0 } else { 0.3 };
+        let (bucket, drill) = (Arc::new(Bucket::over(folder.path()).await), drill..drill + 20 * DAY);
+        let mut world = World {
+            rng,
+            folder: folder.path().into(),
+            bucket,
+            past: vec![],
+            snapshots: vec![],
+            drill: drill.clone(),
+        };
+        let header = Header {
+            cluster: "ns/db".into(),
+            cluster_id: ClusterId(1).to_string(),
+            last: 1,
+            ..Header::default()
+        };
+        let mut production = Cluster { keys: Keys::new(), header };
+        let (mut copy, mut outcomes) = (production.clone(), BTreeMap::<&str, u32>::new());
+        for tick in 0..YEAR {
+            if tick == recovery {
+                // It loses writes, and uses their revisions again.
+                production = world.past[tick - 9].0.clone();
+                production.header.recovery = 1;
+            }
+            let (gap, away) = (
+                tick == 0 || tick == recovery || world.rng.random_ratio(1, 3_000),
+                world.rng.random_ratio(1, 10),
+            );
+            world.record(&mut production, tick, gap, away).await;
+            world.past.push((production.clone(), away));
+            if gap || tick % (7 * DAY) == 0 {
+                world.save(&production, tick, &format!("{tick}.db")).await;
+                world.snapshots.push(tick);
+                world.expire(tick).await;
+            }
+            if tick == drill.start {
+                copy = production.clone();
+                copy.header.cluster_id = ClusterId(2).to_string();
+                world.record(&mut copy, tick, true, false).await;
+                world.save(&copy, tick, "drill.db").await;
+            } else if (drill.start..=drill.end).contains(&tick) {
+                world.record(&mut copy, tick, false, false).await;
+            }
+            if tick >= ARCHIVED && world.rng.random_bool(share) {
+                world.archive(tick - ARCHIVED, true);
+            }
+            for _ in moments.iter().filter(|moment| **moment == tick) {
+                let target = world.rng.random_range(tick.saturating_sub(KEPT + 30 * DAY)..tick);
+                world
+                    .check(target)
+                    .await
+                    .into_iter()
+                    .for_each(|outcome| *outcomes.entry(outcome).or_default() += 1);
+                match world.restore(Target::Latest, "").await {
+                    Err(why) if (drill.start..=drill.end).contains(&tick) => {
+                        assert!(why.contains("may have run at the same time"), "{why}")
+                    }
+                    latest => assert_eq!(latest.as_ref(), Ok(&production.keys), "latest at tick {tick}"),
                 }
-                latest => assert_eq!(latest.as_ref(), Ok(&production.keys), "latest at tick {tick}"),
             }
         }
+        eprintln!("{outcomes:?}");
+        assert!(outcomes["exact"] > 50 && outcomes.contains_key("is archived"));
     }
-    eprintln!("{outcomes:?}");
-    assert!(outcomes["exact"] > 50 && outcomes.contains_key("is archived"));
 }

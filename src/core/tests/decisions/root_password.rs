@@ -151,32 +151,6 @@ fn a_changed_password_goes_into_the_operators_secret_first_and_then_replaces_the
 }
 
 #[test]
-fn wherever_the_operator_ends_and_whenever_the_secret_changes_it_can_still_log_in() {
-    // Each digit of `ends` says what follows on a step, each digit of `edits` which password the user wants next.
-    for ends in 0..3_u32.pow(6) {
-        for edits in 0..4_u32.pow(4) {
-            let mut world = World::new(A);
-            for step in 0..6 {
-                let edit = [None, Some(A), Some(B), Some(C)][(edits / 4_u32.pow(step.min(3)) % 4) as usize];
-                if let Some(wanted) = edit.filter(|_| step < 4) {
-                    root(&mut world.s).wanted = SpecPassword::Usable(wanted);
-                }
-                let after = [After::Answer, After::NoAnswer, After::End];
-                world.step(after[(ends / 3_u32.pow(step) % 3) as usize]);
-                if step % 2 == 1 {
-                    // A call that etcd refuses without a token.
-                    world.log_in();
-                }
-                assert_ne!(world.s.login, Login::Refused, "{ends} {edits} {:?}", world.done);
-            }
-            world.log_in();
-            world.settle();
-            assert_eq!(SpecPassword::Usable(world.etcd.unwrap()), root(&mut world.s).wanted);
-        }
-    }
-}
-
-#[test]
 fn what_has_just_failed_or_is_not_read_yet_keeps_nothing_waiting() {
     let mut s = with(SpecPassword::Unknown);
     s.cluster.replicas = 5;
@@ -395,4 +369,35 @@ fn a_secret_that_is_lost_or_no_longer_named_gets_the_password_that_root_has() {
     root(&mut s).kept = kept;
     assert_eq!(generates(&s), Some(Some(A)));
     assert_ne!(report(&s).degraded.status, ConditionStatus::True);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn wherever_the_operator_ends_and_whenever_the_secret_changes_it_can_still_log_in() {
+        // Each digit of `ends` says what follows on a step, each digit of `edits` which password the user wants next.
+        for ends in 0..3_u32.pow(6) {
+            for edits in 0..4_u32.pow(4) {
+                let mut world = World::new(A);
+                for step in 0..6 {
+                    let edit =
+                        [None, Some(A), Some(B), Some(C)][(edits / 4_u32.pow(step.min(3)) % 4) as usize];
+                    if let Some(wanted) = edit.filter(|_| step < 4) {
+                        root(&mut world.s).wanted = SpecPassword::Usable(wanted);
+                    }
+                    let after = [After::Answer, After::NoAnswer, After::End];
+                    world.step(after[(ends / 3_u32.pow(step) % 3) as usize]);
+                    if step % 2 == 1 {
+                        // A call that etcd refuses without a token.
+                        world.log_in();
+                    }
+                    assert_ne!(world.s.login, Login::Refused, "{ends} {edits} {:?}", world.done);
+                }
+                world.log_in();
+                world.settle();
+                assert_eq!(SpecPassword::Usable(world.etcd.unwrap()), root(&mut world.s).wanted);
+            }
+        }
+    }
 }

@@ -4,13 +4,17 @@ mod mutants;
 mod search;
 mod world;
 
-#[test]
-fn the_rules_hold_after_any_three_events() {
-    search::check(3, &search::LONGEST);
-}
+mod slow {
+    use super::*;
 
-#[test]
-#[ignore = "takes minutes, and several gigabytes"]
-fn the_rules_hold_after_any_four_events() {
-    search::check(4, &[(3, [21, 45])]);
+    #[test]
+    fn the_rules_hold_after_any_three_events() {
+        search::check(3, &search::LONGEST);
+    }
+
+    #[test]
+    #[ignore = "takes minutes, and several gigabytes"]
+    fn the_rules_hold_after_any_four_events() {
+        search::check(4, &[(3, [21, 45])]);
+    }
 }

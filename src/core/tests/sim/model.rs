@@ -450,14 +450,18 @@ fn every_way_through_one_join_and_one_leave_is_safe() {
     assert!(checker.unique_state_count() > 100_000, "{} states", checker.unique_state_count());
 }
 
-#[test]
-fn a_planted_fault_is_found_by_exploration_as_well() {
-    for fault in [Fault::AmbiguousCallIgnored, Fault::PreviousProcessIgnored, Fault::OneProbe] {
-        let model = JoinAndLeave { crashes: 1, stops: 2, losses: 2, fault: Some(fault) };
-        let checker = model.checker().threads(2).spawn_bfs().join();
-        let found = ["no allowed change breaks a rule", "who is let go stays out"]
-            .iter()
-            .any(|property| checker.discovery(property).is_some());
-        assert!(found, "{fault:?} goes unnoticed");
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_planted_fault_is_found_by_exploration_as_well() {
+        for fault in [Fault::AmbiguousCallIgnored, Fault::PreviousProcessIgnored, Fault::OneProbe] {
+            let model = JoinAndLeave { crashes: 1, stops: 2, losses: 2, fault: Some(fault) };
+            let checker = model.checker().threads(2).spawn_bfs().join();
+            let found = ["no allowed change breaks a rule", "who is let go stays out"]
+                .iter()
+                .any(|property| checker.discovery(property).is_some());
+            assert!(found, "{fault:?} goes unnoticed");
+        }
     }
 }

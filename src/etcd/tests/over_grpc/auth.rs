@@ -275,18 +275,6 @@ async fn a_slow_login_goes_on_without_the_probe_and_reaches_the_second_password(
 }
 
 #[tokio::test]
-async fn a_password_is_set_and_changed_where_each_hash_is_slow() {
-    let fake = Fake::voter(1).await;
-    let operator = operator(&fake, &["old", "new"]);
-    fake.answer("UserAdd", SLOW);
-    fake.answer("UserChangePassword", SLOW);
-    operator.session.set_password(id("old"), &|| true).await.unwrap();
-    fake.answer("Authenticate", SLOW);
-    operator.session.set_password(id("new"), &|| true).await.unwrap();
-    assert_eq!(operator.session.login(), Login::Accepted(id("new")));
-}
-
-#[tokio::test]
 async fn authentication_is_turned_on_where_its_writes_together_outlast_the_timeout_of_one() {
     let fake = Fake::voter(1).await;
     for step in &STEPS[1..] {
@@ -353,5 +341,21 @@ async fn no_password_and_no_token_is_ever_logged() {
             "{secret} is in {:?}",
             text.lines().find(|line| line.contains(secret))
         );
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_password_is_set_and_changed_where_each_hash_is_slow() {
+        let fake = Fake::voter(1).await;
+        let operator = operator(&fake, &["old", "new"]);
+        fake.answer("UserAdd", SLOW);
+        fake.answer("UserChangePassword", SLOW);
+        operator.session.set_password(id("old"), &|| true).await.unwrap();
+        fake.answer("Authenticate", SLOW);
+        operator.session.set_password(id("new"), &|| true).await.unwrap();
+        assert_eq!(operator.session.login(), Login::Accepted(id("new")));
     }
 }

@@ -143,33 +143,6 @@ async fn a_restart_of_the_first_does_not_pass_its_work_to_the_newcomer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_operators_that_start_at_once_one_works_and_never_two() {
-    for round in 0..30 {
-        let api = FakeApi::default();
-        api.faults(|_| match rand::random_range(0..20) {
-            0 => Fault::Refuse(503),
-            1 => Fault::LoseReply,
-            _ => Fault::Slow(Duration::from_millis(rand::random_range(0..2_000))),
-        });
-        let mut waiting: Vec<_> = ["a", "b", "c"].map(|ns| Operator::start(&api, ns, &[])).into();
-        let mut working: Vec<(LeaseLoop, Ownership)> = Vec::new();
-        // Chance decides how long the candidates yield to each other. A day is for an election that never ends.
-        for second in 0.. {
-            if second >= 600 && !working.is_empty() {
-                break;
-            }
-            assert!(second < 86_400, "round {round}: nobody works: {:?}", waiting[0].last());
-            seconds(1).await;
-            while let Some(ready) = waiting.iter().position(Operator::is_leading) {
-                working.push(waiting.remove(ready).at_work(0).await);
-            }
-            let valid = working.iter().filter(|(_, owns)| owns.valid_for(Duration::ZERO)).count();
-            assert!(valid < 2, "round {round}: {valid} work at once");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_lease_that_was_left_behind_is_waited_for_once_whatever_its_clock_said() {
     for renewed in ["1970-01-01T00:00:00.000000Z", "2099-01-01T00:00:00.000000Z"] {
         let api = FakeApi::default();
@@ -473,4 +446,35 @@ async fn a_list_that_does_not_end_is_read_for_ten_pages() {
     };
     assert_eq!(detector.by_pod().await, Ok(OtherOperators::None));
     assert_eq!(*pages.lock().unwrap(), PAGES);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn of_operators_that_start_at_once_one_works_and_never_two() {
+        for round in 0..30 {
+            let api = FakeApi::default();
+            api.faults(|_| match rand::random_range(0..20) {
+                0 => Fault::Refuse(503),
+                1 => Fault::LoseReply,
+                _ => Fault::Slow(Duration::from_millis(rand::random_range(0..2_000))),
+            });
+            let mut waiting: Vec<_> = ["a", "b", "c"].map(|ns| Operator::start(&api, ns, &[])).into();
+            let mut working: Vec<(LeaseLoop, Ownership)> = Vec::new();
+            // Chance decides how long the candidates yield to each other. A day is for an election that never ends.
+            for second in 0.. {
+                if second >= 600 && !working.is_empty() {
+                    break;
+                }
+                assert!(second < 86_400, "round {round}: nobody works: {:?}", waiting[0].last());
+                seconds(1).await;
+                while let Some(ready) = waiting.iter().position(Operator::is_leading) {
+                    working.push(waiting.remove(ready).at_work(0).await);
+                }
+                let valid = working.iter().filter(|(_, owns)| owns.valid_for(Duration::ZERO)).count();
+                assert!(valid < 2, "round {round}: {valid} work at once");
+            }
+        }
+    }
 }

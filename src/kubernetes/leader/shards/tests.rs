@@ -221,34 +221,38 @@ async fn eight_replicas_on_a_slow_api_server_always_have_time_for_a_write() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_cluster_ever_has_two_owners_whatever_the_api_server_and_the_replicas_do() {
-    let seed: u64 = rand::random();
-    println!("seed {seed}");
-    let (api, mut dice, mut faults) =
-        (FakeApi::default(), StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
-    api.faults(move |_| match faults.random_range(0..20) {
-        0 | 1 => Fault::Slow(Duration::from_millis(faults.random_range(0..4_000))),
-        2 => Fault::LoseReply,
-        3 => Fault::Hang,
-        4 => Fault::ApplyThen(504),
-        5 => Fault::Refuse(429),
-        _ => Fault::None,
-    });
-    let (mut replicas, mut side_by_side) = (Vec::new(), 0);
-    for round in 0..400 {
-        replicas.push(Replica::start(&api, &round.to_string(), [5, 3, 1, 8][round / 25 % 4]));
-        if replicas.len() > 4 {
-            let leaves = replicas.remove(dice.random_range(0..3));
-            if dice.random() {
-                tokio::spawn(leaves.stop());
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn no_cluster_ever_has_two_owners_whatever_the_api_server_and_the_replicas_do() {
+        let seed: u64 = rand::random();
+        println!("seed {seed}");
+        let (api, mut dice, mut faults) =
+            (FakeApi::default(), StdRng::seed_from_u64(seed), StdRng::seed_from_u64(!seed));
+        api.faults(move |_| match faults.random_range(0..20) {
+            0 | 1 => Fault::Slow(Duration::from_millis(faults.random_range(0..4_000))),
+            2 => Fault::LoseReply,
+            3 => Fault::Hang,
+            4 => Fault::ApplyThen(504),
+            5 => Fault::Refuse(429),
+            _ => Fault::None,
+        });
+        let (mut replicas, mut side_by_side) = (Vec::new(), 0);
+        for round in 0..400 {
+            replicas.push(Replica::start(&api, &round.to_string(), [5, 3, 1, 8][round / 25 % 4]));
+            if replicas.len() > 4 {
+                let leaves = replicas.remove(dice.random_range(0..3));
+                if dice.random() {
+                    tokio::spawn(leaves.stop());
+                }
             }
+            let owned = pass(dice.random_range(1..30), &replicas).await;
+            side_by_side += usize::from(owned.iter().filter(|n| **n > 0).count() > 1);
         }
-        let owned = pass(dice.random_range(1..30), &replicas).await;
-        side_by_side += usize::from(owned.iter().filter(|n| **n > 0).count() > 1);
+        assert!(
+            side_by_side > 40,
+            "only {side_by_side} rounds had several replicas at work, which proves little"
+        );
     }
-    assert!(
-        side_by_side > 40,
-        "only {side_by_side} rounds had several replicas at work, which proves little"
-    );
 }

@@ -165,32 +165,6 @@ fn fields() -> Vec<(&'static str, Vec<Vec<Value>>)> {
 }
 
 #[test]
-fn specs_are_equal_exactly_if_every_field_means_the_same_however_it_is_written() {
-    let seed: u64 = rand::random();
-    println!("seed {seed}");
-    let mut random = StdRng::seed_from_u64(seed);
-    let fields = fields();
-    let write = |random: &mut StdRng, meanings: &[usize]| {
-        let field = |((name, values), n): (&(&str, Vec<Vec<Value>>), &usize)| {
-            let spellings: &Vec<Value> = &values[*n];
-            ((*name).to_owned(), spellings[random.random_range(0..spellings.len())].clone())
-        };
-        Value::Object(fields.iter().zip(meanings).map(field).collect())
-    };
-    for _ in 0..5_000 {
-        let meanings: Vec<usize> =
-            fields.iter().map(|(_, values)| random.random_range(0..values.len())).collect();
-        let (one, same) = (write(&mut random, &meanings), write(&mut random, &meanings));
-        assert_eq!(of(&one), of(&same), "{one}\n{same}");
-        let n = random.random_range(0..fields.len());
-        let mut others = meanings.clone();
-        others[n] = (meanings[n] + random.random_range(1..fields[n].1.len())) % fields[n].1.len();
-        let other = write(&mut random, &others);
-        assert_ne!(of(&one).blueprint, of(&other).blueprint, "{one}\n{other}");
-    }
-}
-
-#[test]
 fn the_number_of_members_is_no_part_of_what_they_are_made_from() {
     let (three, five) = (of(&json!({})), of(&json!({"replicas": 5})));
     assert_eq!((three.replicas, five.replicas), (3, 5));
@@ -272,4 +246,34 @@ fn the_quota_is_compared_by_itself_and_stays_in_the_digest_of_a_pod() {
     let spec: EtcdClusterSpec = serde_json::from_value(spec).unwrap();
     let with_quota = without.pod.replacen('{', r#"{"options":{"quotaBackendBytes":7},"#, 1);
     assert_eq!(pod_settings(&ObservedClusterSpec::from(&spec)), with_quota);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn specs_are_equal_exactly_if_every_field_means_the_same_however_it_is_written() {
+        let seed: u64 = rand::random();
+        println!("seed {seed}");
+        let mut random = StdRng::seed_from_u64(seed);
+        let fields = fields();
+        let write = |random: &mut StdRng, meanings: &[usize]| {
+            let field = |((name, values), n): (&(&str, Vec<Vec<Value>>), &usize)| {
+                let spellings: &Vec<Value> = &values[*n];
+                ((*name).to_owned(), spellings[random.random_range(0..spellings.len())].clone())
+            };
+            Value::Object(fields.iter().zip(meanings).map(field).collect())
+        };
+        for _ in 0..5_000 {
+            let meanings: Vec<usize> =
+                fields.iter().map(|(_, values)| random.random_range(0..values.len())).collect();
+            let (one, same) = (write(&mut random, &meanings), write(&mut random, &meanings));
+            assert_eq!(of(&one), of(&same), "{one}\n{same}");
+            let n = random.random_range(0..fields.len());
+            let mut others = meanings.clone();
+            others[n] = (meanings[n] + random.random_range(1..fields[n].1.len())) % fields[n].1.len();
+            let other = write(&mut random, &others);
+            assert_ne!(of(&one).blueprint, of(&other).blueprint, "{one}\n{other}");
+        }
+    }
 }

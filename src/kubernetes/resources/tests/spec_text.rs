@@ -112,43 +112,6 @@ fn pods(all: &Value) -> Option<Vec<Pod>> {
     Some(pods.into_iter().flatten().collect())
 }
 
-#[test]
-fn text_reaches_a_container_only_where_the_inventory_says_and_the_kubelet_expands_none_of_it() {
-    let s3 = json!({"endpoint": "a", "bucket": "a", "key": "a", "region": "a", "credentialsSecretRef": {"name": "a"}});
-    let mut found: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for place in [json!({"s3": s3}), json!({"pvc": {"claimName": "a", "subPath": "a"}})] {
-        let (all, mut fields) = (objects(&place), Vec::new());
-        assert_eq!(pods(&all).map(|pods| pods.len()), Some(7));
-        texts(&all, "", &mut fields);
-        for (field, _) in
-            fields.iter().filter(|(at, _)| at.contains("/spec/") || at.contains("/annotations/"))
-        {
-            let (mut edited, mut built) = (all.clone(), Vec::new());
-            *edited.pointer_mut(field).unwrap() = json!(TEXT);
-            texts(&json!(pods(&edited)), "", &mut built);
-            for (at, text) in
-                built.iter().filter(|(at, text)| at.contains("ontainers/") && text.contains("MARK"))
-            {
-                let place = match at.split('/').nth(5).unwrap() {
-                    "env" if at.ends_with("/value") => "env",
-                    "args" | "command" => "args",
-                    "image" => "image",
-                    "volumeMounts" => "mounts",
-                    _ => continue,
-                };
-                assert!(
-                    place == "image" || !text.replace("$$", "").contains("$(MARK)"),
-                    "{field} in {at}: {text}"
-                );
-                let row = INVENTORY.iter().map(|(end, _)| *end).find(|end| field.ends_with(end));
-                found.entry(row.unwrap_or(field).to_owned()).or_default().insert(place);
-            }
-        }
-    }
-    let listed = INVENTORY.iter().map(|(end, places)| ((*end).to_owned(), places.split(' ').collect()));
-    assert_eq!(found, listed.collect());
-}
-
 // kube's own calls are right in tests, so clippy cannot ban them.
 #[test]
 fn every_get_by_name_passes_the_check_of_names() {
@@ -172,4 +135,45 @@ fn every_get_by_name_passes_the_check_of_names() {
         }
     }
     assert!(files > 100, "{files}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn text_reaches_a_container_only_where_the_inventory_says_and_the_kubelet_expands_none_of_it() {
+        let s3 = json!({"endpoint": "a", "bucket": "a", "key": "a", "region": "a", "credentialsSecretRef": {"name": "a"}});
+        let mut found: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+        for place in [json!({"s3": s3}), json!({"pvc": {"claimName": "a", "subPath": "a"}})] {
+            let (all, mut fields) = (objects(&place), Vec::new());
+            assert_eq!(pods(&all).map(|pods| pods.len()), Some(7));
+            texts(&all, "", &mut fields);
+            for (field, _) in
+                fields.iter().filter(|(at, _)| at.contains("/spec/") || at.contains("/annotations/"))
+            {
+                let (mut edited, mut built) = (all.clone(), Vec::new());
+                *edited.pointer_mut(field).unwrap() = json!(TEXT);
+                texts(&json!(pods(&edited)), "", &mut built);
+                for (at, text) in
+                    built.iter().filter(|(at, text)| at.contains("ontainers/") && text.contains("MARK"))
+                {
+                    let place = match at.split('/').nth(5).unwrap() {
+                        "env" if at.ends_with("/value") => "env",
+                        "args" | "command" => "args",
+                        "image" => "image",
+                        "volumeMounts" => "mounts",
+                        _ => continue,
+                    };
+                    assert!(
+                        place == "image" || !text.replace("$$", "").contains("$(MARK)"),
+                        "{field} in {at}: {text}"
+                    );
+                    let row = INVENTORY.iter().map(|(end, _)| *end).find(|end| field.ends_with(end));
+                    found.entry(row.unwrap_or(field).to_owned()).or_default().insert(place);
+                }
+            }
+        }
+        let listed = INVENTORY.iter().map(|(end, places)| ((*end).to_owned(), places.split(' ').collect()));
+        assert_eq!(found, listed.collect());
+    }
 }

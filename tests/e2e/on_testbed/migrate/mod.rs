@@ -210,25 +210,6 @@ pub(crate) async fn whole_life(source: Source, secure: bool) {
     scene.finish().await;
 }
 
-#[tokio::test]
-async fn a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on() {
-    let (scene, writer, _) = Box::pin(migrated(Source::OldApi, false)).await;
-    // The garbage collector first makes sure that nothing is deleted with it.
-    eventually("the old EtcdCluster gone", LIMIT, async || match old_clusters(&scene).get_opt("db").await {
-        Ok(None) => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await
-    .unwrap();
-    // New members have names of another kind, and the same peers.
-    scene.scale("db", 5).await;
-    settled(&scene, "db", 5).await;
-    scene.already_all::<EtcdMember>("five EtcdMembers", |all| all.len() == 5).await;
-    scene.already::<ConfigMap>("db-cluster-state", "two Pods still read it", |_| true).await;
-    writer.finish(&scene).await;
-    scene.finish().await;
-}
-
 // The test starts itself again, with what a Pod has and in a mount namespace of its own.
 #[tokio::test]
 async fn the_tool_needs_only_a_service_account() {
@@ -256,6 +237,31 @@ async fn the_tool_needs_only_a_service_account() {
     let said = sh(&scene, &script).await;
     assert!(said.contains("There is no cluster of the old API"), "{said}");
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_of_the_old_api_is_migrated_under_load_and_lives_on() {
+        let (scene, writer, _) = Box::pin(migrated(Source::OldApi, false)).await;
+        // The garbage collector first makes sure that nothing is deleted with it.
+        eventually("the old EtcdCluster gone", LIMIT, async || {
+            match old_clusters(&scene).get_opt("db").await {
+                Ok(None) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await
+        .unwrap();
+        // New members have names of another kind, and the same peers.
+        scene.scale("db", 5).await;
+        settled(&scene, "db", 5).await;
+        scene.already_all::<EtcdMember>("five EtcdMembers", |all| all.len() == 5).await;
+        scene.already::<ConfigMap>("db-cluster-state", "two Pods still read it", |_| true).await;
+        writer.finish(&scene).await;
+        scene.finish().await;
+    }
 }
 
 mod slow {

@@ -54,52 +54,6 @@ async fn ask(scene: &Scene, args: &[&str]) -> Value {
 }
 
 #[tokio::test]
-async fn a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_watcher_must_start_over() {
-    tls::on();
-    let (scene, store) = begin("in-place").await;
-    wish(&scene, "passw0rd").await;
-    scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
-    let old = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
-    let service = scene.api::<Service>().get("db-client").await.unwrap().uid();
-    let lease = ask(&scene, &[ROOT, "lease", "grant", "3600"]).await["ID"].as_i64().unwrap();
-    let lease = format!("--lease={lease:x}");
-    ask(&scene, &[ROOT, "put", "leased", "1", &lease]).await;
-    ask(&scene, &[ROOT, "put", "plain", "1"]).await;
-    let all = [ROOT, "get", "--prefix", ""];
-    let before = ask(&scene, &all).await;
-    save(&scene, &store).await;
-    ask(&scene, &[ROOT, "del", "plain"]).await;
-    let seen = ask(&scene, &[ROOT, "put", "later", "1"]).await["header"]["revision"].as_i64().unwrap();
-
-    restore(&scene, &store, "one").await;
-    let record = reaches(&scene, RestoreInPlacePhase::Restored).await;
-    // It also checks that no old member and no old volume is left.
-    let status = converged(&scene, "db", 3, LIMIT).await.status_or_default();
-    assert_ne!(status.cluster_id, old);
-    assert_eq!(
-        status.restore_in_place.as_ref(),
-        Some(&record),
-        "the request stands, and is not taken up again"
-    );
-    scene.already::<Service>("db-client", "the Service was kept", |now| now.uid() == service).await;
-    let after = ask(&scene, &all).await;
-    assert_eq!(after["kvs"], before["kvs"]);
-    assert_eq!(after["header"]["revision"].as_i64(), Some(record.revision));
-    // etcd refuses a lease that it does not have.
-    ask(&scene, &[ROOT, "put", "more", "1", &lease]).await;
-    assert!(etcd::ask(&scene, "db", &["get", "plain"]).await.is_err(), "etcd asks for no password");
-
-    let from = format!("--rev={}", seen + 1);
-    let watched =
-        tokio::time::timeout(SETTLE, etcd::ask(&scene, "db", &[ROOT, "watch", "plain", &from])).await;
-    let ended = watched.expect("the watch goes on as if nothing had happened").unwrap_err();
-    assert!(ended.contains("compacted"), "{ended}");
-    let saved = complete(&scene, &record.snapshot.unwrap()).await.artifact.unwrap();
-    assert!(saved.cluster_id == old && saved.revision >= Some(seen), "{saved:?}");
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn a_damaged_source_stops_no_member_and_leaves_nothing_when_it_is_withdrawn() {
     let (scene, store) = begin("in-place-damaged").await;
     scene.cluster("db", 1).await;
@@ -252,4 +206,54 @@ async fn stop_first_stops_no_member_while_a_quota_lacks_room_for_the_new_volumes
         quotas.delete("q", &DeleteParams::default()).await.unwrap();
     }
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_with_tls_and_a_password_gets_its_keys_and_leases_back_and_a_watcher_must_start_over() {
+        tls::on();
+        let (scene, store) = begin("in-place").await;
+        wish(&scene, "passw0rd").await;
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(with_root()))).await;
+        let old = converged(&scene, "db", 3, LIMIT).await.status_or_default().cluster_id;
+        let service = scene.api::<Service>().get("db-client").await.unwrap().uid();
+        let lease = ask(&scene, &[ROOT, "lease", "grant", "3600"]).await["ID"].as_i64().unwrap();
+        let lease = format!("--lease={lease:x}");
+        ask(&scene, &[ROOT, "put", "leased", "1", &lease]).await;
+        ask(&scene, &[ROOT, "put", "plain", "1"]).await;
+        let all = [ROOT, "get", "--prefix", ""];
+        let before = ask(&scene, &all).await;
+        save(&scene, &store).await;
+        ask(&scene, &[ROOT, "del", "plain"]).await;
+        let seen = ask(&scene, &[ROOT, "put", "later", "1"]).await["header"]["revision"].as_i64().unwrap();
+
+        restore(&scene, &store, "one").await;
+        let record = reaches(&scene, RestoreInPlacePhase::Restored).await;
+        // It also checks that no old member and no old volume is left.
+        let status = converged(&scene, "db", 3, LIMIT).await.status_or_default();
+        assert_ne!(status.cluster_id, old);
+        assert_eq!(
+            status.restore_in_place.as_ref(),
+            Some(&record),
+            "the request stands, and is not taken up again"
+        );
+        scene.already::<Service>("db-client", "the Service was kept", |now| now.uid() == service).await;
+        let after = ask(&scene, &all).await;
+        assert_eq!(after["kvs"], before["kvs"]);
+        assert_eq!(after["header"]["revision"].as_i64(), Some(record.revision));
+        // etcd refuses a lease that it does not have.
+        ask(&scene, &[ROOT, "put", "more", "1", &lease]).await;
+        assert!(etcd::ask(&scene, "db", &["get", "plain"]).await.is_err(), "etcd asks for no password");
+
+        let from = format!("--rev={}", seen + 1);
+        let watched =
+            tokio::time::timeout(SETTLE, etcd::ask(&scene, "db", &[ROOT, "watch", "plain", &from])).await;
+        let ended = watched.expect("the watch goes on as if nothing had happened").unwrap_err();
+        assert!(ended.contains("compacted"), "{ended}");
+        let saved = complete(&scene, &record.snapshot.unwrap()).await.artifact.unwrap();
+        assert!(saved.cluster_id == old && saved.revision >= Some(seen), "{saved:?}");
+        scene.finish().await;
+    }
 }

@@ -45,51 +45,6 @@ async fn revision(scene: &Scene) -> u64 {
 }
 
 #[tokio::test]
-async fn users_of_the_spec_get_and_lose_access_and_no_member_restarts() {
-    tls::on();
-    let mut scene = Scene::new("users").await;
-    auth::wish(&scene, ROOT).await;
-    scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(auth::with_root()))).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    let pods = History::<Pod>::start(scene.api()).await;
-    let put = |password: &str| format!("put /app/k v --user=app:{password}");
-    let (denied, unknown) = (Some("permission denied"), Some("authentication failed"));
-
-    secret(&scene, FIRST, "another").await;
-    // The certificate of this test's clients has the common name anyone.
-    let users = json!([{"name": "app", "passwordSecretRef": {"name": "app"}, "roles": ["writer"]},
-        {"name": "anyone", "roles": ["reader"]}]);
-    let roles = json!([{"name": "writer", "permissions": [{"prefix": "/app/", "access": "readwrite"}]},
-        {"name": "reader", "permissions": [{"key": "/app/a", "rangeEnd": "/app/z", "access": "read"}]}]);
-    scene.edit("db", json!({"spec": {"auth": {"users": users, "roles": roles}}})).await;
-    wait_condition_within(&scene, "db", [USERS_READY, "False", "UserPasswordUnusable", "Secret app"], LIMIT)
-        .await;
-    answers(&scene, "get /app/k", None).await;
-    answers(&scene, "put /app/k v", denied).await;
-    answers(&scene, &put(FIRST), unknown).await;
-
-    secret(&scene, FIRST, "db").await;
-    wait_condition_within(&scene, "db", [USERS_READY, "True", "UsersApplied", ""], LIMIT).await;
-    answers(&scene, &put(FIRST), None).await;
-
-    let before = revision(&scene).await;
-    scene.stop().await;
-    secret(&scene, SECOND, "db").await;
-    scene.start(&[]).await;
-    answers(&scene, &put(SECOND), None).await;
-    answers(&scene, &put(FIRST), unknown).await;
-    assert_eq!(revision(&scene).await, before + 1, "the next operator changes the password and nothing else");
-
-    scene.edit("db", json!({"spec": {"auth": {"users": []}}})).await;
-    answers(&scene, &put(SECOND), unknown).await;
-    answers(&scene, "get /app/k", denied).await;
-    converged(&scene, "db", 3, LIMIT).await;
-    assert_eq!(pods.objects(), 3, "users restart no member");
-    auth::nowhere_to_be_read(&scene, &[ROOT, FIRST, SECOND]).await;
-    scene.finish().await;
-}
-
-#[tokio::test]
 async fn a_deleted_client_service_returns_open_and_authentication_still_waits_for_the_users() {
     tls::on();
     let scene = Scene::new("users-service").await;
@@ -122,4 +77,62 @@ async fn a_deleted_client_service_returns_open_and_authentication_still_waits_fo
     answers(&scene, &format!("put /app/k v --user=app:{FIRST}"), None).await;
     converged(&scene, "db", 2, LIMIT).await;
     scene.finish().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn users_of_the_spec_get_and_lose_access_and_no_member_restarts() {
+        tls::on();
+        let mut scene = Scene::new("users").await;
+        auth::wish(&scene, ROOT).await;
+        scene.create(&spec::cluster_with("db", 3, |spec| spec.auth = Some(auth::with_root()))).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        let pods = History::<Pod>::start(scene.api()).await;
+        let put = |password: &str| format!("put /app/k v --user=app:{password}");
+        let (denied, unknown) = (Some("permission denied"), Some("authentication failed"));
+
+        secret(&scene, FIRST, "another").await;
+        // The certificate of this test's clients has the common name anyone.
+        let users = json!([{"name": "app", "passwordSecretRef": {"name": "app"}, "roles": ["writer"]},
+        {"name": "anyone", "roles": ["reader"]}]);
+        let roles = json!([{"name": "writer", "permissions": [{"prefix": "/app/", "access": "readwrite"}]},
+        {"name": "reader", "permissions": [{"key": "/app/a", "rangeEnd": "/app/z", "access": "read"}]}]);
+        scene.edit("db", json!({"spec": {"auth": {"users": users, "roles": roles}}})).await;
+        wait_condition_within(
+            &scene,
+            "db",
+            [USERS_READY, "False", "UserPasswordUnusable", "Secret app"],
+            LIMIT,
+        )
+        .await;
+        answers(&scene, "get /app/k", None).await;
+        answers(&scene, "put /app/k v", denied).await;
+        answers(&scene, &put(FIRST), unknown).await;
+
+        secret(&scene, FIRST, "db").await;
+        wait_condition_within(&scene, "db", [USERS_READY, "True", "UsersApplied", ""], LIMIT).await;
+        answers(&scene, &put(FIRST), None).await;
+
+        let before = revision(&scene).await;
+        scene.stop().await;
+        secret(&scene, SECOND, "db").await;
+        scene.start(&[]).await;
+        answers(&scene, &put(SECOND), None).await;
+        answers(&scene, &put(FIRST), unknown).await;
+        assert_eq!(
+            revision(&scene).await,
+            before + 1,
+            "the next operator changes the password and nothing else"
+        );
+
+        scene.edit("db", json!({"spec": {"auth": {"users": []}}})).await;
+        answers(&scene, &put(SECOND), unknown).await;
+        answers(&scene, "get /app/k", denied).await;
+        converged(&scene, "db", 3, LIMIT).await;
+        assert_eq!(pods.objects(), 3, "users restart no member");
+        auth::nowhere_to_be_read(&scene, &[ROOT, FIRST, SECOND]).await;
+        scene.finish().await;
+    }
 }

@@ -120,20 +120,6 @@ async fn recovers(minor: &str, flags: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_keeps_every_write_tells_watchers_to_start_over_and_agrees_with_a_new_member() {
-    for minor in ["3.5", "3.6", "3.7"] {
-        recovers(minor, &[]).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn so_does_a_survivor_that_has_raft_snapshots() {
-    for minor in ["3.5", "3.7"] {
-        recovers(minor, &["--snapshot-count=100"]).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn no_alarm_holds_the_recovery_up_and_an_etcd_that_fails_does_unless_the_old_revision_is_allowed() {
     let mut survivor = Server::seed(version("3.6"), &[]).await;
     for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
@@ -162,4 +148,22 @@ async fn a_restore_raises_the_revision_although_etcdutl_3_5_has_no_flag_for_it()
     let source = with(volume(&folder.0, "a.db"), "ETCDUTL_PATH", &tool.display().to_string());
     restore(&restored, version("3.5"), &source).unwrap();
     check(restored, 3, written).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_survivor_keeps_every_write_tells_watchers_to_start_over_and_agrees_with_a_new_member() {
+        for minor in ["3.5", "3.6", "3.7"] {
+            recovers(minor, &[]).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn so_does_a_survivor_that_has_raft_snapshots() {
+        for minor in ["3.5", "3.7"] {
+            recovers(minor, &["--snapshot-count=100"]).await;
+        }
+    }
 }

@@ -165,39 +165,6 @@ fn shipped(directory: &str) -> Objects {
     files.flat_map(|file| documents(&read(file.unwrap().path()))).collect()
 }
 
-/// The API server estimates the cost of every CEL rule before it takes a CRD, and older ones estimate differently.
-#[tokio::test]
-async fn the_oldest_kubernetes_takes_the_chart_and_all_that_we_send_and_judges_every_case_the_same() {
-    let oldest = Oldest::start().await;
-    oldest.install().await;
-    let mut wrong = Vec::new();
-    let crds = etcd_operator_api::crds().unwrap().into_iter().map(|crd| json!(crd));
-    // ValidatingAdmissionPolicies need 1.30, as docs/security.md says.
-    let policies = shipped("deploy/policies")
-        .into_values()
-        .filter(|policy| !policy["kind"].to_string().contains("Validating"));
-    // So does the preStop sleep. The operator then sends the Pod without it, as the next test shows.
-    let mut built = built::objects();
-    built.get_mut("member").unwrap()["spec"]["containers"][0]
-        .as_object_mut()
-        .unwrap()
-        .remove("lifecycle")
-        .unwrap();
-    for object in
-        crds.chain(policies).chain(shipped("deploy/examples").into_values()).chain(built.into_values())
-    {
-        let what = format!("{} {}", object["kind"], object["metadata"]["name"]);
-        match oldest.apply(&object, true).await {
-            Ok(stored) => dropped(&format!("{what} spec"), &object["spec"], &stored["spec"], &mut wrong),
-            Err(refusal) => wrong.push(format!("{what}: {refusal}")),
-        }
-    }
-    for (number, case) in cases::cases().iter().enumerate() {
-        wrong.extend(case.check(&oldest.send(number, case).await));
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
 #[tokio::test]
 async fn on_the_oldest_kubernetes_the_operator_begins_a_cluster_with_the_rights_of_the_chart() {
     let oldest = Oldest::start().await;
@@ -226,39 +193,76 @@ async fn on_the_oldest_kubernetes_the_operator_begins_a_cluster_with_the_rights_
     oldest.until("etcd-operator.cozystack.io/v1alpha2", "EtcdCluster", reported, &log).await;
 }
 
-#[tokio::test]
-async fn an_upgrade_keeps_the_metrics_as_protected_as_the_go_chart_had_them_and_adds_no_proxy_to_ours() {
-    let oldest = Oldest::start().await;
-    let (protected, open) = ((true, json!([["https", 8443]])), (false, json!([["metrics", 8080]])));
-    let (go, no_crds) = ("tests/fixtures/go-chart", "--set=crds.enabled=false");
-    let (on, off) = ("--set=kubeRbacProxy.enabled=true", "--set=kubeRbacProxy.enabled=false");
-    // Each row is a release. Each step has a chart, a flag, and how the metrics are served afterwards.
-    let releases = [
-        vec![
-            (go, no_crds, None),
-            (CHART, no_crds, Some(&protected)),
-            (CHART, no_crds, Some(&protected)),
-            (CHART, off, Some(&open)),
-        ],
-        vec![
-            (go, no_crds, None),
-            (CHART, "--reuse-values", Some(&protected)),
-            (CHART, no_crds, Some(&protected)),
-        ],
-        vec![(go, off, None), (CHART, no_crds, Some(&open))],
-        vec![
-            (CHART, no_crds, Some(&open)),
-            (CHART, no_crds, Some(&open)),
-            (CHART, on, Some(&protected)),
-            (CHART, no_crds, Some(&open)),
-        ],
-    ];
-    for (number, steps) in releases.iter().enumerate() {
-        let release = format!("etcd-operator-{number}");
-        for (step, (chart, flag, wanted)) in steps.iter().enumerate() {
-            oldest.helm(&release, chart, &[no_crds, flag]);
-            if let Some(wanted) = wanted {
-                assert_eq!(oldest.metrics(&release).await, **wanted, "{release}, step {step}");
+mod slow {
+    use super::*;
+
+    /// The API server estimates the cost of every CEL rule before it takes a CRD, and older ones estimate differently.
+    #[tokio::test]
+    async fn the_oldest_kubernetes_takes_the_chart_and_all_that_we_send_and_judges_every_case_the_same() {
+        let oldest = Oldest::start().await;
+        oldest.install().await;
+        let mut wrong = Vec::new();
+        let crds = etcd_operator_api::crds().unwrap().into_iter().map(|crd| json!(crd));
+        // ValidatingAdmissionPolicies need 1.30, as docs/security.md says.
+        let policies = shipped("deploy/policies")
+            .into_values()
+            .filter(|policy| !policy["kind"].to_string().contains("Validating"));
+        // So does the preStop sleep. The operator then sends the Pod without it, as the next test shows.
+        let mut built = built::objects();
+        built.get_mut("member").unwrap()["spec"]["containers"][0]
+            .as_object_mut()
+            .unwrap()
+            .remove("lifecycle")
+            .unwrap();
+        for object in
+            crds.chain(policies).chain(shipped("deploy/examples").into_values()).chain(built.into_values())
+        {
+            let what = format!("{} {}", object["kind"], object["metadata"]["name"]);
+            match oldest.apply(&object, true).await {
+                Ok(stored) => dropped(&format!("{what} spec"), &object["spec"], &stored["spec"], &mut wrong),
+                Err(refusal) => wrong.push(format!("{what}: {refusal}")),
+            }
+        }
+        for (number, case) in cases::cases().iter().enumerate() {
+            wrong.extend(case.check(&oldest.send(number, case).await));
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
+
+    #[tokio::test]
+    async fn an_upgrade_keeps_the_metrics_as_protected_as_the_go_chart_had_them_and_adds_no_proxy_to_ours() {
+        let oldest = Oldest::start().await;
+        let (protected, open) = ((true, json!([["https", 8443]])), (false, json!([["metrics", 8080]])));
+        let (go, no_crds) = ("tests/fixtures/go-chart", "--set=crds.enabled=false");
+        let (on, off) = ("--set=kubeRbacProxy.enabled=true", "--set=kubeRbacProxy.enabled=false");
+        // Each row is a release. Each step has a chart, a flag, and how the metrics are served afterwards.
+        let releases = [
+            vec![
+                (go, no_crds, None),
+                (CHART, no_crds, Some(&protected)),
+                (CHART, no_crds, Some(&protected)),
+                (CHART, off, Some(&open)),
+            ],
+            vec![
+                (go, no_crds, None),
+                (CHART, "--reuse-values", Some(&protected)),
+                (CHART, no_crds, Some(&protected)),
+            ],
+            vec![(go, off, None), (CHART, no_crds, Some(&open))],
+            vec![
+                (CHART, no_crds, Some(&open)),
+                (CHART, no_crds, Some(&open)),
+                (CHART, on, Some(&protected)),
+                (CHART, no_crds, Some(&open)),
+            ],
+        ];
+        for (number, steps) in releases.iter().enumerate() {
+            let release = format!("etcd-operator-{number}");
+            for (step, (chart, flag, wanted)) in steps.iter().enumerate() {
+                oldest.helm(&release, chart, &[no_crds, flag]);
+                if let Some(wanted) = wanted {
+                    assert_eq!(oldest.metrics(&release).await, **wanted, "{release}, step {step}");
+                }
             }
         }
     }

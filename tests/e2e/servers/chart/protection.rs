@@ -154,63 +154,6 @@ async fn a_protected_cluster_and_its_namespace_cannot_be_deleted_and_all_else_ca
     assert_eq!(deletion(&definitions, "etcddefrags.etcd-operator.cozystack.io").await, "accepted");
 }
 
-#[tokio::test]
-async fn each_release_protects_by_itself_and_the_operator_warns_while_none_does() {
-    let (helm, server) = (tool("helm"), Server::start(None));
-    server.ready().await;
-    let kubeconfig = format!("--kubeconfig={}", server.kubeconfig(None).display());
-    let helm = |args: &[&str]| {
-        let output = run(&helm, &[args, &[kubeconfig.as_str(), "--namespace=default"]].concat(), "");
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    };
-    let install = |release, values| {
-        helm(&[
-            "upgrade",
-            "--install",
-            release,
-            CHART,
-            "--set=image.repository=x,crds.enabled=false",
-            values,
-        ]);
-    };
-    let (on, off) = ("--set=replicaCount=1", "--set=deletionProtection.enabled=false");
-    crds(&server).await;
-    install("a", off);
-    let account = server.kubeconfig(Some("system:serviceaccount:default:a-etcd-operator"));
-    let _operator = tokio::process::Command::new(program("etcd-operator"))
-        .args(["--metrics-bind-address=0", "--health-probe-bind-address=0", "--leader-elect=false"])
-        .env_clear()
-        .env("KUBECONFIG", account)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    let namespace = server.namespace("kept").await;
-    let api = cluster(&server, &namespace, "db", Some(true)).await;
-    let warning = async || {
-        let conditions = api.get("db").await.unwrap().status_or_default().conditions;
-        let found = conditions.into_iter().find(|c| c.type_ == "SpecWarnings" && c.status == "True");
-        found.map_or_else(|| "no warning".to_owned(), |c| c.reason)
-    };
-    until("DeletionNotProtected", &warning).await;
-    assert_eq!(deletion(&api, "db").await, "accepted");
-
-    install("a", on);
-    install("b", on);
-    until("no warning", &warning).await;
-    install("a", off);
-    until("b-etcd-operator-protect-clusters", async || deletion(&api, "db").await).await;
-    let namespaces = Api::<Namespace>::all(server.client());
-    until("b-etcd-operator-protect-namespaces", async || deletion(&namespaces, "kept").await).await;
-
-    let policies = Api::<ValidatingAdmissionPolicy>::all(server.client());
-    policies.delete("b-etcd-operator-protect-namespaces", &Default::default()).await.unwrap();
-    until("DeletionNotProtected", &warning).await;
-    apply_policies(&server, PLAIN).await;
-    until("no warning", &warning).await;
-}
-
 /// What the plugin prints, or its error.
 async fn plugin(server: &Server, line: &str) -> String {
     let kubeconfig = format!("--kubeconfig={}", server.kubeconfig(None).display());
@@ -220,79 +163,142 @@ async fn plugin(server: &Server, line: &str) -> String {
     ended.map_or_else(|failure| format!("error: {failure}"), |_| String::from_utf8(out).unwrap())
 }
 
-#[tokio::test]
-async fn the_plugin_lists_retained_volumes_also_without_the_cluster_and_the_crds() {
-    let server = Server::start(None);
-    server.ready().await;
-    crds(&server).await;
-    let record = VolumeRecord {
-        cluster_id: "00000000000000ab".into(),
-        version: "3.6.16".into(),
-        ..Default::default()
-    };
-    let (recorded, left) =
-        (json!({labels::MEMBER: json!(record).to_string()}), json!({labels::LEFT_BEHIND: "true"}));
-    for name in ["a", "b"] {
-        server.namespace(name).await;
-    }
-    for (namespace, member, labels, annotations) in [
-        ("a", "db-used", labels::for_member("db", "db-used"), &recorded),
-        ("a", "db-left", labels::for_member("db", "db-left"), &left),
-        ("a", "foreign", labels::cluster_selector("db"), &json!({})),
-        ("b", "db-used", labels::for_member("db", "db-used"), &recorded),
-    ] {
-        let metadata =
-            json!({"name": format!("data-{member}"), "labels": labels, "annotations": annotations});
-        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-        let claims = Api::<PersistentVolumeClaim>::namespaced(server.client(), namespace);
-        apply(&claims, json!({"metadata": metadata, "spec": spec})).await;
-    }
-    let clusters = cluster(&server, "a", "db", None).await;
-    let spec = json!({"clusterName": "db", "version": "3.6.16", "storage": {}, "initialCluster": "x", "clusterToken": "t"});
-    let members = Api::<EtcdMember>::namespaced(server.client(), "a");
-    apply(&members, json!({"metadata": {"name": "db-used"}, "spec": spec})).await;
-    let listed = async |line: &str| {
-        let text = plugin(&server, &format!("volumes {line} -o json")).await;
-        let volumes: Vec<Value> = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
-        json!(
-            volumes
-                .iter()
-                .map(|v| [&v["namespace"], &v["name"], &v["state"], &v["clusterId"]])
-                .collect::<Vec<_>>()
-        )
-    };
-    let left = json!(["a", "data-db-left", "LeftBehind", null]);
-    let retained = |namespace| json!([namespace, "data-db-used", "Retained", "00000000000000ab"]);
-    assert_eq!(listed("-A").await, json!([left, retained("b")]));
-    assert_eq!(listed("b/db").await, json!([retained("b")]));
-    assert_eq!(listed("other -n a").await, json!([]));
-    let doctor = plugin(&server, "doctor db -n a").await;
-    assert!(doctor.contains("(VolumesRetained)\n  why PVC data-db-left\n"), "{doctor}");
+mod slow {
+    use super::*;
 
-    // A namespace that has the name of the kind keeps its meaning, and neither cluster is taken for the other.
-    server.namespace("etcdc").await;
-    cluster(&server, "etcdc", "db", None).await;
-    assert!(plugin(&server, "pause etcdc/db -n b").await.starts_with("etcdc/db: "));
-    assert!(plugin(&server, "pause etcdc/db -n a").await.starts_with("error: etcdc/db can mean"));
-    assert_eq!(plugin(&server, "doctor -n misspelt").await, "error: namespace misspelt does not exist");
-    assert!(plugin(&server, "doctor -n b").await.starts_with("There is no EtcdCluster"));
+    #[tokio::test]
+    async fn each_release_protects_by_itself_and_the_operator_warns_while_none_does() {
+        let (helm, server) = (tool("helm"), Server::start(None));
+        server.ready().await;
+        let kubeconfig = format!("--kubeconfig={}", server.kubeconfig(None).display());
+        let helm = |args: &[&str]| {
+            let output = run(&helm, &[args, &[kubeconfig.as_str(), "--namespace=default"]].concat(), "");
+            assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        };
+        let install = |release, values| {
+            helm(&[
+                "upgrade",
+                "--install",
+                release,
+                CHART,
+                "--set=image.repository=x,crds.enabled=false",
+                values,
+            ]);
+        };
+        let (on, off) = ("--set=replicaCount=1", "--set=deletionProtection.enabled=false");
+        crds(&server).await;
+        install("a", off);
+        let account = server.kubeconfig(Some("system:serviceaccount:default:a-etcd-operator"));
+        let _operator = tokio::process::Command::new(program("etcd-operator"))
+            .args(["--metrics-bind-address=0", "--health-probe-bind-address=0", "--leader-elect=false"])
+            .env_clear()
+            .env("KUBECONFIG", account)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let namespace = server.namespace("kept").await;
+        let api = cluster(&server, &namespace, "db", Some(true)).await;
+        let warning = async || {
+            let conditions = api.get("db").await.unwrap().status_or_default().conditions;
+            let found = conditions.into_iter().find(|c| c.type_ == "SpecWarnings" && c.status == "True");
+            found.map_or_else(|| "no warning".to_owned(), |c| c.reason)
+        };
+        until("DeletionNotProtected", &warning).await;
+        assert_eq!(deletion(&api, "db").await, "accepted");
 
-    clusters.delete("db", &Default::default()).await.unwrap();
-    assert_eq!(listed("db -n a").await, json!([left, retained("a")]));
-    for gone in [false, true] {
-        if gone {
-            let definitions = Api::<CustomResourceDefinition>::all(server.client());
-            definitions.delete_collection(&Default::default(), &Default::default()).await.unwrap();
-            served(&server, "false false").await;
-        }
-        assert_eq!(listed("-A").await, json!([left, retained("a"), retained("b")]));
-        for line in ["status -n a", "status db -n a", "doctor a/db"] {
-            let said = plugin(&server, line).await;
-            let advice = said.split_once("Retained volumes: 2. List them with kubectl etcd ").expect(&said).1;
-            assert!(advice.contains("-n a ") && advice.contains("volumes"), "{said}");
-            assert_eq!(said.contains("CRDs of the operator are not installed"), gone, "{said}");
-        }
+        install("a", on);
+        install("b", on);
+        until("no warning", &warning).await;
+        install("a", off);
+        until("b-etcd-operator-protect-clusters", async || deletion(&api, "db").await).await;
+        let namespaces = Api::<Namespace>::all(server.client());
+        until("b-etcd-operator-protect-namespaces", async || deletion(&namespaces, "kept").await).await;
+
+        let policies = Api::<ValidatingAdmissionPolicy>::all(server.client());
+        policies.delete("b-etcd-operator-protect-namespaces", &Default::default()).await.unwrap();
+        until("DeletionNotProtected", &warning).await;
+        apply_policies(&server, PLAIN).await;
+        until("no warning", &warning).await;
     }
-    let table = plugin(&server, "volumes etcdcluster/db -n a").await;
-    assert!(table.contains("data-db-used  Retained    00000000000000ab  3.6.16"), "{table}");
+
+    #[tokio::test]
+    async fn the_plugin_lists_retained_volumes_also_without_the_cluster_and_the_crds() {
+        let server = Server::start(None);
+        server.ready().await;
+        crds(&server).await;
+        let record = VolumeRecord {
+            cluster_id: "00000000000000ab".into(),
+            version: "3.6.16".into(),
+            ..Default::default()
+        };
+        let (recorded, left) =
+            (json!({labels::MEMBER: json!(record).to_string()}), json!({labels::LEFT_BEHIND: "true"}));
+        for name in ["a", "b"] {
+            server.namespace(name).await;
+        }
+        for (namespace, member, labels, annotations) in [
+            ("a", "db-used", labels::for_member("db", "db-used"), &recorded),
+            ("a", "db-left", labels::for_member("db", "db-left"), &left),
+            ("a", "foreign", labels::cluster_selector("db"), &json!({})),
+            ("b", "db-used", labels::for_member("db", "db-used"), &recorded),
+        ] {
+            let metadata =
+                json!({"name": format!("data-{member}"), "labels": labels, "annotations": annotations});
+            let spec =
+                json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+            let claims = Api::<PersistentVolumeClaim>::namespaced(server.client(), namespace);
+            apply(&claims, json!({"metadata": metadata, "spec": spec})).await;
+        }
+        let clusters = cluster(&server, "a", "db", None).await;
+        let spec = json!({"clusterName": "db", "version": "3.6.16", "storage": {}, "initialCluster": "x", "clusterToken": "t"});
+        let members = Api::<EtcdMember>::namespaced(server.client(), "a");
+        apply(&members, json!({"metadata": {"name": "db-used"}, "spec": spec})).await;
+        let listed = async |line: &str| {
+            let text = plugin(&server, &format!("volumes {line} -o json")).await;
+            let volumes: Vec<Value> = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}"));
+            json!(
+                volumes
+                    .iter()
+                    .map(|v| [&v["namespace"], &v["name"], &v["state"], &v["clusterId"]])
+                    .collect::<Vec<_>>()
+            )
+        };
+        let left = json!(["a", "data-db-left", "LeftBehind", null]);
+        let retained = |namespace| json!([namespace, "data-db-used", "Retained", "00000000000000ab"]);
+        assert_eq!(listed("-A").await, json!([left, retained("b")]));
+        assert_eq!(listed("b/db").await, json!([retained("b")]));
+        assert_eq!(listed("other -n a").await, json!([]));
+        let doctor = plugin(&server, "doctor db -n a").await;
+        assert!(doctor.contains("(VolumesRetained)\n  why PVC data-db-left\n"), "{doctor}");
+
+        // A namespace that has the name of the kind keeps its meaning, and neither cluster is taken for the other.
+        server.namespace("etcdc").await;
+        cluster(&server, "etcdc", "db", None).await;
+        assert!(plugin(&server, "pause etcdc/db -n b").await.starts_with("etcdc/db: "));
+        assert!(plugin(&server, "pause etcdc/db -n a").await.starts_with("error: etcdc/db can mean"));
+        assert_eq!(plugin(&server, "doctor -n misspelt").await, "error: namespace misspelt does not exist");
+        assert!(plugin(&server, "doctor -n b").await.starts_with("There is no EtcdCluster"));
+
+        clusters.delete("db", &Default::default()).await.unwrap();
+        assert_eq!(listed("db -n a").await, json!([left, retained("a")]));
+        for gone in [false, true] {
+            if gone {
+                let definitions = Api::<CustomResourceDefinition>::all(server.client());
+                definitions.delete_collection(&Default::default(), &Default::default()).await.unwrap();
+                served(&server, "false false").await;
+            }
+            assert_eq!(listed("-A").await, json!([left, retained("a"), retained("b")]));
+            for line in ["status -n a", "status db -n a", "doctor a/db"] {
+                let said = plugin(&server, line).await;
+                let advice =
+                    said.split_once("Retained volumes: 2. List them with kubectl etcd ").expect(&said).1;
+                assert!(advice.contains("-n a ") && advice.contains("volumes"), "{said}");
+                assert_eq!(said.contains("CRDs of the operator are not installed"), gone, "{said}");
+            }
+        }
+        let table = plugin(&server, "volumes etcdcluster/db -n a").await;
+        assert!(table.contains("data-db-used  Retained    00000000000000ab  3.6.16"), "{table}");
+    }
 }

@@ -141,45 +141,6 @@ async fn three_members_go_from_3_7_to_3_5_one_at_a_time_and_keep_every_key() {
 }
 
 #[tokio::test]
-async fn a_new_member_joins_midway_only_because_the_downgrade_is_cancelled_for_it() {
-    for (from, to) in STEPS {
-        let mut servers = vec![Server::seed(version(from), &[]).await];
-        put(&servers[0], "before").await;
-        assert_eq!(reconcile(&servers, to).await, [Downgrade::Enable(minor(to))]);
-        let (mut new, initial_cluster) = add_learner(&servers[0], to).await;
-        new.spawn("existing", &initial_cluster);
-        assert!(!new.end().await.success());
-        assert!(new.log().contains("incompatible with current running cluster"), "{}", new.log());
-
-        servers.push(new);
-        assert_eq!(reconcile(&servers, to).await, [Downgrade::Cancel]);
-        // A new leader decides on the cluster version at once, and the silent learner keeps it low.
-        restart(&mut servers[..1], 0, from).await;
-        let [old, new] = &mut servers[..] else { panic!("two servers") };
-        new.spawn("existing", &initial_cluster);
-        promote(old, new).await;
-        assert_eq!(reconcile(&servers, to).await, []);
-        restart(&mut servers, 0, to).await;
-        assert_eq!((keys(&servers[0]).await, keys(&servers[1]).await), (1, 1));
-    }
-}
-
-#[tokio::test]
-async fn a_downgrade_that_is_taken_back_midway_is_cancelled_and_can_begin_again() {
-    for (from, to) in STEPS {
-        let mut servers = three(from).await;
-        reconcile(&servers, to).await;
-        restart(&mut servers, 1, to).await;
-        put(&servers[1], "midway").await;
-        assert_eq!(reconcile(&servers, from).await, [Downgrade::Cancel]);
-        restart(&mut servers, 1, from).await;
-        assert_eq!(keys(&servers[1]).await, 1);
-        // Only after every storage has the newer format again.
-        assert_eq!(reconcile(&servers, to).await, [Downgrade::Enable(minor(to))]);
-    }
-}
-
-#[tokio::test]
 async fn etcd_refuses_two_minors_and_a_repeated_call_succeeds() {
     let server = [Server::seed(version("3.7"), &[]).await];
     call(&server[0], Downgrade::Cancel).await.unwrap();
@@ -191,4 +152,47 @@ async fn etcd_refuses_two_minors_and_a_repeated_call_succeeds() {
     server.until("has the storage of 3.7 again", is_new).await;
     let refused = EtcdFailure::Refused(Refusal::Other("invalid downgrade target version".into()));
     assert_eq!(call(&server, Downgrade::Enable(minor("3.5"))).await, Err(refused));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_member_joins_midway_only_because_the_downgrade_is_cancelled_for_it() {
+        for (from, to) in STEPS {
+            let mut servers = vec![Server::seed(version(from), &[]).await];
+            put(&servers[0], "before").await;
+            assert_eq!(reconcile(&servers, to).await, [Downgrade::Enable(minor(to))]);
+            let (mut new, initial_cluster) = add_learner(&servers[0], to).await;
+            new.spawn("existing", &initial_cluster);
+            assert!(!new.end().await.success());
+            assert!(new.log().contains("incompatible with current running cluster"), "{}", new.log());
+
+            servers.push(new);
+            assert_eq!(reconcile(&servers, to).await, [Downgrade::Cancel]);
+            // A new leader decides on the cluster version at once, and the silent learner keeps it low.
+            restart(&mut servers[..1], 0, from).await;
+            let [old, new] = &mut servers[..] else { panic!("two servers") };
+            new.spawn("existing", &initial_cluster);
+            promote(old, new).await;
+            assert_eq!(reconcile(&servers, to).await, []);
+            restart(&mut servers, 0, to).await;
+            assert_eq!((keys(&servers[0]).await, keys(&servers[1]).await), (1, 1));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_downgrade_that_is_taken_back_midway_is_cancelled_and_can_begin_again() {
+        for (from, to) in STEPS {
+            let mut servers = three(from).await;
+            reconcile(&servers, to).await;
+            restart(&mut servers, 1, to).await;
+            put(&servers[1], "midway").await;
+            assert_eq!(reconcile(&servers, from).await, [Downgrade::Cancel]);
+            restart(&mut servers, 1, from).await;
+            assert_eq!(keys(&servers[1]).await, 1);
+            // Only after every storage has the newer format again.
+            assert_eq!(reconcile(&servers, to).await, [Downgrade::Enable(minor(to))]);
+        }
+    }
 }

@@ -174,16 +174,20 @@ async fn restores_equal_reads(minor: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restores_of_etcd_3_5_equal_reads() {
-    restores_equal_reads("3.5").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn restores_of_etcd_3_6_equal_reads() {
     restores_equal_reads("3.6").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn restores_of_etcd_3_7_equal_reads() {
-    restores_equal_reads("3.7").await;
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn restores_of_etcd_3_5_equal_reads() {
+        restores_equal_reads("3.5").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn restores_of_etcd_3_7_equal_reads() {
+        restores_equal_reads("3.7").await;
+    }
 }
