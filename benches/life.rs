@@ -14,7 +14,7 @@ use crate::support::process::load;
 use crate::support::report::{Table, Unit, list, median};
 use crate::support::{Clusters, Stage, VERSION, number, say};
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec, EtcdMember, StorageMedium, StorageSpec, labels};
-use etcd_operator_testbed::{Context as _, Error, Result, object};
+use etcd_operator_testbed::{Context as _, Error, Result};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;

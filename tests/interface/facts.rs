@@ -49,10 +49,8 @@ static SOURCES: LazyLock<Value> = LazyLock::new(|| {
     let mut help = json!({"etcd-operator": String::from_utf8(own.stdout).unwrap()});
     helps("kubectl-etcd", etcd_operator_kubectl::Arguments::command(), &mut help);
     helps("etcd-migrate", etcd_operator_migrate::Arguments::command(), &mut help);
-    let metrics = Metric::all().map(|metric| {
-        let labels: Vec<_> = metric.labels.iter().copied().chain(metric.deprecated_label()).collect();
-        (metric.name.to_owned(), json!({"kind": metric.kind, "labels": labels}))
-    });
+    let metrics = Metric::all()
+        .map(|metric| (metric.name.to_owned(), json!({"kind": metric.kind, "labels": metric.labels})));
     let crds =
         etcd_operator_api::crds().unwrap().into_iter().map(|crd| (crd.spec.names.kind.clone(), json!(crd)));
     let mut printed: Value =

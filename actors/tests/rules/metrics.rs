@@ -84,7 +84,7 @@ async fn a_cluster_has_no_more_series_than_the_table_says_and_none_once_it_is_go
 #[tokio::test(start_paused = true)]
 async fn without_series_for_each_cluster_their_number_does_not_grow_with_clusters() {
     let mut world = World::new(1);
-    world.series.per_cluster = false;
+    world.per_cluster_metrics = false;
     world.create_cluster("c", 1);
     world.start_operator().await;
     eventful(&world).await;

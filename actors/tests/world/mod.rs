@@ -16,7 +16,7 @@ mod writes;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use etcd_operator_actors::{
-    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, Queues, Series, StartRateLimit, WakerSlot,
+    Clock, Context, Metrics, Operator, OperatorArgs, OperatorMsg, Queues, StartRateLimit, WakerSlot,
     WorkQueue,
 };
 use etcd_operator_core::{
@@ -62,7 +62,7 @@ pub(crate) struct World {
     /// The same for rollouts.
     pub(crate) max_rollouts: (usize, usize),
     /// The metrics of the operator that is started next.
-    pub(crate) series: Series,
+    pub(crate) per_cluster_metrics: bool,
 }
 
 pub(crate) const fn secs(n: u64) -> Duration {
@@ -88,7 +88,6 @@ impl World {
         tokio::spawn(shared.clone().watch());
         let (owned, registry) = (Arc::new(|_: &ClusterKey| true), Registry::default());
         let lost_node_after = None;
-        let series = Series { per_cluster: true, deprecated: false };
         World {
             seed,
             shared,
@@ -99,7 +98,7 @@ impl World {
             starts_per_second: 20,
             max_creations: (MAX_CREATIONS, MAX_CREATIONS_IN_NAMESPACE),
             max_rollouts: (20, 2),
-            series,
+            per_cluster_metrics: true,
         }
     }
 
@@ -143,7 +142,7 @@ impl World {
         };
         self.registry = Registry::default();
         let lease = self.shared.clone();
-        let metrics = Metrics::register(&mut self.registry, self.series);
+        let metrics = Metrics::register(&mut self.registry, self.per_cluster_metrics);
         let api = Arc::new(FakeApi(self.shared.clone()));
         let context = Arc::new(Context {
             owns_for: Arc::new(move |d| lease.lock().leased_until.is_none_or(|end| lease.now() + d <= end)),

@@ -727,7 +727,6 @@ fn create_pod(
         running: false,
         outdated: false,
         matches_spec: false,
-        probe_reads_database: false,
         gated: false,
         awaits_injected: None,
         jwt_key: None,

@@ -200,18 +200,18 @@ mod smoke {
         }
         scratch.done().await;
         assert!(wrong.is_empty(), "{} cases went wrong:\n{}", wrong.len(), wrong.join("\n"));
+    }
 
-        #[tokio::test]
-        async fn the_examples_are_accepted() {
-            let scratch = Scratch::new(kubernetes().await, "examples").await;
-            for example in etcd_operator_api::examples::all().unwrap() {
-                let api = scratch.api(example.manifest["kind"].as_str().unwrap());
-                let sent = dynamic(example.manifest.clone());
-                api.create(&dry_run(), &sent)
-                    .await
-                    .unwrap_or_else(|e| panic!("deploy/examples/{}: {e}", example.file));
-            }
-            scratch.done().await;
+    #[tokio::test]
+    async fn the_examples_are_accepted() {
+        let scratch = Scratch::new(kubernetes().await, "examples").await;
+        for example in etcd_operator_api::examples::all().unwrap() {
+            let api = scratch.api(example.manifest["kind"].as_str().unwrap());
+            let sent = dynamic(example.manifest.clone());
+            api.create(&dry_run(), &sent)
+                .await
+                .unwrap_or_else(|e| panic!("deploy/examples/{}: {e}", example.file));
         }
+        scratch.done().await;
     }
 }
