@@ -58,6 +58,11 @@ async fn follow(scene: &Scene, script: &str, values: &[(&str, &str)]) {
         line => line.to_owned(),
     };
     let script = Vec::from_iter(script.lines().map(unattended)).join("\n");
+    println!("{script}\n{}", run_script(scene, &script).await);
+}
+
+/// Runs a script with the plugin installed, and the scene's namespace as kubectl's default. Returns what it printed.
+pub(crate) async fn run_script(scene: &Scene, script: &str) -> String {
     let namespace = scene.namespace.name();
     let config = scene.testbed.folder(&format!("{namespace}-shell")).unwrap().join("kubeconfig");
     let setup = format!(
@@ -66,7 +71,7 @@ async fn follow(scene: &Scene, script: &str, values: &[(&str, &str)]) {
         program("kubectl-etcd").parent().unwrap().display(),
         config = config.display(),
     );
-    println!("{script}\n{}", sh(scene, &format!("{setup}\n{script}")).await);
+    sh(scene, &format!("{setup}\n{script}")).await
 }
 
 async fn with_agent(name: &str) -> (Scene, ObjectStore) {

@@ -1,73 +1,113 @@
-//! The screens of the README, from a run with its EtcdCluster. `UPDATE_DOCS=1` writes them.
+//! The commands of the README's first screen, as written and in their order, on the README's EtcdCluster. `UPDATE_DOCS=1`
+//! records the output of `doctor`.
 
-use etcd_operator_api::EtcdSnapshotSchedule;
-use etcd_operator_test_support::{ROOT, program};
+use etcd_operator_api::{EtcdSnapshot, SnapshotPhase};
+use etcd_operator_test_support::ROOT;
 use etcd_operator_testbed::eventually;
-use serde_json::json;
+use kube::api::ListParams;
 
-use crate::continuous::{moment, run};
+use crate::manual::run_script;
 use crate::support::converged::converged;
-use crate::support::shell::sh;
 use crate::support::{LIMIT, Scene, etcd, snapshots, tls};
 
-/// Shows `output` under `command` in the README. Without `UPDATE_DOCS`, checks that the README's screen has these texts, as
-/// the output does.
-fn screen(scene: &Scene, command: &str, output: &str, texts: &[&str]) {
-    let path = format!("{ROOT}/README.md");
-    let readme = std::fs::read_to_string(&path).unwrap();
-    let begin = readme.find(&format!("$ kubectl etcd {}", command.split(' ').next().unwrap())).unwrap();
-    let end = begin + readme[begin..].find("```").unwrap();
+/// A command of the README, and the output that the README shows for it.
+struct Step<'a> {
+    command: &'a str,
+    shown: &'a str,
+}
+
+/// The manifest and the steps above the first section. `make demo` is left out: it applies that manifest, as the test does.
+fn parse_first_screen(readme: &str) -> (&str, Vec<Step<'_>>) {
+    let (screen, _) = readme.split_once("\n## ").unwrap();
+    let (mut manifest, mut steps) = (None, Vec::new());
+    for block in screen.split("```").skip(1).step_by(2) {
+        match block.split_once('\n').unwrap() {
+            ("yaml", text) => manifest = Some(text),
+            ("sh", text) => {
+                let commands = text.lines().filter(|command| !command.starts_with("make "));
+                steps.extend(commands.map(|command| Step { command, shown: "" }));
+            }
+            ("console", text) => {
+                let (command, shown) = text.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
+                steps.push(Step { command, shown });
+            }
+            (language, _) => panic!("this test cannot run a block of {language}"),
+        }
+    }
+    (manifest.unwrap(), steps)
+}
+
+/// Asserts that both the README and the real output have these texts. Names and times differ in each run.
+fn assert_shown(scene: &Scene, step: &Step<'_>, output: &str, texts: &[&str]) {
     let output = output.replace(scene.namespace.name(), "shop");
-    assert!(texts.iter().all(|text| output.contains(text)), "{output}");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        let (before, after) = (&readme[..begin], &readme[end..]);
-        std::fs::write(path, format!("{before}$ kubectl etcd {command}\n{output}{after}")).unwrap();
-    } else {
-        assert!(
-            texts.iter().all(|text| readme[begin..end].contains(text)),
-            "the README lacks one of {texts:?}"
-        );
+    for text in texts {
+        assert!(output.contains(text), "{} does not print {text:?}: {output}", step.command);
+        assert!(step.shown.contains(text), "the README lacks {text:?}");
     }
 }
 
-#[tokio::test]
-async fn its_cluster_is_restored_to_a_second_and_the_doctor_explains_a_bad_edit() {
-    let mut scene = Scene::without_operator("readme").await;
-    let store = snapshots::prepare(&scene).await;
-    scene.start(&[snapshots::IMAGE]).await;
-    // As a program, so that its advice names no kubeconfig.
-    let plugin = format!("{} -n {}", program("kubectl-etcd").display(), scene.namespace.name());
-    let kubectl = format!("kubectl -n {}", scene.namespace.name());
-    sh(&scene, &format!("sed -n '/^apiVersion:/,/^```/{{/^```/q;p}}' README.md | {kubectl} apply -f -"))
-        .await;
-    tls::from_secret(&scene, "example", "example-client-app", "").await;
-    converged(&scene, "example", 3, LIMIT).await;
-    let to = format!("--to s3://backups/prod --endpoint {} --secret s3", store.endpoint());
-    run(&scene, &format!("backup schedule example {to} --keep-days 7 --continuous")).await;
-    let has_window = |schedule: &EtcdSnapshotSchedule| {
-        let continuous = schedule.status.as_ref().and_then(|status| status.continuous.as_ref());
-        continuous.is_some_and(|continuous| !continuous.windows.is_empty())
-    };
-    scene.wait_within("example", "there is a window", LIMIT, has_window).await;
+/// Deletes a key that all snapshots hold, and runs the restore that must bring it back.
+async fn undo_a_delete(scene: &Scene, step: &Step<'_>) {
+    // `backup now` waits only for its own snapshot, and the schedule takes one too.
+    let stored = eventually("both snapshots are complete", LIMIT, async || {
+        let list = scene.api::<EtcdSnapshot>().list(&ListParams::default()).await;
+        let snapshots = list.map_err(|error| error.to_string())?.items;
+        let phases = Vec::from_iter(snapshots.into_iter().map(|snapshot| snapshot.status?.phase));
+        if phases == [Some(SnapshotPhase::Complete); 2] { Ok(()) } else { Err(format!("{phases:?}")) }
+    });
+    stored.await.unwrap();
+    etcd::ask(scene, "example", &["del", "order"]).await.unwrap();
+    etcd::ask(scene, "example", &["put", "later", "1"]).await.unwrap();
 
-    etcd::ask(&scene, "example", &["put", "order", "1"]).await.unwrap();
-    let restore = format!("restore example --in-place --at {} --yes", moment().await);
-    etcd::ask(&scene, "example", &["del", "order"]).await.unwrap();
+    let output = run_script(scene, step.command).await;
     let texts = ["Restore shop/example in place", "every write after that", "The data from before is in"];
-    let output = sh(&scene, &format!("{plugin} {restore}")).await;
-    // Without the progress between the plan and the result.
-    let plan = &output[..output.find("Requested.").unwrap()];
-    let result = &output[output.rfind(&format!("\n{}/example: ", scene.namespace.name())).unwrap()..];
-    screen(&scene, &restore, &format!("{plan}…{result}"), &texts);
-    converged(&scene, "example", 3, LIMIT).await;
-    assert_eq!(etcd::ask(&scene, "example", &["get", "order"]).await.unwrap()["count"], 1);
+    assert_shown(scene, step, &output, &texts);
+    converged(scene, "example", 3, LIMIT).await;
+    let keys = etcd::ask(scene, "example", &["get", "--prefix", ""]).await.unwrap();
+    assert_eq!(keys["count"], 1, "the later write is discarded: {keys}");
+    assert_eq!(etcd::ask(scene, "example", &["get", "order"]).await.unwrap()["count"], 1);
+}
 
-    // 500 cores instead of 500m.
-    scene.edit("example", json!({"spec": {"resources": {"requests": {"cpu": "500"}}}})).await;
+/// Runs `doctor` until the bad edit has reached a member. Returns what it prints then.
+async fn explain_the_edit(scene: &Scene, step: &Step<'_>) -> String {
     let explained = eventually("the doctor names the cause", LIMIT, async || {
-        let output = sh(&scene, &format!("{plugin} doctor example || [ $? = 2 ]")).await;
+        // 2 is the exit code for a warning.
+        let output = run_script(scene, &format!("{} || [ $? = 2 ]", step.command)).await;
         if output.contains("(PodUnschedulable)") { Ok(output) } else { Err(output) }
     });
-    screen(&scene, "doctor example", &explained.await.unwrap(), &["No node fits", "Insufficient cpu"]);
+    let output = explained.await.unwrap();
+    assert_shown(scene, step, &output, &["No node fits", "Insufficient cpu"]);
+    output.replace(scene.namespace.name(), "shop")
+}
+
+#[tokio::test]
+async fn its_commands_undo_a_delete_and_explain_a_bad_edit() {
+    let path = format!("{ROOT}/README.md");
+    let readme = std::fs::read_to_string(&path).unwrap();
+    let (manifest, steps) = parse_first_screen(&readme);
+    let mut scene = Scene::without_operator("readme").await;
+    scene.load_operator_image().await;
+    scene.start(&[snapshots::IMAGE]).await;
+    run_script(&scene, &format!("kubectl apply -f - <<'END'\n{manifest}END")).await;
+    tls::from_secret(&scene, "example", "example-client-app", "").await;
+    converged(&scene, "example", 3, LIMIT).await;
+    etcd::ask(&scene, "example", &["put", "order", "1"]).await.unwrap();
+
+    let mut checked = Vec::new();
+    for step in &steps {
+        if step.command.starts_with("kubectl etcd restore ") {
+            undo_a_delete(&scene, step).await;
+            checked.push("restore");
+        } else if step.command.starts_with("kubectl etcd doctor ") {
+            let output = explain_the_edit(&scene, step).await;
+            if std::env::var_os("UPDATE_DOCS").is_some() {
+                std::fs::write(&path, readme.replace(step.shown, &output)).unwrap();
+            }
+            checked.push("doctor");
+        } else {
+            run_script(&scene, step.command).await;
+        }
+    }
+    assert_eq!(checked, ["restore", "doctor"]);
     scene.finish().await;
 }
