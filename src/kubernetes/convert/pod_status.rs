@@ -198,7 +198,7 @@ fn first_sentence(text: Option<&str>) -> String {
 const FOREIGN_ENTRY: [&str; 2] = ["pbutil.MustUnmarshal", "etcdserver/apply.Apply("];
 
 /// It begins with etcd's own panic message.
-const FOREIGN_MESSAGE: &str = "unmarshal should never fail: its log has entries of another etcd version, which this one cannot read. Set version back, and see docs/versions.md#log-padding";
+const FOREIGN_MESSAGE: &str = "unmarshal should never fail: its log has entries of another etcd version, which this one cannot read. Set version back, and see docs/maintenance.md#log-padding";
 
 /// Stack frames of an etcd that dies while it opens its database. bbolt reads every page then, and panics on a bad one. For a
 /// page beyond the end of the file, Go prints all goroutines, and the last is bbolt's.
