@@ -17,7 +17,7 @@ jobs:
       shards: ${{ steps.list.outputs.shards }}
     steps:
       - uses: actions/checkout@v7
-        with: {fetch-depth: 0, persist-credentials: false}
+        with: {persist-credentials: false}
       - id: list
         shell: bash
         run: hack/tiers shards | jq -Rnr '"shards=\([inputs])"' >>"$GITHUB_OUTPUT"

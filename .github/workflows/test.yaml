@@ -23,7 +23,7 @@ jobs:
     # With empty caches, a shard also compiles what it needs.
     timeout-minutes: 90
     steps:
-      # The upgrade tests build earlier releases.
+      # The upgrade tests build the last release.
       - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-go@v7

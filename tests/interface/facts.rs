@@ -21,7 +21,7 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn read(path: &str) -> String {
+pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
@@ -30,7 +30,7 @@ fn yaml(path: &str) -> Value {
 }
 
 /// The files at or below a path.
-fn files(path: &str) -> Vec<String> {
+pub(crate) fn files(path: &str) -> Vec<String> {
     let Ok(entries) = fs::read_dir(root().join(path)) else { return vec![path.to_owned()] };
     entries.flat_map(|entry| files(&format!("{path}/{}", entry.unwrap().file_name().display()))).collect()
 }

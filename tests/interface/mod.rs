@@ -1,27 +1,20 @@
-//! What was released keeps working: nothing in `releases/` disappears or narrows.
+//! A name that the last release's user docs show keeps working, unless the changelog gives an upgrade step. Other names
+//! change freely.
 //!
-//! A line of a release is one fact: what it is about, then its attributes as JSON. A release has only the lines that no
-//! other has. docs/contributing/development.md says how to add one.
+//! `released.txt` names that release in its first line. Each other line is one fact: what it is about, then its attributes as
+//! JSON. docs/contributing/development.md says how to record the next release.
 
 mod compare;
 mod facts;
+mod mentions;
 
-use std::{collections::BTreeSet, env, fs, path::PathBuf};
+use std::{collections::BTreeSet, env, fs};
 
 use compare::narrowings;
-use facts::{Facts, current, root};
+use facts::{Facts, current, read, root};
 use serde_json::{Value, json};
 
-fn directory() -> PathBuf {
-    root().join("tests/interface")
-}
-
-/// The lines of all releases.
-fn released() -> BTreeSet<String> {
-    let files = fs::read_dir(directory().join("releases")).unwrap();
-    let texts: Vec<String> = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
-    texts.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
-}
+const RELEASED: &str = "tests/interface/released.txt";
 
 fn line(key: &str, attributes: &Value) -> String {
     if *attributes == json!({}) { key.to_owned() } else { format!("{key} {attributes}") }
@@ -34,37 +27,45 @@ fn parse(line: &str) -> (&str, Value) {
     }
 }
 
-/// What may break for a user of a release, except what `reviewed.txt` explains.
+/// What may break for a user of the last release, each as `key: what`.
 fn breaks(now: &Facts) -> BTreeSet<String> {
-    let reviewed = fs::read_to_string(directory().join("reviewed.txt")).unwrap();
     let mut found = BTreeSet::new();
-    for line in released() {
-        let (key, old) = parse(&line);
+    for (key, old) in read(RELEASED).lines().skip(1).map(parse) {
         match now.get(key) {
             Some(new) => found.extend(narrowings(&old, new).iter().map(|what| format!("{key}: {what}"))),
             None => drop(found.insert(format!("{key}: gone"))),
         }
     }
-    found.retain(|finding| !reviewed.lines().any(|line| line == finding));
     found
 }
 
+/// The key of the name that a finding reports as removed. None if the name is only narrower.
+fn removed_name(finding: &str) -> Option<String> {
+    let label = finding.split_once(": labels lacks ").map(|(_, label)| format!("label {label}"));
+    label.or_else(|| finding.strip_suffix(": gone").map(str::to_owned))
+}
+
 #[test]
-fn nothing_that_was_released_is_gone_or_narrower() {
+fn what_the_last_release_documents_still_works_or_has_an_upgrade_step() {
     let now = current(|_| {});
-    let found = Vec::from_iter(breaks(&now)).join("\n");
+    let (released, changelog) = (read(RELEASED), read("CHANGELOG.md"));
+    let release = released.lines().next().unwrap().trim_start_matches("# ");
+    let unreleased = changelog.split(&format!("\n## {release}")).next().unwrap();
+    let reviewed = read("tests/interface/reviewed.txt");
+    let mut found = breaks(&now);
+    found.retain(|finding| !reviewed.lines().any(|line| line == finding));
+    found.retain(|finding| {
+        !removed_name(finding).is_some_and(|key| mentions::has_upgrade_step(unreleased, &key))
+    });
     assert!(
         found.is_empty(),
-        "give it back, or explain in tests/interface/reviewed.txt why nothing breaks:\n{found}"
+        "give it back. Or name what is gone under \"Upgrade steps\" in CHANGELOG.md, and explain what is narrower in tests/interface/reviewed.txt:\n{}",
+        Vec::from_iter(found).join("\n")
     );
-    if let Some(release) = env::var("RECORD_RELEASE").ok().filter(|name| !name.is_empty()) {
-        let known = released();
-        let known: Vec<_> = known.iter().map(|line| parse(line)).collect();
-        let new = now.iter().filter(|(key, new)| !known.iter().any(|(k, old)| k == key && old == *new));
-        let text: String = new.map(|(key, attributes)| line(key, attributes) + "\n").collect();
-        let file = directory().join(format!("releases/{release}.txt"));
-        assert!(!file.exists(), "{} is recorded already", file.display());
-        fs::write(file, text).unwrap();
+    if let Some(next) = env::var("RECORD_RELEASE").ok().filter(|name| !name.is_empty()) {
+        let facts: String =
+            mentions::documented(now.keys()).into_iter().map(|key| line(key, &now[key]) + "\n").collect();
+        fs::write(root().join(RELEASED), format!("# {next}\n{facts}")).unwrap();
     }
 }
 
@@ -100,8 +101,8 @@ fn every_planted_narrowing_is_found_and_no_widening() {
         ("/help/kubectl-etcd status", json!(["-A, ", "    "]), "status --all-namespaces: short"),
         ("/help/kubectl-etcd status", json!(["[CLUSTER]", "<CLUSTER>"]), "status: minItems"),
         ("/help/kubectl-etcd top", Value::Null, "kubectl-etcd top: gone"),
-        ("/metrics/etcd_operator_guard_verdicts_total", Value::Null, "guard_verdicts_total: gone"),
-        ("/metrics/etcd_operator_actions_total/labels", json!(["action", "reason"]), "labels lacks \"name\""),
+        ("/metrics/etcd_operator_clusters", Value::Null, "etcd_operator_clusters: gone"),
+        ("/metrics/etcd_operator_actions_total/labels", json!(["reason"]), "labels lacks \"action\""),
         ("/metrics/etcd_operator_clusters/kind", json!("counter"), "etcd_operator_clusters: kind"),
         ("/names/reason QuorumLost", Value::Null, "QuorumLost: gone"),
         ("/names/key etcd-operator.cozystack.io~1recover-from", Value::Null, "recover-from: gone"),
@@ -121,8 +122,8 @@ fn every_planted_narrowing_is_found_and_no_widening() {
         ("/chart/schema/properties/podLabels", Value::Null, "values.podLabels: gone"),
         ("/chart/schema/properties/replicaCount/maximum", json!(1), "values.replicaCount: maximum"),
         ("/chart/values/crds/keep", json!(false), "values.crds.keep: default"),
-        ("/json/status/clusterId", Value::Null, "status.clusterId: gone"),
-        ("/json/status/serving", json!("2"), "status.serving: kind"),
+        ("/json/status/health", Value::Null, "status.health: gone"),
+        ("/json/status/replicas", json!("2"), "status.replicas: kind"),
     ] {
         let found = found(pointer, value);
         assert!(found.contains(message), "{pointer}: {message} is not among:\n{found}");

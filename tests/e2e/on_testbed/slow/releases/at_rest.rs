@@ -1,8 +1,6 @@
 //! Clusters that have nothing to do when the operator is upgraded.
 
-use std::time::Duration;
-
-use etcd_operator_api::{EtcdCluster, EtcdMember, conditions, labels};
+use etcd_operator_api::{EtcdCluster, conditions, labels};
 use etcd_operator_testbed::eventually;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
@@ -13,7 +11,7 @@ use serde_json::{Value, json};
 use super::{Release, Restarts, ask, rests};
 use crate::backup::create;
 use crate::slow::cloud::{all_get_priority_class, create_priority_class, name_missing_priority_class};
-use crate::support::converged::{converged, rolled_back, wait_condition};
+use crate::support::converged::{converged, wait_condition};
 use crate::support::identity::identities;
 use crate::support::writer::Writer;
 use crate::support::{LIMIT, Scene, VERSION, apply_crds, spec, tls};
@@ -23,7 +21,7 @@ fn cluster(name: &str, mut spec: Value) -> EtcdCluster {
     EtcdCluster::new(name, serde_json::from_value(spec).unwrap())
 }
 
-/// The fields of the first release that reach a Pod.
+/// Many fields that reach a Pod.
 fn many_fields() -> Value {
     let own = json!({"matchLabels": {labels::CLUSTER: "db"}});
     json!({
@@ -71,187 +69,150 @@ async fn add_user(scene: &Scene) -> &'static str {
 
 #[tokio::test]
 async fn no_member_restarts_and_each_cluster_then_grows_resumes_and_rolls() {
-    for release in Release::all() {
-        let mut scene = release.scenes(&["rest"]).await.remove(0);
-        release.start(&mut scene, "").await;
-        let in_memory = json!({"replicas": 1, "storage": {"medium": "Memory", "size": "1Gi"}});
-        let all = [
-            ("db", many_fields(), 3),
-            ("defaults", json!({"replicas": 1}), 1),
-            ("memory", in_memory, 1),
-            ("paused", json!({"replicas": 1}), 1),
-        ];
-        for (name, spec, _) in &all {
-            scene.create(&cluster(name, spec.clone())).await;
-        }
-        for (name, _, n) in &all {
-            rests(&scene, name, *n).await;
-            ask(&scene, name, &["put", "key", name]).await;
-        }
-        // An early release leaves the tmpfs as it is. That must not make today's operator replace the member.
-        scene.edit("memory", json!({"spec": {"storage": {"size": "2Gi"}}})).await;
-        rests(&scene, "memory", 1).await;
-        // A later release replaces the member, and rests before the old EtcdMember is gone.
-        let stays = |member: &EtcdMember| member.metadata.deletion_timestamp.is_none();
-        scene.wait_all("no member is leaving", |members| members.iter().all(stays)).await;
-        let user = if tls::with_auth() { Some(add_user(&scene).await) } else { None };
-        // A change of a user ends its clients' sessions.
-        let auth_revision =
-            async |scene: &Scene| ask(scene, "db", &["auth", "status"]).await["authRevision"].clone();
-        scene.scale("paused", 0).await;
-        eventually("the paused cluster has no Pod", LIMIT, async || {
-            let left = scene.pods().await.iter().any(|pod| pod.name_any().starts_with("paused-"));
-            if left { Err("it has one".to_owned()) } else { Ok(()) }
-        })
-        .await
-        .unwrap();
-        let (members, revision) = (identities(&scene).await, auth_revision(&scene).await);
-        let (restarts, writer) = (Restarts::watch(&scene).await, Writer::start(&scene, "db").await);
-
-        upgrade(&mut scene).await;
-        // Only today's operator can report on the new generation, and only after any rollout that it finds necessary.
-        for (name, _, n) in &all {
-            scene.scale(name, i32::try_from(n + 1).unwrap()).await;
-        }
-        for (name, _, n) in &all {
-            converged(&scene, name, n + 1, LIMIT).await;
-            restarts.check(&scene, name, 0, 0).await;
-            assert_eq!(ask(&scene, name, &["get", "key"]).await["count"], 1, "{name}");
-        }
-        assert_eq!(auth_revision(&scene).await, revision);
-        if let Some(user) = user {
-            assert_eq!(ask(&scene, "db", &["get", "key", user]).await["count"], 1);
-        }
-
-        // Today's Pods start on the release's volumes.
-        scene.edit("db", json!({"spec": {"options": {"maxWals": 4}}})).await;
-        converged(&scene, "db", 4, LIMIT).await;
-        restarts.check(&scene, "db", 1, 0).await;
-        let now = identities(&scene).await;
-        assert!(members.iter().all(|(name, was)| now.get(name) == Some(was)), "{members:?}, then {now:?}");
-        writer.finish(&scene).await;
-        scene.finish().await;
+    let release = Release::last();
+    let mut scene = release.scenes(&["rest"]).await.remove(0);
+    release.start(&mut scene, "").await;
+    let in_memory = json!({"replicas": 1, "storage": {"medium": "Memory", "size": "1Gi"}});
+    let all = [
+        ("db", many_fields(), 3),
+        ("defaults", json!({"replicas": 1}), 1),
+        ("memory", in_memory, 1),
+        ("paused", json!({"replicas": 1}), 1),
+    ];
+    for (name, spec, _) in &all {
+        scene.create(&cluster(name, spec.clone())).await;
     }
+    for (name, _, n) in &all {
+        rests(&scene, name, *n).await;
+        ask(&scene, name, &["put", "key", name]).await;
+    }
+    let user = if tls::with_auth() { Some(add_user(&scene).await) } else { None };
+    // A change of a user ends its clients' sessions.
+    let auth_revision =
+        async |scene: &Scene| ask(scene, "db", &["auth", "status"]).await["authRevision"].clone();
+    scene.scale("paused", 0).await;
+    eventually("the paused cluster has no Pod", LIMIT, async || {
+        let left = scene.pods().await.iter().any(|pod| pod.name_any().starts_with("paused-"));
+        if left { Err("it has one".to_owned()) } else { Ok(()) }
+    })
+    .await
+    .unwrap();
+    let (members, revision) = (identities(&scene).await, auth_revision(&scene).await);
+    let (restarts, writer) = (Restarts::watch(&scene).await, Writer::start(&scene, "db").await);
+
+    upgrade(&mut scene).await;
+    // Only today's operator can report on the new generation, and only after any rollout that it finds necessary.
+    for (name, _, n) in &all {
+        scene.scale(name, i32::try_from(n + 1).unwrap()).await;
+    }
+    for (name, _, n) in &all {
+        converged(&scene, name, n + 1, LIMIT).await;
+        restarts.check(&scene, name, 0, 0).await;
+        assert_eq!(ask(&scene, name, &["get", "key"]).await["count"], 1, "{name}");
+    }
+    assert_eq!(auth_revision(&scene).await, revision);
+    if let Some(user) = user {
+        assert_eq!(ask(&scene, "db", &["get", "key", user]).await["count"], 1);
+    }
+
+    // Today's Pods start on the release's volumes.
+    scene.edit("db", json!({"spec": {"options": {"maxWals": 4}}})).await;
+    converged(&scene, "db", 4, LIMIT).await;
+    restarts.check(&scene, "db", 1, 0).await;
+    let now = identities(&scene).await;
+    assert!(members.iter().all(|(name, was)| now.get(name) == Some(was)), "{members:?}, then {now:?}");
+    writer.finish(&scene).await;
+    scene.finish().await;
 }
 
 #[tokio::test]
 async fn clusters_with_older_defaults_restart_no_member_and_outlive_their_deletion() {
-    for release in Release::all().into_iter().filter(|release| !release.is_first() && !tls::with_auth()) {
-        let mut scene = release.scenes(&["older"]).await.remove(0);
-        release.start(&mut scene, "").await;
-        let pool = spec::only_nodes_with("kubernetes.io/os", "linux");
-        let all = [
-            cluster("small", json!({"replicas": 1, "storage": {"size": "512Mi"}})),
-            cluster("pool", json!({"replicas": 1, "affinity": pool})),
-            cluster("mtls", json!({"replicas": 1, "tls": {"client": {"selfSigned": {}}}})),
-            cluster("paused", json!({"replicas": 3})),
-        ];
-        for cluster in &all {
-            scene.create(cluster).await;
-        }
-        for cluster in &all {
-            rests(&scene, &cluster.name_any(), cluster.spec.replicas.try_into().unwrap()).await;
-        }
-        ask(&scene, "small", &["put", "key", "1"]).await;
-        ask(&scene, "paused", &["put", "key", "1"]).await;
-        scene.scale("paused", 0).await;
-        eventually("the paused cluster has no Pod", LIMIT, async || {
-            let pods = scene.pods().await.len();
-            if pods == 3 { Ok(()) } else { Err(format!("{pods} Pods")) }
-        })
-        .await
-        .unwrap();
-        let restarts = Restarts::watch(&scene).await;
-
-        upgrade(&mut scene).await;
-        let is_retained = |pvc: &PersistentVolumeClaim| pvc.owner_references().is_empty();
-        scene.wait_all("every volume is retained", |pvcs| pvcs.iter().all(is_retained)).await;
-        for name in ["small", "pool", "mtls"] {
-            scene.scale(name, 2).await;
-        }
-        for name in ["small", "pool", "mtls"] {
-            rests(&scene, name, 2).await;
-            restarts.check(&scene, name, 0, 0).await;
-        }
-
-        let mut grown = all[0].clone();
-        grown.spec.replicas = 2;
-        for cluster in [&grown, &all[3]] {
-            let name = cluster.name_any();
-            scene.api::<EtcdCluster>().delete(&name, &DeleteParams::default()).await.unwrap();
-            scene.wait_gone::<EtcdCluster>(&name).await;
-            scene.create(cluster).await;
-            converged(&scene, &name, cluster.spec.replicas.try_into().unwrap(), LIMIT).await;
-            assert_eq!(ask(&scene, &name, &["get", "key"]).await["count"], 1, "{name}");
-        }
-        scene.finish().await;
+    let release = Release::last();
+    let mut scene = release.scenes(&["older"]).await.remove(0);
+    release.start(&mut scene, "").await;
+    let pool = spec::only_nodes_with("kubernetes.io/os", "linux");
+    let all = [
+        cluster("small", json!({"replicas": 1, "storage": {"size": "512Mi"}})),
+        cluster("pool", json!({"replicas": 1, "affinity": pool})),
+        cluster("mtls", json!({"replicas": 1, "tls": {"client": {"selfSigned": {}}}})),
+        cluster("paused", json!({"replicas": 3})),
+    ];
+    for cluster in &all {
+        scene.create(cluster).await;
     }
-}
-
-#[tokio::test]
-async fn a_rollback_by_e0040595_stays_until_a_restart_is_requested() {
-    for release in Release::all().into_iter().filter(|release| release.name == "e0040595") {
-        let mut scene = release.scenes(&["rolled-back"]).await.remove(0);
-        release.start(&mut scene, "").await;
-        scene.cluster("db", 3).await;
-        rests(&scene, "db", 3).await;
-        name_missing_priority_class(&mut scene).await;
-        let restarts = Restarts::watch(&scene).await;
-
-        upgrade(&mut scene).await;
-        create_priority_class(&scene).await;
-        // Today's operator retries its own rollbacks after 60 s.
-        tokio::time::sleep(Duration::from_secs(90)).await;
-        restarts.check(&scene, "db", 0, 0).await;
-        rolled_back(&scene, "", 3).await;
-        let now = k8s_openapi::jiff::Timestamp::now().to_string();
-        scene.annotate("db", labels::RESTARTED_AT, Some(&now)).await;
-        all_get_priority_class(&scene).await;
-        scene.finish().await;
+    for cluster in &all {
+        rests(&scene, &cluster.name_any(), cluster.spec.replicas.try_into().unwrap()).await;
     }
+    ask(&scene, "small", &["put", "key", "1"]).await;
+    ask(&scene, "paused", &["put", "key", "1"]).await;
+    scene.scale("paused", 0).await;
+    eventually("the paused cluster has no Pod", LIMIT, async || {
+        let pods = scene.pods().await.len();
+        if pods == 3 { Ok(()) } else { Err(format!("{pods} Pods")) }
+    })
+    .await
+    .unwrap();
+    let restarts = Restarts::watch(&scene).await;
+
+    upgrade(&mut scene).await;
+    let is_retained = |pvc: &PersistentVolumeClaim| pvc.owner_references().is_empty();
+    scene.wait_all("every volume is retained", |pvcs| pvcs.iter().all(is_retained)).await;
+    for name in ["small", "pool", "mtls"] {
+        scene.scale(name, 2).await;
+    }
+    for name in ["small", "pool", "mtls"] {
+        rests(&scene, name, 2).await;
+        restarts.check(&scene, name, 0, 0).await;
+    }
+
+    let mut grown = all[0].clone();
+    grown.spec.replicas = 2;
+    for cluster in [&grown, &all[3]] {
+        let name = cluster.name_any();
+        scene.api::<EtcdCluster>().delete(&name, &DeleteParams::default()).await.unwrap();
+        scene.wait_gone::<EtcdCluster>(&name).await;
+        scene.create(cluster).await;
+        converged(&scene, &name, cluster.spec.replicas.try_into().unwrap(), LIMIT).await;
+        assert_eq!(ask(&scene, &name, &["get", "key"]).await["count"], 1, "{name}");
+    }
+    scene.finish().await;
 }
 
 #[tokio::test]
 async fn a_rollback_is_retried_and_restarts_each_member_only_for_that() {
-    let has_retries =
-        |release: &Release| !["54000c1", "809b855", "6b6a3867", "e0040595"].contains(&&*release.name);
-    for release in Release::all().into_iter().filter(has_retries) {
-        let mut scene = release.scenes(&["retried"]).await.remove(0);
-        release.start(&mut scene, "").await;
-        scene.cluster("db", 3).await;
-        rests(&scene, "db", 3).await;
-        name_missing_priority_class(&mut scene).await;
-        create_priority_class(&scene).await;
-        let restarts = Restarts::watch(&scene).await;
+    let release = Release::last();
+    let mut scene = release.scenes(&["retried"]).await.remove(0);
+    release.start(&mut scene, "").await;
+    scene.cluster("db", 3).await;
+    rests(&scene, "db", 3).await;
+    name_missing_priority_class(&mut scene).await;
+    create_priority_class(&scene).await;
+    let restarts = Restarts::watch(&scene).await;
 
-        upgrade(&mut scene).await;
-        all_get_priority_class(&scene).await;
-        restarts.check(&scene, "db", 1, 0).await;
-        scene.finish().await;
-    }
+    upgrade(&mut scene).await;
+    all_get_priority_class(&scene).await;
+    restarts.check(&scene, "db", 1, 0).await;
+    scene.finish().await;
 }
 
 #[tokio::test]
 async fn certificates_that_a_release_signed_stay_in_use() {
-    for release in Release::all().into_iter().filter(|release| !release.is_first()) {
-        let mut scene = release.scenes(&["signed"]).await.remove(0);
-        release.start(&mut scene, "").await;
-        let tls = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
-        scene.create(&cluster("db", json!({"replicas": 2, "tls": tls}))).await;
-        rests(&scene, "db", 2).await;
-        let secrets = scene.api::<Secret>().list(&ListParams::default()).await.unwrap();
-        let restarts = Restarts::watch(&scene).await;
+    let release = Release::last();
+    let mut scene = release.scenes(&["signed"]).await.remove(0);
+    release.start(&mut scene, "").await;
+    let tls = json!({"client": {"selfSigned": {}}, "peer": {"selfSigned": {}}});
+    scene.create(&cluster("db", json!({"replicas": 2, "tls": tls}))).await;
+    rests(&scene, "db", 2).await;
+    let secrets = scene.api::<Secret>().list(&ListParams::default()).await.unwrap();
+    let restarts = Restarts::watch(&scene).await;
 
-        upgrade(&mut scene).await;
-        scene.scale("db", 3).await;
-        rests(&scene, "db", 3).await;
-        restarts.check(&scene, "db", 0, 0).await;
-        assert!(secrets.iter().any(|secret| secret.name_any() == "db-peer-ca"));
-        for was in secrets {
-            scene
-                .already::<Secret>(&was.name_any(), "its data is unchanged", |now| now.data == was.data)
-                .await;
-        }
-        scene.finish().await;
+    upgrade(&mut scene).await;
+    scene.scale("db", 3).await;
+    rests(&scene, "db", 3).await;
+    restarts.check(&scene, "db", 0, 0).await;
+    assert!(secrets.iter().any(|secret| secret.name_any() == "db-peer-ca"));
+    for was in secrets {
+        scene.already::<Secret>(&was.name_any(), "its data is unchanged", |now| now.data == was.data).await;
     }
+    scene.finish().await;
 }

@@ -74,68 +74,59 @@ async fn wait_pods(scene: &Scene, wanted: usize) {
 
 #[tokio::test]
 async fn files_are_restored_the_schedule_goes_on_and_running_helper_pods_finish() {
-    for release in Release::all().into_iter().filter(|release| !release.is_first()) {
-        let mut scene = release.scenes(&["files"]).await.remove(0);
-        let mut store = saved(&release, &mut scene).await;
-        let (db, destination) = (json!({"name": "db"}), snapshots::location(&store, "saved"));
-        let prefix = json!({"clusterRef": db, "prefix": "/a/", "destination": destination});
-        create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "prefix"}, "spec": prefix})).await;
-        let schedule = json!({"clusterRef": db, "schedule": "0 0 1 1 *", "retention": {"keepLast": 1}, "verify": {},
-            "destination": destination});
-        create::<EtcdSnapshotSchedule>(&scene, json!({"metadata": {"name": "yearly"}, "spec": schedule}))
-            .await;
-        let first = missed(&scene, None).await;
-        verified(&scene, &first.name).await;
-        let before = [complete(&scene, "one").await.artifact, complete(&scene, "prefix").await.artifact];
-        wait_pods(&scene, 1).await;
-        let restarts = Restarts::watch(&scene).await;
+    let release = Release::last();
+    let mut scene = release.scenes(&["files"]).await.remove(0);
+    let mut store = saved(&release, &mut scene).await;
+    let (db, destination) = (json!({"name": "db"}), snapshots::location(&store, "saved"));
+    let prefix = json!({"clusterRef": db, "prefix": "/a/", "destination": destination});
+    create::<EtcdSnapshot>(&scene, json!({"metadata": {"name": "prefix"}, "spec": prefix})).await;
+    let schedule = json!({"clusterRef": db, "schedule": "0 0 1 1 *", "retention": {"keepLast": 1}, "verify": {},
+        "destination": destination});
+    create::<EtcdSnapshotSchedule>(&scene, json!({"metadata": {"name": "yearly"}, "spec": schedule})).await;
+    let first = missed(&scene, None).await;
+    verified(&scene, &first.name).await;
+    let before = [complete(&scene, "one").await.artifact, complete(&scene, "prefix").await.artifact];
+    wait_pods(&scene, 1).await;
+    let restarts = Restarts::watch(&scene).await;
 
-        // Without the store, three Pods of the release keep retrying.
-        store.kill().await.unwrap();
-        snapshots::snapshot(&scene, &store, "db", "late").await;
-        restore_prefix(&scene, &store, "begun").await;
-        scene.create(&restored("begun", snapshots::source(&store, "one"))).await;
-        wait_pods(&scene, 4).await;
-        scene.stop().await;
-        apply_crds(&scene.testbed).await;
-        scene.start(&[snapshots::IMAGE]).await;
-        store.restart().await.unwrap();
+    // Without the store, three Pods of the release keep retrying.
+    store.kill().await.unwrap();
+    snapshots::snapshot(&scene, &store, "db", "late").await;
+    restore_prefix(&scene, &store, "begun").await;
+    scene.create(&restored("begun", snapshots::source(&store, "one"))).await;
+    wait_pods(&scene, 4).await;
+    scene.stop().await;
+    apply_crds(&scene.testbed).await;
+    scene.start(&[snapshots::IMAGE]).await;
+    store.restart().await.unwrap();
 
-        restore_prefix(&scene, &store, "later").await;
-        scene.create(&restored("later", snapshots::source(&store, &first.name))).await;
-        let late = complete(&scene, "late").await.artifact.unwrap();
-        let size = std::fs::metadata(snapshots::file(&store, "late")).unwrap().len();
-        assert_eq!(late.size_bytes, i64::try_from(size).ok());
-        for name in ["begun", "later"] {
-            prefix_is_restored(&scene, name).await;
-            converged(&scene, name, 1, LIMIT).await;
-            has_the_keys(&scene, name, "/a/").await;
-        }
-
-        let other_day = Patch::Merge(json!({"spec": {"schedule": "0 0 2 1 *"}}));
-        scene
-            .api::<EtcdSnapshotSchedule>()
-            .patch("yearly", &PatchParams::default(), &other_day)
-            .await
-            .unwrap();
-        verified(&scene, &missed(&scene, Some(&first.name)).await.name).await;
-        eventually("retention deletes the release's snapshot and its file", LIMIT, async || {
-            let left = scene.api::<EtcdSnapshot>().get_opt(&first.name).await.unwrap();
-            let gone = left.is_none() && !snapshots::file(&store, &first.name).exists();
-            if gone { Ok(()) } else { Err(format!("{left:?}")) }
-        })
-        .await
-        .unwrap();
-        assert_eq!(
-            [complete(&scene, "one").await.artifact, complete(&scene, "prefix").await.artifact],
-            before
-        );
-        assert!(["one", "prefix"].iter().all(|name| snapshots::file(&store, name).exists()));
-        wait_pods(&scene, 3).await;
-        converged(&scene, "db", 1, LIMIT).await;
-        restarts.check(&scene, "db", 0, 0).await;
-        scene.finish().await;
+    restore_prefix(&scene, &store, "later").await;
+    scene.create(&restored("later", snapshots::source(&store, &first.name))).await;
+    let late = complete(&scene, "late").await.artifact.unwrap();
+    let size = std::fs::metadata(snapshots::file(&store, "late")).unwrap().len();
+    assert_eq!(late.size_bytes, i64::try_from(size).ok());
+    for name in ["begun", "later"] {
+        prefix_is_restored(&scene, name).await;
+        converged(&scene, name, 1, LIMIT).await;
+        has_the_keys(&scene, name, "/a/").await;
     }
+
+    let other_day = Patch::Merge(json!({"spec": {"schedule": "0 0 2 1 *"}}));
+    scene.api::<EtcdSnapshotSchedule>().patch("yearly", &PatchParams::default(), &other_day).await.unwrap();
+    verified(&scene, &missed(&scene, Some(&first.name)).await.name).await;
+    eventually("retention deletes the release's snapshot and its file", LIMIT, async || {
+        let left = scene.api::<EtcdSnapshot>().get_opt(&first.name).await.unwrap();
+        let gone = left.is_none() && !snapshots::file(&store, &first.name).exists();
+        if gone { Ok(()) } else { Err(format!("{left:?}")) }
+    })
+    .await
+    .unwrap();
+    assert_eq!([complete(&scene, "one").await.artifact, complete(&scene, "prefix").await.artifact], before);
+    assert!(["one", "prefix"].iter().all(|name| snapshots::file(&store, name).exists()));
+    wait_pods(&scene, 3).await;
+    converged(&scene, "db", 1, LIMIT).await;
+    restarts.check(&scene, "db", 0, 0).await;
+    scene.finish().await;
 }
 
 /// Lets the release restore `db` in place, and kills it in this phase.
@@ -154,19 +145,18 @@ async fn restore_until(release: &Release, scene: &mut Scene, phase: RestoreInPla
 #[tokio::test]
 async fn a_restore_in_place_is_finished_from_each_phase() {
     use RestoreInPlacePhase::{Fencing, Growing, Preparing, Restored, Saving, Starting};
-    for release in Release::all().into_iter().filter(|release| !release.is_first()) {
-        let mut scenes = release.scenes(&["preparing", "saving", "fencing", "starting", "growing"]).await;
-        let phases = scenes.iter_mut().zip([Preparing, Saving, Fencing, Starting, Growing]);
-        let _stores = join_all(phases.map(|(scene, phase)| restore_until(&release, scene, phase))).await;
-        apply_crds(&scenes[0].testbed).await;
-        join_all(scenes.into_iter().map(async |mut scene| {
-            scene.start(&[snapshots::IMAGE]).await;
-            let record = reaches(&scene, Restored).await;
-            converged(&scene, "db", 2, LIMIT).await;
-            has_the_keys(&scene, "db", "/a/").await;
-            complete(&scene, &record.snapshot.unwrap()).await;
-            scene.finish().await;
-        }))
-        .await;
-    }
+    let release = Release::last();
+    let mut scenes = release.scenes(&["preparing", "saving", "fencing", "starting", "growing"]).await;
+    let phases = scenes.iter_mut().zip([Preparing, Saving, Fencing, Starting, Growing]);
+    let _stores = join_all(phases.map(|(scene, phase)| restore_until(&release, scene, phase))).await;
+    apply_crds(&scenes[0].testbed).await;
+    join_all(scenes.into_iter().map(async |mut scene| {
+        scene.start(&[snapshots::IMAGE]).await;
+        let record = reaches(&scene, Restored).await;
+        converged(&scene, "db", 2, LIMIT).await;
+        has_the_keys(&scene, "db", "/a/").await;
+        complete(&scene, &record.snapshot.unwrap()).await;
+        scene.finish().await;
+    }))
+    .await;
 }

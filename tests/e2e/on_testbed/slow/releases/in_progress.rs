@@ -11,7 +11,7 @@ use super::{Release, Restarts, rests};
 use crate::slow::operation_failpoints::defragmented;
 use crate::support::converged::check;
 use crate::support::writer::Writer;
-use crate::support::{LIMIT, Scene, apply_crds, etcd, snapshots, spec, tls};
+use crate::support::{LIMIT, Scene, apply_crds, etcd, snapshots, spec};
 
 enum Request {
     Create,
@@ -32,11 +32,11 @@ struct Change {
     restarts: usize,
 }
 
-fn changes(release: &Release) -> Vec<Change> {
+fn changes() -> Vec<Change> {
     let change =
         |name, request, failpoint, voters, restarts| Change { name, request, failpoint, voters, restarts };
     let replicas = |n: u8| Request::Edit(json!({"replicas": n}));
-    let mut all = vec![
+    vec![
         change("form", Request::Create, "create-pod:after", [0, 2], 0),
         change("add", replicas(2), "member-add:after", [1, 2], 0),
         change("promote", replicas(3), "member-promote:before", [1, 3], 0),
@@ -45,19 +45,11 @@ fn changes(release: &Release) -> Vec<Change> {
         // One member has its new Pod, one is evicted, and one still has its old Pod.
         change("roll", Request::Edit(json!({"options": {"maxWals": 4}})), "evict-pod:after@2", [3, 3], 1),
         change("upgrade", Request::Edit(json!({"version": "3.7.3"})), "evict-pod:after@2", [3, 3], 1),
-    ];
-    if !release.is_first() {
-        all.push(change("defrag", Request::Defragment, "defragment:after", [2, 2], 0));
-        if !tls::with_auth() {
-            all.push(change("peer-tls", Request::PeerTls, "member-update:after", [3, 3], 3));
-        }
-    }
-    if !release.is_first() && release.name != "809b855" {
-        // A shrink ends with one rolling restart that lowers the quota, unless 6b6a3867 began it.
-        let restarts = usize::from(release.name != "6b6a3867");
-        all.push(change("shrink", Request::Shrink, "member-remove:after", [3, 3], restarts));
-    }
-    all
+        change("defrag", Request::Defragment, "defragment:after", [2, 2], 0),
+        change("peer-tls", Request::PeerTls, "member-update:after", [3, 3], 3),
+        // A shrink ends with one rolling restart that lowers the quota.
+        change("shrink", Request::Shrink, "member-remove:after", [3, 3], 1),
+    ]
 }
 
 /// Lets the release work on the change until its failpoint.
@@ -123,15 +115,14 @@ async fn finish(mut scene: Scene, change: &Change, (restarts, writer): (Restarts
 
 #[tokio::test]
 async fn each_change_is_finished_with_no_lost_write_and_no_second_restart() {
-    for release in Release::all() {
-        // All at once would starve the members of a small machine.
-        for changes in changes(&release).chunks(5) {
-            let mut scenes = release.scenes(&Vec::from_iter(changes.iter().map(|change| change.name))).await;
-            let begun = scenes.iter_mut().zip(changes).map(|(scene, change)| begin(&release, scene, change));
-            let begun = join_all(begun).await;
-            apply_crds(&scenes[0].testbed).await;
-            let all = scenes.into_iter().zip(changes).zip(begun);
-            join_all(all.map(|((scene, change), begun)| finish(scene, change, begun))).await;
-        }
+    let release = Release::last();
+    // All at once would starve the members of a small machine.
+    for changes in changes().chunks(5) {
+        let mut scenes = release.scenes(&Vec::from_iter(changes.iter().map(|change| change.name))).await;
+        let begun = scenes.iter_mut().zip(changes).map(|(scene, change)| begin(&release, scene, change));
+        let begun = join_all(begun).await;
+        apply_crds(&scenes[0].testbed).await;
+        let all = scenes.into_iter().zip(changes).zip(begun);
+        join_all(all.map(|((scene, change), begun)| finish(scene, change, begun))).await;
     }
 }

@@ -1,5 +1,6 @@
-//! Upgrades from every release: its operator works under its own CRDs, and today's operator takes over. `hack/releases` builds
-//! the releases. These tests replace the CRDs, so each has a testbed to itself.
+//! Upgrades from the last release: its operator works under its own CRDs, and today's operator takes over. `hack/releases`
+//! builds the release. These tests replace the CRDs, so each has a testbed to itself. What older releases stored is in
+//! `tests/fixtures/stored`.
 
 mod at_rest;
 mod backups;
@@ -18,7 +19,7 @@ use super::operation_failpoints::ask;
 use crate::support::converged::settled;
 use crate::support::failpoint_chain::IDENTITY;
 use crate::support::history::History;
-use crate::support::{LIMIT, Scene, replace_crds, tls};
+use crate::support::{LIMIT, Scene, replace_crds};
 
 struct Release {
     name: String,
@@ -26,24 +27,12 @@ struct Release {
 }
 
 impl Release {
-    /// Every release that can run this test's clusters.
-    fn all() -> Vec<Self> {
+    fn last() -> Self {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hack/releases");
-        let folders = Command::new(script).arg("--print-dirs").output().unwrap().stdout;
-        let release = |folder: &str| Self {
-            name: folder.rsplit('/').next().unwrap().to_owned(),
-            folder: folder.into(),
-        };
-        let mut all: Vec<_> = String::from_utf8(folders).unwrap().lines().map(release).collect();
-        assert!(all.iter().all(|release| release.folder.is_dir()), "a release is missing: run hack/releases");
-        all.retain(|release| !tls::with_auth() || !release.is_first());
-        assert!(!all.is_empty(), "hack/releases names no release");
-        all
-    }
-
-    /// The first release had no TLS, authentication, backups or defragmentation.
-    fn is_first(&self) -> bool {
-        self.name == "54000c1"
+        let printed = Command::new(script).arg("--print-dir").output().unwrap().stdout;
+        let folder = PathBuf::from(String::from_utf8(printed).unwrap().trim_end());
+        assert!(folder.is_dir(), "the last release is missing: run hack/releases");
+        Self { name: folder.file_name().unwrap().display().to_string(), folder }
     }
 
     /// Namespaces without an operator, in a Kubernetes that has the CRDs and the image of this release.
@@ -53,9 +42,7 @@ impl Release {
             scenes.push(Scene::without_operator(&format!("{name}-{}", self.name.replace('.', "-"))).await);
         }
         replace_crds(&scenes[0].testbed, &self.folder.join("crds")).await;
-        if !self.is_first() {
-            self.load_image(&scenes[0]).await;
-        }
+        self.load_image(&scenes[0]).await;
         scenes
     }
 
@@ -63,7 +50,7 @@ impl Release {
         format!("etcd-operator:{}", self.name)
     }
 
-    /// Helper Pods run the agent. So do waiting members since 732be9be, and they would get a second Pod without the image.
+    /// Helper Pods run the agent. So do waiting members, and they would get a second Pod without the image.
     async fn load_image(&self, scene: &Scene) {
         let archive =
             scene.testbed.folder(&format!("{}-image", scene.namespace.name())).unwrap().join("agent.tar");
