@@ -11,6 +11,9 @@ pub(crate) const DURATION: &str = r"^\+?(0|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|�
 /// Such a duration, or a whole number.
 pub(crate) const RETENTION: &str = r"^\+?([0-9]+|(([0-9]+(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h))+)$";
 
+/// Slightly less than a [`Duration`] holds.
+const MAX_HOURS: f64 = 5e15;
+
 /// The version without a leading `v`.
 pub(crate) fn bare_version(text: &str) -> String {
     text.strip_prefix('v').unwrap_or(text).to_owned()
@@ -30,36 +33,16 @@ pub(crate) fn version<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::E
 /// ```
 #[must_use]
 pub fn go_duration(text: &str) -> Option<Duration> {
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
-    if rest == "0" {
-        return Some(Duration::ZERO);
+    let unsigned = text.strip_prefix('+').unwrap_or(text);
+    // kube's parser panics on an overflow and on a sign between two units, and it accepts a missing unit.
+    let numbers = unsigned.split(char::is_alphabetic).filter(|number| !number.is_empty());
+    let sum: f64 = numbers.map(|number| number.parse::<f64>().ok()).sum::<Option<_>>()?;
+    let has_last_unit = unsigned == "0" || unsigned.ends_with(char::is_alphabetic);
+    if sum > MAX_HOURS || unsigned.contains(['+', '-']) || !has_last_unit {
+        return None;
     }
-    let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let mut total = Duration::ZERO;
-    loop {
-        let (number, tail) = rest.split_at(rest.find(|c| !is_number(c))?);
-        let (unit, tail) = tail.split_at(tail.find(is_number).unwrap_or(tail.len()));
-        let unit: u64 = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            _ => return None,
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() && fraction.is_empty() {
-            return None;
-        }
-        let whole: u64 = format!("0{whole}").parse().ok()?;
-        let fraction = Duration::from_nanos(unit).mul_f64(format!("0.{fraction}").parse().ok()?);
-        total = total.checked_add(Duration::from_nanos(whole.checked_mul(unit)?) + fraction)?;
-        rest = tail;
-        if rest.is_empty() {
-            return i64::try_from(total.as_nanos()).is_ok().then_some(total);
-        }
-    }
+    let duration = Duration::from(unsigned.parse::<kube::core::Duration>().ok()?);
+    i64::try_from(duration.as_nanos()).is_ok().then_some(duration)
 }
 
 #[cfg(test)]

@@ -182,7 +182,7 @@ impl Search {
             (Some(Format::Age), _) => return self.file(name, &mut self.identities.decrypt(all)?, depth + 1),
             (Some(Format::Gzip), _) => return self.file(name, &mut Gzip::new(all), depth + 1),
             (Some(Format::Zstd), _) => {
-                return self.file(name, &mut Zstd::new(all, memory_limit()), depth + 1);
+                return self.file(name, &mut Zstd::new(all, memory_limit())?, depth + 1);
             }
             (Some(Format::Tar), _) => return self.tar(&mut all, depth + 1),
             (None, Ok(_)) => return self.stream_snapshot(name, &mut all),

@@ -7,8 +7,8 @@ use clap::{
     ArgAction, Args, Parser, Subcommand, ValueEnum,
     builder::{BoolishValueParser, OsStringValueParser, TypedValueParser as _},
 };
-use etcd_operator_api::{PvcSnapshotLocation, S3SnapshotLocation, SnapshotLocation};
-use k8s_openapi::{api::core::v1::LocalObjectReference, jiff::SignedDuration};
+use etcd_operator_api::{PvcSnapshotLocation, S3SnapshotLocation, SnapshotLocation, go_duration};
+use k8s_openapi::api::core::v1::LocalObjectReference;
 
 /// Migrates etcd clusters of the old API (etcd.aenix.io/v1alpha1), of a StatefulSet or of the Bitnami chart to
 /// etcd-operator.cozystack.io/v1alpha2.
@@ -179,8 +179,7 @@ pub struct Overrides {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = text.parse::<SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
-    parsed
+    go_duration(text)
         .filter(|time| !time.is_zero())
         .ok_or_else(|| format!("{text:?} is not a duration such as 30m or 2h"))
 }

@@ -10,6 +10,7 @@ use clap::{
     ArgAction, Parser,
     builder::{BoolishValueParser, TypedValueParser as _},
 };
+use etcd_operator_api::go_duration;
 use etcd_operator_kubernetes::access::scope;
 use kube::core::Selector;
 
@@ -150,40 +151,13 @@ fn lost_node_time(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a Go duration or a whole number of seconds. kube's parser panics on a large number. jiff's refuses Go durations
-/// such as `30m1h`, `1.5h30m` and `.5h`.
+/// Parses a Go duration or a whole number of seconds.
 fn parse_duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
-    let seconds = text.parse::<u32>().map(f64::from).ok().or_else(|| go_seconds(text));
-    // The limit prevents an overflow when the duration is added to a timestamp.
+    let seconds = text.parse::<u32>().ok().map(|seconds| Duration::from_secs(seconds.into()));
     seconds
-        .filter(|seconds| *seconds <= f64::from(u32::MAX) * 3_600.0)
-        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+        .or_else(|| go_duration(text))
         .ok_or_else(|| format!("invalid duration {text:?}: use 0, or a value such as 90s, 30m or 1h30m"))
-}
-
-/// Seconds in a Go duration: numbers that may have a fraction, each with a unit.
-fn go_seconds(text: &str) -> Option<f64> {
-    let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut rest, mut seconds) = (text.strip_prefix('+').unwrap_or(text), 0.0);
-    loop {
-        let (number, after) = rest.split_at(rest.find(|c| !is_number(c))?);
-        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "\u{b5}s" | "\u{3bc}s" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * unit;
-        if after.is_empty() {
-            return Some(seconds);
-        }
-        rest = after;
-    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
-//! Readers for gzip and zstd that accept what the programs of these names accept.
+//! The libraries' readers for gzip and zstd, each with one correction.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
 use flate2::bufread::GzDecoder;
-use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, get_error_name};
 
 use super::refusal;
 
-/// Any number of members. What follows the last is ignored, such as the zeros that fill a block.
+/// Any number of members. flate2's `MultiGzDecoder` refuses zeros after the last one, which the tar of macOS and BSD writes
+/// to a pipe.
 pub(super) struct Gzip<R>(Option<GzDecoder<R>>);
 
 impl<R: BufRead> Gzip<R> {
@@ -30,60 +30,39 @@ impl<R: BufRead> Read for Gzip<R> {
     }
 }
 
-/// Any number of frames, skippable ones too, with any window that fits into memory.
+/// Any number of frames. A window that does not fit into half of the memory is refused: after an OOM kill, the status could
+/// not name the cause.
 pub(super) struct Zstd<R> {
-    input: R,
-    context: DCtx<'static>,
-    /// Bytes that the current frame has produced. None between frames.
-    decoded: Option<u64>,
+    decoder: zstd::Decoder<'static, R>,
     memory: u64,
 }
 
 impl<R: BufRead> Zstd<R> {
     /// `memory` is the limit of this process, in bytes.
-    pub(super) fn new(input: R, memory: u64) -> Self {
-        let mut context = DCtx::create();
-        // The most that the format allows. Only the part of a window that data fills takes memory.
-        let _ = context.set_parameter(DParameter::WindowLogMax(31));
-        Self { input, context, decoded: None, memory }
+    pub(super) fn new(input: R, memory: u64) -> io::Result<Self> {
+        let mut decoder = zstd::Decoder::with_buffer(input)?;
+        // The format allows windows from 1 KiB to 2 GiB.
+        decoder.window_log_max((memory / 2).clamp(1 << 10, 1 << 31).ilog2())?;
+        Ok(Self { decoder, memory })
     }
 }
 
 impl<R: BufRead> Read for Zstd<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let available = self.input.fill_buf()?;
-            if buffer.is_empty() || available.is_empty() && self.decoded.is_none() {
-                return Ok(0);
+        // The library's errors have only a message.
+        self.decoder.read(buffer).map_err(|error| match error.to_string().as_str() {
+            "Frame requires too much memory for decoding" => refusal(format!(
+                "its zstd window does not fit into the Pod's memory limit of {} MiB. Raise the limit, or \
+                 compress the file without --long and --ultra",
+                self.memory >> 20
+            )),
+            "Dictionary mismatch" => {
+                refusal("it was compressed with a zstd dictionary. Unpack it first".to_owned())
             }
-            let (mut input, mut output) = (InBuffer::around(available), OutBuffer::around(&mut *buffer));
-            let step = self.context.decompress_stream(&mut output, &mut input);
-            let (read, written) = (input.pos(), output.pos());
-            self.input.consume(read);
-            let decoded = self.decoded.unwrap_or_default() + written as u64;
-            match step.map_err(get_error_name) {
-                Ok(0) => self.decoded = None,
-                Ok(_) if read + written == 0 => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(_) => self.decoded = Some(decoded),
-                Err("Dictionary mismatch") => {
-                    return Err(refusal(
-                        "it was compressed with a zstd dictionary. Unpack it first".to_owned(),
-                    ));
-                }
-                Err(why) => return Err(io::Error::new(ErrorKind::InvalidData, why)),
-            }
-            // After an OOM kill the status could not name the cause.
-            if decoded.min(self.context.sizeof() as u64) > self.memory / 2 {
-                return Err(refusal(format!(
-                    "its zstd window does not fit into the Pod's memory limit of {} MiB. Raise the limit, or \
-                     compress the file without --long and --ultra",
-                    self.memory >> 20
-                )));
-            }
-            if written > 0 {
-                return Ok(written);
-            }
-        }
+            // Within an archive, the kind Other means a bad tar header.
+            why if error.kind() == ErrorKind::Other => io::Error::new(ErrorKind::InvalidData, why),
+            _ => error,
+        })
     }
 }
 
@@ -101,15 +80,15 @@ mod tests {
 
     #[test]
     #[ignore = "needs the program zstd"]
-    fn a_long_window_is_refused_only_if_the_data_fills_the_memory() {
+    fn a_window_that_does_not_fit_into_half_of_the_memory_is_refused() {
         let unpack = |mib: u64, flags: &str| {
             let script = format!("head -c {mib}M /dev/zero | zstd {flags}");
             let packed = Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
-            io::copy(&mut Zstd::new(packed.as_slice(), 8 << 20), &mut io::sink()).map(|bytes| bytes >> 20)
+            io::copy(&mut Zstd::new(packed.as_slice(), 8 << 20)?, &mut io::sink()).map(|bytes| bytes >> 20)
         };
-        assert_eq!(unpack(3, "--long=31").unwrap(), 3);
+        assert_eq!(unpack(12, "--long=22").unwrap(), 12);
         assert_eq!(unpack(12, "-3").unwrap(), 12);
-        let refused = unpack(12, "--long=31").unwrap_err().to_string();
+        let refused = unpack(12, "--long=23").unwrap_err().to_string();
         assert!(refused.contains("memory limit of 8 MiB"), "{refused}");
     }
 }

@@ -42,7 +42,7 @@ async fn a_packed_snapshot_is_restored_from_a_volume_and_from_a_bucket() {
         "gzip -c one.db >out",
         "(head -c 9 one.db | gzip; gzip </dev/null; tail -c +10 one.db | gzip -1; head -c 700 /dev/zero) >out",
         "zstd -19 -c one.db >out",
-        "cat one.db | zstd --long=31 --no-check >out",
+        "cat one.db | zstd --long=28 --no-check >out",
         "(head -c 5000 one.db | zstd; printf '\\x5e\\x2a\\x4d\\x18\\2\\0\\0\\0ab'; tail -c +5001 one.db | zstd) >out",
         "pzstd -c one.db >out",
         "zip out.zip one.db",
