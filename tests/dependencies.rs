@@ -12,14 +12,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("decisions", &["core"]),
     ("failpoints", &[]),
-    ("access", &["pki"]),
     ("api", &["core"]),
     ("pki", &[]),
     ("etcd", &["core", "pki", "failpoints"]),
-    ("kubernetes", &["access", "core", "api", "pki", "failpoints"]),
+    ("kubernetes", &["core", "api", "pki", "failpoints"]),
     ("backup", &["core", "etcd", "pki"]),
     ("actors", &["core", "etcd", "kubernetes"]),
-    ("kubectl", &["access", "backup", "core", "api", "etcd", "kubernetes"]),
+    ("kubectl", &["backup", "core", "api", "etcd", "kubernetes"]),
     ("migrate", &["core", "api", "pki", "etcd", "kubernetes", "kubectl"]),
     ("testbed", &[]),
     ("test-support", &[]),
@@ -27,7 +26,6 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "e2e",
         &[
-            "access",
             "actors",
             "api",
             "backup",
@@ -59,7 +57,7 @@ const ONLY: &[(&str, &[&str], &str)] = &[
     ("object_store", &["backup"], "the operator itself needs no HTTP client for object stores"),
     (
         "kube",
-        &["access", "api", "kubernetes", "kubectl", "migrate", "testbed", "demo", "fleet", "reconciles", ""],
+        &["api", "kubernetes", "kubectl", "migrate", "testbed", "demo", "fleet", "reconciles", ""],
         "core, etcd and the actors know no Kubernetes",
     ),
 ];

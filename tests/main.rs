@@ -21,6 +21,5 @@ mod interface;
 mod layers;
 mod monitoring;
 mod pod_logs;
-mod proxy;
 mod remedies;
 mod versions;

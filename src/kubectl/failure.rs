@@ -2,8 +2,8 @@
 
 use std::{io, path::Path};
 
-use etcd_operator_access::chain;
 use etcd_operator_core::etcd::EtcdFailure;
+use etcd_operator_kubernetes::client::error::chain;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]

@@ -22,6 +22,5 @@ pub mod retained;
 
 pub use args::Arguments;
 pub use commands::{completion::complete, run, snapshot::save_snapshot};
-pub use etcd_operator_access::by_name;
 pub use failure::Failure;
 pub use output::Screen;

@@ -4,7 +4,8 @@ use std::{fmt::Debug, time::Duration};
 
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels, names};
 use etcd_operator_core::time::timeouts;
-use etcd_operator_kubectl::{Failure, by_name};
+use etcd_operator_kubectl::Failure;
+use etcd_operator_kubernetes::client::by_name;
 use etcd_operator_kubernetes::client::{
     deadline,
     error::{ApiFailure, Call},

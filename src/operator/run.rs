@@ -111,7 +111,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     if shards.are_shared() && !leader_elect {
         return Err(RunError::ShardsWithoutLease);
     }
-    let config = client::config(kubeconfig.as_deref()).await?;
+    let config = client::config(kubeconfig.as_deref())?;
     let lease_namespace = leader_elect_namespace.unwrap_or_else(|| config.config.default_namespace.clone());
     let mut registry = Registry::default();
     let (metrics, clock) = (Metrics::register(&mut registry, metrics_per_cluster), Clock::system());
@@ -123,7 +123,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
         let (metrics, clock) = (metrics.clone(), clock.clone());
         move |request| metrics.observe_api_call(request, clock.now())
     });
-    let api = client::client(&config, observe_request.clone())?;
+    let api = client::client(&config, observe_request.clone()).await?;
     // A standby replica is ready. It may wait for the Lease indefinitely, and a rollout removes the old Pod only when the
     // new Pod is ready.
     let ready = Ready::default();
@@ -137,7 +137,7 @@ pub(crate) async fn run(args: Args) -> Result<Exit, RunError> {
     let instance = variable("POD_NAME").unwrap_or_else(|| "etcd-operator".to_owned());
     let events = Events::start_counting(api.clone(), instance, counter(Metrics::event_dropped));
     // A separate connection pool: Lease renewals must not queue behind other calls.
-    let lease_client = client::client(&config, observe_request)?;
+    let lease_client = client::client(&config, observe_request).await?;
     let settings = leader_elect.then(|| LeaseSettings {
         namespace: lease_namespace,
         name: shards::LEASE.to_owned(),

@@ -174,7 +174,7 @@ impl World {
             format!(" as {}", String::from_utf8(bytes.0).unwrap())
         });
         let (method, user) = (head.word(0), user.unwrap_or_default());
-        let host = head.word(1).trim_start_matches("http://").split(':').next().unwrap();
+        let host = head.word(1).split(':').next().unwrap();
         self.log.send_modify(|log| _ = log.proxied.insert(format!("{tls}{method} {host}{user}")));
         if user.contains("wrong") {
             return stream
@@ -182,14 +182,7 @@ impl World {
                 .await;
         }
         let mut upstream = TcpStream::connect(("127.0.0.1", self.port)).await?;
-        match method {
-            "CONNECT" => stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?,
-            _ => {
-                upstream
-                    .write_all(head.0.replacen(&format!("http://{host}:{}", self.port), "", 1).as_bytes())
-                    .await?
-            }
-        }
+        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
         tokio::io::copy_bidirectional(&mut stream, &mut upstream).await.map(drop)
     }
 
@@ -233,8 +226,7 @@ impl World {
             let (code, answer) = self.answer(&head, &String::from_utf8_lossy(&body), client.as_deref());
             let answer = answer.to_string();
             let head = format!(
-                "HTTP/1.1 {code} Answer\r\nContent-Type: application/json\r\nLocation: /issuer/.well-known/openid-configuration\r\n\
-                 Content-Length: {}\r\n\r\n",
+                "HTTP/1.1 {code} Answer\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
                 answer.len()
             );
             stream.write_all((head + &answer).as_bytes()).await?;
@@ -244,8 +236,6 @@ impl World {
 
     fn answer(&self, head: &Head, body: &str, client: Option<&str>) -> (u16, Value) {
         let path = head.word(1).split('?').next().unwrap();
-        // The proxy rewrites only the first request of a connection.
-        let path = path.strip_prefix("http://").map_or(path, |url| &url[url.find('/').unwrap()..]);
         let version = json!({"groupVersion": format!("{GROUP}/v1alpha2"), "version": "v1alpha2"});
         let status = |code: u16| {
             (code, json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code}))
@@ -280,7 +270,6 @@ impl World {
                 json!({"kind": "APIResourceList", "groupVersion": version["groupVersion"],
                 "resources": [{"name": "etcdclusters", "kind": "EtcdCluster", "namespaced": true, "verbs": ["list"]}]})
             }
-            "/moved/.well-known/openid-configuration" => return (302, json!({})),
             "/issuer/.well-known/openid-configuration" => {
                 json!({"token_endpoint": format!("https://{}/issuer/token", head.header("host").unwrap())})
             }
@@ -373,10 +362,6 @@ impl ClientCertVerifier for AnyClient {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![
-            SignatureScheme::ECDSA_NISTP256_SHA256,
-            SignatureScheme::ECDSA_NISTP521_SHA512,
-            SignatureScheme::RSA_PSS_SHA256,
-        ]
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256, SignatureScheme::RSA_PSS_SHA256]
     }
 }

@@ -1,11 +1,9 @@
 //! Chooses the proxy for a URL, from `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 //!
-//! reqwest's own parser is not used. Unlike Go programs, it supports neither ports nor `*.` in `NO_PROXY`. Its `*` misses IP
-//! addresses, and it ignores a proxy that it cannot parse.
+//! reqwest is not left to read the variables, because it ignores a proxy that it cannot parse.
 
-use std::net::IpAddr;
-
-use ipnet::IpNet;
+use etcd_operator_core::no_proxy;
+use hyper_util::client::proxy::matcher::Matcher;
 use url::Url;
 
 use crate::{failure::Failure, settings::Settings};
@@ -39,36 +37,20 @@ impl Proxies {
         Ok(Self {
             http: proxy("HTTP_PROXY")?,
             https: proxy("HTTPS_PROXY")?,
-            excluded: either("NO_PROXY").unwrap_or_default().to_ascii_lowercase(),
+            excluded: either("NO_PROXY").unwrap_or_default(),
             credentials: trimmed(CREDENTIALS_URL).and_then(|url| url.parse().ok()),
         })
     }
 
     /// None if `url` is reached directly.
     pub(super) fn choose(&self, url: &Url) -> Option<Url> {
-        let direct = self.credentials.as_ref().is_some_and(|own| own.origin() == url.origin())
-            || self.excluded.split([',', ' ', '\n']).any(|entry| covers(entry.trim(), url));
-        if url.scheme() == "https" { &self.https } else { &self.http }.clone().filter(|_| !direct)
-    }
-}
-
-/// Whether an entry of `NO_PROXY` covers `url`.
-fn covers(entry: &str, url: &Url) -> bool {
-    let address = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-    let host = url.host_str().unwrap_or_default();
-    if let Ok(network) = entry.parse::<IpNet>() {
-        return address(host).is_some_and(|address| network.contains(&address));
-    }
-    let name = match entry.rsplit_once(':').filter(|_| address(entry).is_none()) {
-        Some((name, port)) if port.parse().ok() == url.port_or_known_default() => name,
-        Some(_) => return false,
-        None => entry,
-    };
-    let domain = name.trim_start_matches(['*', '.']);
-    match address(host) {
-        _ if name == "*" => true,
-        Some(host) => address(name) == Some(host),
-        None => !domain.is_empty() && format!(".{host}").ends_with(&format!(".{domain}")),
+        let proxy = if url.scheme() == "https" { &self.https } else { &self.http }.as_ref()?;
+        if self.credentials.as_ref().is_some_and(|own| own.origin() == url.origin()) {
+            return None;
+        }
+        let excluded = no_proxy::for_port(&self.excluded, url.port_or_known_default()?);
+        let matcher = Matcher::builder().all(proxy.origin().ascii_serialization()).no(excluded).build();
+        matcher.intercept(&url.origin().ascii_serialization().parse().ok()?).map(|_| proxy.clone())
     }
 }
 
@@ -76,12 +58,25 @@ fn covers(entry: &str, url: &Url) -> bool {
 mod tests {
     use super::*;
 
+    fn proxies(no_proxy: &str) -> Proxies {
+        let proxy = "http://proxy.test".parse().ok();
+        let credentials = "http://node.test/v1/credentials".parse().ok();
+        Proxies { http: proxy.clone(), https: proxy, excluded: no_proxy.to_owned(), credentials }
+    }
+
+    #[test]
+    fn the_credentials_endpoint_of_the_node_is_never_reached_through_a_proxy() {
+        let choose = |url: &str| proxies("").choose(&url.parse().unwrap());
+        assert!(choose("http://node.test/v1/credentials").is_none());
+        assert!(choose("http://store.test/v1/credentials").is_some());
+    }
+
     #[test]
     fn no_proxy_takes_names_domains_addresses_networks_and_ports() {
         for (url, covering, other) in [
             (
                 "https://b.s3.example.com",
-                &["*", "example.com", ".example.com", "*.example.com", "b.s3.example.com:443"][..],
+                &["*", "example.com", ".example.com", "x, *.Example.com", "b.s3.example.com:443"][..],
                 &["", ".", "ample.com", "example.com:80", "10.0.0.0/8"][..],
             ),
             (
@@ -92,8 +87,9 @@ mod tests {
             ("http://[fd00::1]:9000", &["fd00::1", "[fd00::1]", "[fd00::1]:9000", "fd00::/8"], &["fd00::2"]),
         ] {
             let url = url.parse().unwrap();
-            covering.iter().for_each(|entry| assert!(covers(entry, &url), "{entry} {url}"));
-            other.iter().for_each(|entry| assert!(!covers(entry, &url), "{entry} {url}"));
+            let covers = |entry| proxies(entry).choose(&url).is_none();
+            covering.iter().for_each(|entry| assert!(covers(entry), "{entry} {url}"));
+            other.iter().for_each(|entry| assert!(!covers(entry), "{entry} {url}"));
         }
     }
 }

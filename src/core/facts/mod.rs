@@ -15,6 +15,7 @@ pub mod ids;
 pub mod jwt;
 pub mod links;
 pub mod login;
+pub mod no_proxy;
 pub mod nodes;
 pub mod observed;
 pub mod reason;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{
     EtcdCluster, EtcdMember, EtcdOptions, Reason, StorageMedium, bytes, conditions, names,
 };
 use etcd_operator_core::{disk, etcd::EtcdFailure};
 use etcd_operator_etcd::EtcdReads as _;
+use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 

@@ -1,7 +1,7 @@
 //! `kubectl etcd leave`: the Go plugin's command for replacing the member of --pod.
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::EtcdMember;
+use etcd_operator_kubernetes::client::by_name;
 
 use super::{Failure, Kubernetes, Screen, replace_member, request, required_pod};
 

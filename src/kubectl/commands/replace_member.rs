@@ -1,7 +1,7 @@
 //! `kubectl etcd replace-member`: deletes an EtcdMember, which the operator then replaces.
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, EtcdMember, conditions};
+use etcd_operator_kubernetes::client::by_name;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Preconditions};
 

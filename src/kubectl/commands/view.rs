@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use etcd_operator_access::by_name;
 use etcd_operator_etcd::EtcdReads as _;
+use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Api;
 

@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_access::{by_name, chain};
 use etcd_operator_api::{EtcdCluster, EtcdMember, names};
 use etcd_operator_core::{
     etcd::EtcdFailure,
@@ -18,6 +17,7 @@ use etcd_operator_core::{
     time::Time,
 };
 use etcd_operator_etcd::{Channels, Deadlines, Dialer, Etcd, EtcdReads as _, Stream, TlsConfig, Tunnel};
+use etcd_operator_kubernetes::client::{by_name, error::chain};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use kube::{Api, ResourceExt as _, client::UpgradeConnectionError};

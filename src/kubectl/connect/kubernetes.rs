@@ -2,8 +2,8 @@
 
 use std::{fmt::Debug, io::Write as _, sync::OnceLock, time::Duration};
 
-use etcd_operator_access::{Access, by_name};
 use etcd_operator_api::{EtcdCluster, EtcdMember, GROUP, VERSION, labels, printable};
+use etcd_operator_kubernetes::client::{by_name, connect::ApiServer, error::ConfigError};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{Api, Client, Resource, ResourceExt as _, api::ListParams, core::DeserializeGuard};
 use serde::de::DeserializeOwned;
@@ -32,18 +32,18 @@ impl Kubernetes {
     /// # Errors
     /// [`Failure::Config`] if there is no usable kubeconfig.
     pub async fn open(flags: &GlobalFlags) -> Result<Self, Failure> {
-        let unusable = |error: etcd_operator_access::Error| Failure::Config(error.to_string());
-        let access = Access::open(flags.kubeconfig.as_deref(), flags.context.as_deref()).await;
-        let mut access = access.map_err(unusable)?;
-        flags.impersonation.apply(&mut access.config.auth_info);
+        let unusable = |error: ConfigError| Failure::Config(error.to_string());
+        let mut server =
+            ApiServer::load(flags.kubeconfig.as_deref(), flags.context.as_deref()).map_err(unusable)?;
+        flags.impersonation.apply(&mut server.config.auth_info);
         // No read or write timeout: a port-forward may be idle for long.
-        access.config.connect_timeout = Some(Duration::from_secs(10));
-        access.config.read_timeout = None;
-        access.config.write_timeout = None;
-        let client = access.builder().map_err(unusable)?.build();
+        server.config.connect_timeout = Some(Duration::from_secs(10));
+        server.config.read_timeout = None;
+        server.config.write_timeout = None;
+        let client = server.log_in().await.map_err(unusable)?.build();
         let namespace = flags.namespace.clone().filter(|name| !name.is_empty());
-        let namespace = namespace.unwrap_or_else(|| access.namespace());
-        let context = access.context.unwrap_or_else(|| "in-cluster".to_owned());
+        let namespace = namespace.unwrap_or_else(|| server.namespace());
+        let context = server.context.unwrap_or_else(|| "in-cluster".to_owned());
         Ok(Self { client, context, namespace, flags: flags.clone(), located: OnceLock::new() })
     }
 

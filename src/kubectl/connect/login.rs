@@ -2,10 +2,10 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::EtcdCluster;
 use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
 use etcd_operator_etcd::{Credentials, Etcd, Token};
+use etcd_operator_kubernetes::client::by_name;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;

@@ -1,9 +1,9 @@
 //! The cluster or Pod that a command acts on, with the connection to its etcd.
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::{etcd::EtcdFailure, observed::Endpoint};
 use etcd_operator_etcd::{EtcdReads as _, EtcdWrites as _};
+use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 

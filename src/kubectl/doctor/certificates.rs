@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_operator_access::by_name;
+use etcd_operator_kubernetes::client::by_name;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, conditions::cut, names, pods::is_ready};
 use etcd_operator_core::{diagnosis::Expiry, time::Time};
+use etcd_operator_kubernetes::client::by_name;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::jiff::Timestamp;

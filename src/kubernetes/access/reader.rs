@@ -4,7 +4,6 @@
 
 use std::{fmt::Debug, future::Future, sync::Arc, time::SystemTime};
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, EtcdMember, labels};
 use etcd_operator_core::ids::Uid;
 use k8s_openapi::{NamespaceResourceScope, api::core::v1::Pod, jiff::fmt::rfc2822};
@@ -19,6 +18,7 @@ use serde::de::DeserializeOwned;
 use crate::{
     cache::{Stored, decoded_size},
     client::{
+        by_name,
         decode::{Decoded, PAGE, Undecodable},
         error::{ApiFailure, Call},
         limit::CallLimiter,

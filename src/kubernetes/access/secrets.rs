@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::conditions::cut;
 use etcd_operator_core::ids::Uid;
 use k8s_openapi::api::core::v1::Secret;
@@ -30,6 +29,7 @@ use crate::{
     access::secret_state::SecretState,
     cache::{Key, Stores, WATCH_BACKOFF, jittered_delay},
     client::{
+        by_name,
         error::{ApiFailure, Call},
         keys::ClusterKey,
         limit::CallLimiter,

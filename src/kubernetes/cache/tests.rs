@@ -440,7 +440,7 @@ fn falls_silent(answers_lists: bool) -> (kube::Config, mpsc::Receiver<()>) {
 async fn an_api_server_that_falls_silent_is_noticed_within_about_a_minute() {
     for answers_lists in [false, true] {
         let (config, heard) = falls_silent(answers_lists);
-        let client = crate::client::client(&crate::client::limited(config), Arc::new(|_| {})).unwrap();
+        let client = crate::client::client(&crate::client::limited(config), Arc::new(|_| {})).await.unwrap();
         let stores = Stores::start(client, &[]);
         // The paused clock stands still while a blocking task runs, so that every request gets there.
         let all_are_sent = move || (0..9).for_each(|_| heard.recv_timeout(Duration::from_secs(30)).unwrap());

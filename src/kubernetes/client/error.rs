@@ -1,6 +1,6 @@
 //! Classifies failed calls to the API server by what may have happened.
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, fmt::Display, time::Duration};
 
 pub use etcd_operator_core::api::{ApiFailure, Call};
 use kube::core::Status;
@@ -11,15 +11,25 @@ const MAX_RETRY_AFTER: u32 = 60;
 /// The Eviction API refuses such a Pod with HTTP 500 and no reason, so only the message tells it from a failure.
 const SEVERAL_PDBS: &str = "more than one PodDisruptionBudget";
 
+/// The configuration or the credentials are not usable. No request was sent. The message contains no secret.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub(super) String);
+
+impl ConfigError {
+    /// For `map_err`: puts what failed before the cause.
+    pub(super) fn of<E: Display>(what: impl Display) -> impl FnOnce(E) -> Self {
+        move |cause| Self(format!("{what}: {cause}"))
+    }
+}
+
 /// Classifies kube's error. A write may have landed if the response was a 5xx, unreadable or missing.
 pub fn classify(error: &kube::Error, call: Call) -> ApiFailure {
     match error {
         kube::Error::Api(status) => from_status(status, call),
         // The request was never sent.
         kube::Error::BuildRequest(_) | kube::Error::Auth(_) => ApiFailure::Other(chain(error)),
-        kube::Error::Service(cause) if cause.is::<etcd_operator_access::Error>() => {
-            ApiFailure::Other(cause.to_string())
-        }
+        kube::Error::Service(cause) if cause.is::<ConfigError>() => ApiFailure::Other(cause.to_string()),
         _ if never_connected(error) => ApiFailure::Unreachable(chain(error)),
         _ => ApiFailure::unanswered(call, chain(error)),
     }
@@ -79,12 +89,12 @@ fn never_connected(error: &kube::Error) -> bool {
     client.is_some_and(|client| client.is_connect())
 }
 
-fn causes(error: &kube::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+fn causes(error: &dyn Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(error.source(), |&cause| cause.source())
 }
 
 /// The error with its causes: kube's own message often omits the reason.
-fn chain(error: &kube::Error) -> String {
+pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     for cause in causes(error).map(ToString::to_string) {
         if !text.contains(&cause) {

@@ -1,5 +1,7 @@
 //! The HTTP client for the API server: configuration, timeouts and errors. It never retries.
 
+pub mod by_name;
+pub mod connect;
 pub(crate) mod decode;
 pub mod error;
 pub mod events;
@@ -16,12 +18,12 @@ pub mod supervisor;
 
 use std::{future::Future, path::Path, time::Duration};
 
-use etcd_operator_access::Access;
 use etcd_operator_core::time::timeouts;
 use kube::Client;
 
 use crate::client::{
-    error::{ApiFailure, Call, classify},
+    connect::ApiServer,
+    error::{ApiFailure, Call, ConfigError, classify},
     metrics::{Metered, OnRequest},
 };
 
@@ -39,7 +41,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(65);
 /// The client cannot be created.
 #[derive(Debug, thiserror::Error)]
 #[error("the configuration for the API server is not usable: {0}")]
-pub struct ConnectError(#[from] etcd_operator_access::Error);
+pub struct ConnectError(#[from] ConfigError);
 
 /// Loads the given kubeconfig, else KUBECONFIG or `~/.kube/config`, else the service account.
 ///
@@ -48,35 +50,35 @@ pub struct ConnectError(#[from] etcd_operator_access::Error);
 ///
 /// # Errors
 /// If there is no usable configuration. The message lists the places that were searched.
-pub async fn config(kubeconfig: Option<&Path>) -> Result<Access, ConnectError> {
+pub fn config(kubeconfig: Option<&Path>) -> Result<ApiServer, ConnectError> {
     // The Go operator treats an empty --kubeconfig as unset.
-    let mut access = Access::open(kubeconfig.filter(|path| !path.as_os_str().is_empty()), None).await?;
+    let mut server = ApiServer::load(kubeconfig.filter(|path| !path.as_os_str().is_empty()), None)?;
     // Platforms inject proxy variables into Pods, often without the Service CIDR in NO_PROXY.
-    access.proxy_variables = access.context.is_some();
-    Ok(limited(access))
+    server.proxy_variables = server.context.is_some();
+    Ok(limited(server))
 }
 
 /// The configuration with our timeouts.
-pub(crate) fn limited(access: impl Into<Access>) -> Access {
-    let mut access = access.into();
-    let config = &mut access.config;
+pub(crate) fn limited(server: impl Into<ApiServer>) -> ApiServer {
+    let mut server = server.into();
+    let config = &mut server.config;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.write_timeout = Some(timeouts::API_CALL);
     config.read_timeout = Some(READ_TIMEOUT);
     // Otherwise the idle time of a pooled connection would count towards the next read timeout.
     config.reset_reader_on_write = true;
-    access
+    server
 }
 
 /// A client with its own connection pool. The Lease gets a separate client, so that its renewal never waits behind other
 /// requests. `on_request` is called for each request.
 ///
 /// # Errors
-/// If the TLS settings in the configuration are not usable.
-pub fn client(access: &Access, on_request: OnRequest) -> Result<Client, ConnectError> {
+/// If the credentials cannot be had, or the TLS or proxy settings are not usable.
+pub async fn client(server: &ApiServer, on_request: OnRequest) -> Result<Client, ConnectError> {
     let layer = tower::layer::layer_fn(|inner| Metered { inner, on_request: on_request.clone() });
     let retry_layer = tower::util::MapResultLayer::new(retry_after::into_status_error);
-    Ok(page_size::bounded(access.builder()?.with_layer(&layer).with_layer(&retry_layer).build()))
+    Ok(page_size::bounded(server.log_in().await?.with_layer(&layer).with_layer(&retry_layer).build()))
 }
 
 /// Makes one call with a timeout on its whole duration.

@@ -43,7 +43,7 @@ mod tests {
     async fn refused(seconds: &str, kind: &str, body: &str) -> ApiFailure {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let config = kube::Config::new(format!("http://{}", listener.local_addr().unwrap()).parse().unwrap());
-        let client = client::client(&client::limited(config), Arc::new(|_| {})).unwrap();
+        let client = client::client(&client::limited(config), Arc::new(|_| {})).await.unwrap();
         let server = async {
             let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
             while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}

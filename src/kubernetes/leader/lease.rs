@@ -16,7 +16,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use etcd_operator_access::by_name;
 use k8s_openapi::{
     api::coordination::v1::{Lease, LeaseSpec},
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
@@ -31,7 +30,7 @@ use tokio::{
 
 use crate::{
     client::{
-        deadline,
+        by_name, deadline,
         error::{ApiFailure, Call},
     },
     leader::{

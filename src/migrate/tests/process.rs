@@ -1,4 +1,4 @@
-//! `etcd-migrate` as a process. The plugin's tests compare every form of kubeconfig and proxy with kubectl.
+//! `etcd-migrate` as a process. The plugin's tests compare kubeconfigs and proxies with kubectl.
 
 use etcd_operator_test_support::access;
 

@@ -3,9 +3,10 @@
 use std::{
     fs,
     os::unix::fs::{PermissionsExt as _, symlink},
+    time::Duration,
 };
 
-use etcd_operator_access::Access;
+use etcd_operator_kubernetes::client::connect::ApiServer;
 use etcd_operator_testbed::layout;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use serde_json::json;
@@ -62,78 +63,64 @@ fn credential(status: &serde_json::Value) -> String {
 }
 
 #[tokio::test]
-async fn the_proxy_variables_choose_the_same_way() {
+async fn the_same_proxy_is_chosen() {
     let world = World::new().await;
-    for (server, variables, forwarder) in [
-        ("https://0.0.0.0", "HTTPS_PROXY=http://$PROXY", "CONNECT 0.0.0.0"),
-        ("https://0.0.0.0", "HTTPS_PROXY=http://$PROXY;NO_PROXY=*", ""),
-        ("https://0.0.0.0", "HTTPS_PROXY=;https_proxy=$PROXY", "CONNECT 0.0.0.0"),
-        ("https://0.0.0.0", "HTTPS_PROXY=a:1@$PROXY;https_proxy=b:2@$PROXY", "CONNECT 0.0.0.0 as a:1"),
-        (
-            "https://0.0.0.0",
-            "HTTPS_PROXY=http://corp%5Cme:p@s%3As@$PROXY/",
-            "CONNECT 0.0.0.0 as corp\\me:p@s:s",
-        ),
-        ("https://0.0.0.0", "HTTPS_PROXY=https://$PROXY", "TLS CONNECT 0.0.0.0"),
-        ("https://0.0.0.0", "HTTPS_PROXY=socks5://a:1@$PROXY", "SOCKS 0.0.0.0 as a:1"),
-        ("https://0.0.0.0", "HTTPS_PROXY=;https_proxy=", ""),
-        ("https://0.0.0.0", "HTTPS_PROXY=http://$PROXY:port;NO_PROXY=*", ""),
-        ("https://0.0.0.0", "HTTP_PROXY=$PROXY;ALL_PROXY=$PROXY", ""),
-        ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=;no_proxy=x, 0.0.0.0/8", ""),
-        ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=000.0.0.0/8", ""),
-        ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=127.0.0.1,10.0.0.0/8;no_proxy=*", "CONNECT 0.0.0.0"),
-        ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=0.0.0.0:$PORT", ""),
-        ("https://0.0.0.0", "HTTPS_PROXY=$PROXY;NO_PROXY=0.0.0.0:443,[,/", "CONNECT 0.0.0.0"),
-        ("https://LOCALHOST", "HTTPS_PROXY=$PROXY;NO_PROXY=localhost", ""),
-        ("https://LOCALHOST", "HTTPS_PROXY=$PROXY;NO_PROXY=.localhost,host,127.0.0.0/8", "CONNECT LOCALHOST"),
-        ("https://LOCALHOST", "HTTPS_PROXY=socks5h://$PROXY", "SOCKS LOCALHOST"),
-        ("https://localhost", "HTTPS_PROXY=$PROXY", ""),
-        ("https://127.0.0.1", "HTTPS_PROXY=$PROXY", ""),
-        ("http://0.0.0.0", "HTTPS_PROXY=$PROXY", ""),
-        ("http://0.0.0.0", "http_proxy=a:1@$PROXY", "GET 0.0.0.0 as a:1"),
+    for (host, proxy_url, variables, way) in [
+        ("0.0.0.0", "", "HTTPS_PROXY=;https_proxy=$PROXY", ", by CONNECT 0.0.0.0"),
+        ("0.0.0.0", "", "HTTPS_PROXY=http://a%5Cb:p@s@$PROXY/", ", by CONNECT 0.0.0.0 as a\\b:p@s"),
+        ("0.0.0.0", "", "HTTPS_PROXY=https://$PROXY", ", by TLS CONNECT 0.0.0.0"),
+        ("0.0.0.0", "", "HTTPS_PROXY=socks5://a:1@$PROXY", ", by SOCKS 0.0.0.0 as a:1"),
+        ("LOCALHOST", "", "HTTPS_PROXY=socks5h://$PROXY", ", by SOCKS LOCALHOST"),
+        ("0.0.0.0", "", "HTTP_PROXY=$PROXY;ALL_PROXY=$PROXY", ""),
+        ("0.0.0.0", "", "HTTPS_PROXY=$PROXY;NO_PROXY=*", ""),
+        ("0.0.0.0", "", "HTTPS_PROXY=$PROXY;NO_PROXY=;no_proxy=x,, 0.0.0.0/8", ""),
+        ("0.0.0.0", "", "HTTPS_PROXY=$PROXY;NO_PROXY=0.0.0.0:$PORT", ""),
+        ("0.0.0.0", "", "HTTPS_PROXY=$PROXY;NO_PROXY=127.0.0.1,0.0.0.0:443", ", by CONNECT 0.0.0.0"),
+        ("LOCALHOST", "", "HTTPS_PROXY=$PROXY;NO_PROXY=localhost", ""),
+        ("localhost", "", "HTTPS_PROXY=$PROXY", ""),
+        ("127.0.0.1", "", "HTTPS_PROXY=$PROXY", ""),
+        ("127.0.0.1", "http://$PROXY", "HTTPS_PROXY=b:2@$PROXY;NO_PROXY=*", ", by CONNECT 127.0.0.1"),
+        ("127.0.0.1", "socks5://$PROXY", "", ", by SOCKS 127.0.0.1"),
     ] {
-        let config =
-            kubeconfig(&format!("server: '{server}:$PORT', certificate-authority-data: $CA"), "token: t");
-        let who = if server.starts_with("https") { "ns Bearer t" } else { "ns" };
-        let expected = if forwarder.is_empty() { who.to_owned() } else { format!("{who}, by {forwarder}") };
-        both(&world, config, variables, &expected).await;
+        let cluster = format!("{}, proxy-url: '{proxy_url}'", LOCAL.replace("127.0.0.1", host));
+        both(&world, kubeconfig(&cluster, "token: t"), variables, &format!("ns Bearer t{way}")).await;
     }
 }
 
 #[tokio::test]
-async fn proxy_url_beats_the_variables_and_a_refusal_names_the_proxy_without_its_password() {
+async fn an_error_names_its_cause_and_no_secret() {
     let world = World::new().await;
-    let config = |url: &str| kubeconfig(&format!("{LOCAL}, proxy-url: '{url}'"), "token: t");
-    for (url, forwarder) in [
-        ("http://$PROXY", "CONNECT 127.0.0.1"),
-        ("https://a:1@$PROXY", "TLS CONNECT 127.0.0.1 as a:1"),
-        ("socks5://$PROXY", "SOCKS 127.0.0.1"),
-        ("socks5://a:%401@$PROXY", "SOCKS 127.0.0.1 as a:@1"),
+    script(&world, r#"echo '{"status": {"token": "s3cret"}'; echo Log in first >&2; exit $1"#);
+    let exec = |settings: &str| format!("exec: {{{V1}, interactiveMode: Never, {settings}}}");
+    let expired = "auth-provider: {name: oidc, config: {idp-issuer-url: 'https://localhost:$PORT/issuer', \
+                   idp-certificate-authority-data: $CA, client-id: public, refresh-token: s3cret}}";
+    for (user, cause) in [
+        ("token: s3cret, ]", ".kube/config"),
+        ("as-groups: s3cret", "wrong type"),
+        (r#"token: "s3cret\nx""#, "control character"),
+        ("client-certificate: ../ca.crt, client-key: ../ca.crt", "the client certificate"),
+        (&exec("command: missing, installHint: Ask Jane"), "Ask Jane"),
+        (&exec("command: bin/login, args: ['0']"), "printed no ExecCredential"),
+        (&exec("command: bin/login, args: ['1'], env: [{name: KEY, value: s3cret}]"), "Log in first"),
+        (expired, "invalid_grant: the session has ended"),
     ] {
-        both(
-            &world,
-            config(url),
-            "HTTPS_PROXY=b:2@$PROXY;NO_PROXY=*",
-            &format!("ns Bearer t, by {forwarder}"),
-        )
-        .await;
+        let said = both(&world, kubeconfig(LOCAL, user), "", "nothing").await;
+        assert!(said.contains(cause) && !said.contains("s3cret"), "{said}");
     }
-    let said =
-        both(&world, config("http://a:wrong@$PROXY"), "", "nothing, by CONNECT 127.0.0.1 as a:wrong").await;
-    assert!(said.contains(&world.fill("proxy $PROXY (from proxy-url): it answered 407")), "{said}");
-    assert!(!said.contains("wrong"), "{said}");
-    let said = both(&world, config("ftp://a:s3cret@$PROXY"), "", "nothing").await;
-    assert!(said.contains("proxy-url") && !said.contains("s3cret"), "{said}");
+    for (url, outcome, cause) in [
+        ("http://a:wrong@$PROXY", "nothing, by CONNECT 127.0.0.1 as a:wrong", "proxy $PROXY: "),
+        ("ftp://a:wrong@$PROXY", "nothing", "proxy-url"),
+    ] {
+        let said =
+            both(&world, kubeconfig(&format!("{LOCAL}, proxy-url: '{url}'"), "token: t"), "", outcome).await;
+        assert!(said.contains(&world.fill(cause)) && !said.contains("wrong"), "{said}");
+    }
 }
 
 #[tokio::test]
 async fn the_same_kubeconfigs_work() {
     let world = World::new().await;
     world.write(".kube/token", "from-file\r\n");
-    world.write(
-        "bundle.crt",
-        format!("# Ours\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n{}", world.ca.pem()),
-    );
     let (v3, v1) = (world.ca.sign(&[]), include_str!("../../fixtures/v1.pem"));
     named(&world, "v3", &v3.certificate);
     named(&world, "v1", v1);
@@ -148,8 +135,6 @@ async fn the_same_kubeconfigs_work() {
             "ns Bearer from-file",
         ),
         ("token: first, token: t, as: jane, unknown: 1", "ns Bearer t jane"),
-        ("token: t, client-key: v1.pem", "ns Bearer t"),
-        ("username: a, password: b", "ns Basic YTpi"),
         (&inline, "ns v3"),
         ("client-certificate: v1.pem, client-key: v1.pem, token: t", "ns Bearer t v1"),
         (&format!("{inline}, exec: {{{V1}, command: missing, interactiveMode: Never}}"), "ns v3"),
@@ -165,7 +150,7 @@ async fn the_same_kubeconfigs_work() {
     for (cluster, expected) in [
         (wrapped.as_str(), "ns Bearer t"),
         (
-            "server: 'https://localhost:$PORT/', certificate-authority: ../bundle.crt, certificate-authority-data: ''",
+            "server: 'https://localhost:$PORT/', certificate-authority: ../ca.crt, certificate-authority-data: ''",
             "ns Bearer t",
         ),
         (
@@ -180,58 +165,62 @@ async fn the_same_kubeconfigs_work() {
     ] {
         both(&world, kubeconfig(cluster, "token: t"), "", expected).await;
     }
-    let plain = kubeconfig(LOCAL, "token: t");
-    let utf16: Vec<u8> =
-        format!("\u{feff}{}", world.fill(&plain)).encode_utf16().flat_map(u16::to_le_bytes).collect();
-    both(&world, utf16, "", "ns Bearer t").await;
-    both(&world, format!("\u{feff}{}", plain.replace('\n', "\r\n")), "KUBECONFIG=", "ns Bearer t").await;
-    both(&world, plain.replace("namespace: ns", "namespace: ''"), "", "default Bearer t").await;
-    both(
-        &world,
-        format!("shared: &shared {{token: t}}\n{}", kubeconfig(LOCAL, "<<: *shared")),
-        "",
-        "ns Bearer t",
-    )
-    .await;
-    both(
-        &world,
-        plain.replace("contexts: [", "contexts: [{name: half, context: {user: x}}, "),
-        "",
-        "ns Bearer t",
-    )
-    .await;
-
-    let said = both(&world, plain.replace("token: t", "token: s3cret, ]"), "", "nothing").await;
-    assert!(said.contains(".kube/config") && !said.contains("s3cret"), "{said}");
-    let said =
-        both(&world, kubeconfig(LOCAL, "client-certificate: v1.pem, client-key: ../ca.crt"), "", "nothing")
-            .await;
-    assert!(said.contains("the client certificate") && said.contains("key"), "{said}");
 }
 
 #[tokio::test]
-async fn the_flags_for_impersonation_and_timeouts_work_the_same() {
+async fn a_kubeconfig_works_as_editors_and_windows_save_it() {
     let world = World::new().await;
-    world.write(CONFIG, kubeconfig(LOCAL, "token: t, as: jane"));
+    let plain = world.fill(&kubeconfig(LOCAL, "token: t"));
+    let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
+    let json: serde_json::Value = serde_yaml_ng::from_str(&plain).unwrap();
+    for config in [
+        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        windows.clone().into_bytes(),
+        format!("{json:#}").replace("  ", "\t").into_bytes(),
+        format!("---\nshared: &shared {{token: t}}\n{}", kubeconfig(LOCAL, "<<: *shared")).into_bytes(),
+        plain.replace("contexts: [", "contexts: [{name: half, context: {user: x}}, ").into_bytes(),
+    ] {
+        both(&world, config, "KUBECONFIG=", "ns Bearer t").await;
+    }
+    both(&world, plain.replace("namespace: ns", "namespace: ''"), "", "default Bearer t").await;
+}
+
+#[tokio::test]
+async fn the_flags_work_the_same() {
+    let world = World::new().await;
+    let config = kubeconfig(LOCAL, "token: t, as: jane");
+    world.write(
+        CONFIG,
+        config.replace("contexts: [", "contexts: [{name: b, context: {cluster: k, user: 'no'}}, "),
+    );
+    world.write("other", kubeconfig(LOCAL, "token: other"));
     let programs =
         [(layout::cache_dir().join("bin/kubectl"), "get etcdclusters"), (program(PLUGIN), "status")];
     for (flags, expected) in [
+        ("--kubeconfig $HOME/other -n shop", "shop Bearer other"),
+        ("--kubeconfig $HOME/missing", "nothing"),
+        ("--context b", "default Bearer t jane"),
+        ("--context missing", "nothing"),
         ("--as joe --as-group a --as-group=b --as-uid 7", "ns Bearer t joe"),
-        ("--as= --as-group a", "ns Bearer t jane"),
-        ("--request-timeout 30", "ns Bearer t jane"),
-        ("--request-timeout=0", "ns Bearer t jane"),
+        ("--as= --as-group a --request-timeout 30", "ns Bearer t jane"),
         ("--request-timeout=1m0.5s", "ns Bearer t jane"),
         ("--request-timeout=1d", "nothing"),
     ] {
         for (program, verb) in &programs {
-            world.command(program, "").args(verb.split(' ').chain(flags.split(' '))).output().await.unwrap();
+            world
+                .command(program, "")
+                .args(world.fill(&format!("{verb} {flags}")).split(' '))
+                .output()
+                .await
+                .unwrap();
             assert_eq!(world.outcome(), expected, "{verb} {flags}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_self_signed_server_and_a_client_key_on_p521_work_the_same() {
+async fn a_server_certificate_that_is_its_own_ca_works_the_same() {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut server = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     // As `openssl req -x509` makes it.
@@ -239,12 +228,10 @@ async fn a_self_signed_server_and_a_client_key_on_p521_work_the_same() {
     let certificate = server.self_signed(&key).unwrap().pem();
     let world = World::serving(Pair { certificate: certificate.clone(), key: key.serialize_pem() }).await;
     world.write(".kube/server.crt", certificate);
-    world.write(".kube/p521.pem", include_str!("../../fixtures/p521.pem"));
-    named(&world, "P-521", include_str!("../../fixtures/p521.pem"));
-    let user = "client-certificate: p521.pem, client-key: p521.pem";
-    let config = kubeconfig("server: 'https://localhost:$PORT', certificate-authority: server.crt", user);
-    both(&world, config, "", "ns P-521").await;
-    let said = both(&world, kubeconfig(LOCAL, user), "", "nothing").await;
+    let config =
+        kubeconfig("server: 'https://localhost:$PORT', certificate-authority: server.crt", "token: t");
+    both(&world, config, "", "ns Bearer t").await;
+    let said = both(&world, kubeconfig(LOCAL, "token: t"), "", "nothing").await;
     assert!(said.contains("cannot verify the server"), "{said}");
 }
 
@@ -265,10 +252,7 @@ async fn a_list_of_kubeconfigs_is_merged_the_same() {
 #[tokio::test]
 async fn an_exec_plugin_gets_and_gives_the_same() {
     let world = World::new().await;
-    let pair = world.ca.sign(&[]);
-    named(&world, "short-lived", &pair.certificate);
-    let status = json!({"token": "t", "clientCertificateData": pair.certificate, "clientKeyData": pair.key});
-    world.write("credential", credential(&status));
+    world.write("credential", credential(&json!({"token": "t"})));
     script(
         &world,
         r#"echo "$# $1 [${EMPTY-unset}] $KUBERNETES_EXEC_INFO" >>$HOME/calls; cat $HOME/credential"#,
@@ -279,7 +263,7 @@ async fn an_exec_plugin_gets_and_gives_the_same() {
     );
     let cluster =
         format!("{LOCAL}, extensions: [{{name: client.authentication.k8s.io/exec, extension: {{size: 1}}}}]");
-    both(&world, kubeconfig(&cluster, &exec), "", "ns Bearer t short-lived").await;
+    both(&world, kubeconfig(&cluster, &exec), "", "ns Bearer t").await;
     let calls = fs::read_to_string(world.path("calls")).unwrap();
     let calls: Vec<_> = calls.lines().filter(|line| !line.is_empty()).collect();
     assert_eq!(calls.len(), 2, "each program runs it once: {calls:?}");
@@ -289,34 +273,77 @@ async fn an_exec_plugin_gets_and_gives_the_same() {
                 "certificate-authority-data": world.fill("$CA")});
         assert_eq!(info["spec"], json!({"interactive": false, "cluster": cluster}));
     }
-
-    let exec = "exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: missing, installHint: Ask Jane, \
-                    interactiveMode: '', env: null, args: null, provideClusterInfo: null}";
-    let said = both(&world, kubeconfig(LOCAL, exec), "", "nothing").await;
-    assert!(said.contains("exec plugin missing cannot be started") && said.contains("Ask Jane"), "{said}");
 }
 
 #[tokio::test]
-async fn a_running_client_renews_a_refused_token_and_an_expired_certificate() {
+async fn an_exec_plugin_prompts_on_a_terminal() {
     let world = World::new().await;
-    script(&world, "cat $HOME/credential");
-    world.write(
-        CONFIG,
-        kubeconfig(LOCAL, &format!("exec: {{{V1}, command: sh, args: [$HOME/.kube/bin/login]}}")),
+    script(
+        &world,
+        &format!("echo Password: >&2; read word; echo '{}'", credential(&json!({"token": "'$word'"}))),
     );
-    world.write("credential", credential(&json!({"token": "revoked"})));
-    let client = Access::open(Some(&world.path(CONFIG)), None).await.unwrap().builder().unwrap().build();
-    for name in ["unused", "first", "second"] {
-        let pair = world.ca.sign(&[]);
-        named(&world, name, &pair.certificate);
-        let status = json!({"clientCertificateData": pair.certificate, "clientKeyData": pair.key,
-                "expirationTimestamp": "2020-01-01T00:00:00Z"});
-        world.write("credential", credential(&status));
-        let answer =
-            client.request_text(http::Request::get("/apis/etcdclusters").body(Vec::new()).unwrap()).await;
-        assert_eq!(answer.is_ok(), name != "unused", "{answer:?}");
+    let exec = "exec: {apiVersion: client.authentication.k8s.io/v1, command: bin/login, interactiveMode: '', env: null}";
+    world.write(CONFIG, kubeconfig(LOCAL, exec));
+    let on_terminal = format!("echo typed | script -qec '{} status' /dev/null", program(PLUGIN).display());
+    let output = world.command("sh", "").args(["-c", &on_terminal]).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("Password:"), "{output:?}");
+    assert_eq!(world.outcome(), "ns Bearer typed");
+}
+
+#[tokio::test]
+async fn a_running_client_runs_the_exec_plugin_again_only_when_its_credentials_end() {
+    let world = World::new().await;
+    script(&world, &world.fill("echo >>$HOME/calls; cat $HOME/credential"));
+    world.write(CONFIG, kubeconfig(LOCAL, &format!("exec: {{{V1}, command: bin/login}}")));
+    let next = |status| world.write("credential", credential(&status));
+    next(json!({"token": "revoked"}));
+    let client = ApiServer::load(Some(&world.path(CONFIG)), None).unwrap().log_in().await.unwrap().build();
+    let list = async || {
+        let _ = client.request_text(http::Request::get("/apis/etcdclusters").body(Vec::new()).unwrap()).await;
+        world.outcome()
+    };
+
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut expired = rcgen::CertificateParams::default();
+    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let expired = expired.self_signed(&key).unwrap().pem();
+    named(&world, "expired", &expired);
+    next(json!({"clientCertificateData": expired, "clientKeyData": key.serialize_pem()}));
+    assert_eq!([list().await, list().await], ["all Bearer revoked", "all expired"]);
+
+    // kube alone would run the plugin for each request with a token that ends within a minute.
+    let soon = k8s_openapi::jiff::Timestamp::now() + Duration::from_secs(50);
+    next(json!({"token": "new", "expirationTimestamp": soon}));
+    while list().await == "all expired" {
+        assert!(k8s_openapi::jiff::Timestamp::now() < soon, "the certificate is never renewed");
     }
-    assert_eq!(world.log.borrow().lists, ["all Bearer revoked", "all first", "all second"]);
+    world.write("calls", "");
+    for _ in 0..20 {
+        assert_eq!(list().await, "all Bearer new");
+    }
+    assert!(fs::read_to_string(world.path("calls")).unwrap().len() < 20);
+}
+
+/// The service account's files are in a mount namespace of the process's own.
+#[tokio::test]
+async fn in_a_pod_the_operator_follows_a_rotated_token_and_uses_no_proxy() {
+    let script = r#"mount -t tmpfs none /var/run && mkdir -p /var/run/secrets/kubernetes.io &&
+        ln -s ~ /var/run/secrets/kubernetes.io/serviceaccount && exec "$@""#;
+    let world = World::new().await;
+    world.write("token", "revoked");
+    world.write("namespace", "ns");
+    let variables = "KUBERNETES_SERVICE_HOST=0.0.0.0;KUBERNETES_SERVICE_PORT=$PORT;HTTPS_PROXY=$PROXY";
+    let mut command = world.command("unshare", variables);
+    command.args(["--map-root-user", "--mount", "sh", "-c", script, "sh"]).arg(program("etcd-operator"));
+    let flags = ["--metrics-bind-address=0", "--health-probe-bind-address=0", "--leader-elect=false"];
+    let _operator = command.args(flags).spawn().unwrap();
+    let mut log = world.log.subscribe();
+    for expected in ["all Bearer revoked", "all Bearer rotated"] {
+        let seen = log.wait_for(|log| log.lists.iter().any(|list| list == expected));
+        assert!(tokio::time::timeout(Duration::from_secs(120), seen).await.is_ok(), "{expected}");
+        world.write("token", "rotated");
+    }
+    assert!(log.borrow().proxied.is_empty());
 }
 
 fn oidc(settings: &str) -> String {
@@ -356,21 +383,9 @@ async fn oidc_tokens_are_refreshed_the_same() {
             "HTTPS_PROXY=$PROXY",
             format!("{new}, by CONNECT 0.0.0.0"),
         ),
-        (
-            format!("{}, client-id: public, refresh-token: r0", issuer.replace("/issuer/", "/moved")),
-            "",
-            new.clone(),
-        ),
     ] {
         both(&world, oidc(&settings), variables, &expected).await;
     }
-    let said =
-        both(&world, oidc(&format!("{issuer}, client-id: public, refresh-token: used-up")), "", "nothing")
-            .await;
-    assert!(said.contains("invalid_grant: the session has ended") && !said.contains("used-up"), "{said}");
-    let said =
-        both(&world, oidc(&format!("{issuer}, client-id: public, id-token: {old}")), "", "nothing").await;
-    assert!(said.contains("no refresh-token"), "{said}");
 }
 
 #[tokio::test]

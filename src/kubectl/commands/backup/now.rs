@@ -2,8 +2,8 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdSnapshot, EtcdSnapshotSpec, Reason, SnapshotPhase, conditions};
+use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::jiff::Timestamp;
 use kube::{ResourceExt as _, api::PostParams};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! What keeps a new cluster from starting with the backup: volumes of its name, and Secrets that are gone.
 
-use etcd_operator_access::by_name;
 use etcd_operator_api::{EtcdCluster, EtcdClusterSpec};
+use etcd_operator_kubernetes::client::by_name;
 use k8s_openapi::api::core::v1::Secret;
 use kube::core::PartialObjectMeta;
 

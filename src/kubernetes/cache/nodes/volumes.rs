@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use etcd_operator_access::by_name;
 use etcd_operator_core::time::timeouts;
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume};
 use kube::{Api, Client};
@@ -17,7 +16,7 @@ use super::{
     rule,
 };
 use crate::{
-    client::{keys::ClusterKey, rbac},
+    client::{by_name, keys::ClusterKey, rbac},
     util::lock,
 };
 

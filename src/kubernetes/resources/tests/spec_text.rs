@@ -122,7 +122,7 @@ fn every_get_by_name_passes_the_check_of_names() {
         regex::Regex::new(r"\.get_(opt|with|metadata\w*|status)\(|\.get\(&?[\w.]+\)\)?\s*\.await").unwrap();
     let mut files = 0;
     while let Some(path) = open.pop() {
-        if path.file_name().unwrap().to_string_lossy().contains("tests") {
+        if path.file_name().unwrap().to_string_lossy().contains("tests") || path.ends_with("by_name.rs") {
             continue;
         }
         if path.is_dir() {

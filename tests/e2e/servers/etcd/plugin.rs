@@ -174,7 +174,7 @@ async fn port_forwards_go_through_the_proxy() {
     let mut kubeconfig: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     let server = kubeconfig["clusters"][0]["cluster"]["server"].as_str().unwrap();
     let proxy = access::World::before(server.rsplit(':').next().unwrap().parse().unwrap()).await;
-    for (scheme, ways) in [("http", "CONNECT 127.0.0.1, by GET 127.0.0.1"), ("socks5", "SOCKS 127.0.0.1")] {
+    for (scheme, ways) in [("http", "CONNECT 127.0.0.1"), ("socks5", "SOCKS 127.0.0.1")] {
         kubeconfig["clusters"][0]["cluster"]["proxy-url"] = json!(proxy.fill(&format!("{scheme}://$PROXY")));
         fs::write(&path, kubeconfig.to_string()).unwrap();
         let (result, text) = world.with(&path, "health db").await;
